@@ -58,8 +58,10 @@ def test_retry_gets_first_answer_without_apply(cluster: VirtualCluster, leader: 
 
 def test_two_pending_retries_apply_once(cluster: VirtualCluster, leader: VirtualNode, session: int) -> None:
     batch = cluster.batch(session, Put(b"k", b"v"))
+    before = leader.replica.raft.log.last_index
     asked = [cluster.ask(leader, Commands(0), batch) for _ in range(3)]
     assert [cluster.answered(id).result for id in asked] == [[b"\x00\x02"]] * 3
+    assert leader.replica.raft.log.last_index == before + 1, "repetitions wait for the entry of the first request"
     assert leader.machines.store.revision == 2
 
 

@@ -82,8 +82,8 @@ class _Proposal(msgspec.Struct, frozen=True):
     """A proposed log entry that a client waits for."""
 
     id: EntryId
-    client: bytes
-    request: int
+    requests: list[tuple[bytes, int]]
+    """Client and id of the request, and of each repetition that arrived while the entry waited."""
     batch: Batch | None
     """The decoded data of the entry."""
 
@@ -128,6 +128,9 @@ class PendingRequests:
         self._commands_waiting = 0
         self._batches_waiting: Counter[int] = Counter()
         """By session."""
+        self._newest: dict[int, _Proposal] = {}
+        """By session: the last of them. A repetition waits for it, since a second entry would make a slow network slower."""
+        self._repetitions = 0
         self._queries_waiting = 0
         self._query_bytes_waiting = 0
         self._next_context = 1
@@ -147,7 +150,7 @@ class PendingRequests:
     @property
     def count(self) -> int:
         """Number of waiting requests."""
-        own = len(self._proposals) + len(self._reads) + len(self._confirmed) + len(self._early)
+        own = len(self._proposals) + self._repetitions + len(self._reads) + len(self._confirmed) + len(self._early)
         return own + self._membership_requests.count + self._backups.count
 
     def request(self, client: bytes, request: Any, batch: bytes | None, now: float) -> None:
@@ -204,17 +207,17 @@ class PendingRequests:
         proposal = self._proposals.pop(entry.index, None)
         if proposal is None:
             return
+        self._repetitions -= len(proposal.requests) - 1
         if proposal.batch is not None:
-            self._count_batch(proposal.batch, -1)
+            self._count_batch(proposal.batch, -len(proposal.requests))
         if proposal.id != entry.id:
-            self._refuse(
-                proposal.client, proposal.request, Outcome.UNKNOWN, "overwritten by an entry of another leader"
-            )
+            for client, request in proposal.requests:
+                self._refuse(client, request, Outcome.UNKNOWN, "overwritten by an entry of another leader")
             return
         if not self.levels.is_done:
             result = self.levels.explained(result)
-        reply = Reply(proposal.request, result.outcome, result.value, self._raft.leader, result.message)
-        self._network.reply(proposal.client, reply)
+        for client, request in proposal.requests:
+            self._network.reply(client, Reply(request, result.outcome, result.value, self._raft.leader, result.message))
 
     def batch_of(self, entry: Entry) -> Batch | None:
         """Return the decoded batch of an entry proposed here, so that it is decoded only once."""
@@ -261,10 +264,11 @@ class PendingRequests:
         self._membership_requests.leadership_lost()
         self._backups.leadership_lost()
         proposals, self._proposals = self._proposals, {}
-        self._commands_waiting = 0
+        self._commands_waiting = self._repetitions = 0
         self._batches_waiting.clear()
-        for proposal in proposals.values():
-            self._refuse(proposal.client, proposal.request, Outcome.UNKNOWN, "leadership moved while it was under way")
+        self._newest.clear()
+        for client, request in (each for proposal in proposals.values() for each in proposal.requests):
+            self._refuse(client, request, Outcome.UNKNOWN, "leadership moved while it was under way")
         reads = {context: read for context, read in self._reads.items() if read.led}
         for context, read in reads.items():
             del self._reads[context]
@@ -302,11 +306,18 @@ class PendingRequests:
         if busy := self._exceeded_limit(kind, batch):
             self._refuse(client, request, Outcome.REFUSED, busy)
             return
+        if batch is not None and (first := self._newest.get(batch.session)) is not None and first.batch == batch:
+            first.requests.append((client, request))
+            self._repetitions += 1
+            self._count_batch(batch, 1)
+            return
         if (id := self._raft.propose(kind, data, now)) is None:
             self._refuse(client, request, Outcome.REFUSED, "this node does not lead, or is transferring leadership")
             return
-        self._proposals[id.index] = _Proposal(id, client, request, batch)
+        proposal = _Proposal(id, [(client, request)], batch)
+        self._proposals[id.index] = proposal
         if batch is not None:
+            self._newest[batch.session] = proposal
             self._count_batch(batch, 1)
 
     def _exceeded_limit(self, kind: EntryKind, batch: Batch | None) -> str:
@@ -324,11 +335,11 @@ class PendingRequests:
             return f"busy: {SESSION_BATCHES_MAX} batches of session {batch.session} are waiting"
         return ""
 
-    def _count_batch(self, batch: Batch, one: int) -> None:
-        self._commands_waiting += one * len(batch.commands)
-        self._batches_waiting[batch.session] += one
+    def _count_batch(self, batch: Batch, times: int) -> None:
+        self._commands_waiting += times * len(batch.commands)
+        self._batches_waiting[batch.session] += times
         if not self._batches_waiting[batch.session]:
-            del self._batches_waiting[batch.session]
+            del self._batches_waiting[batch.session], self._newest[batch.session]
 
     def _queries(self, client: bytes, request: Queries, now: float) -> None:
         if request.machine == CHANGES:
