@@ -1,4 +1,4 @@
-"""Messages between peers: they may be lost, but are never stale or reordered, and never block."""
+"""Messages between peers: they may be lost, but are never stale, and never block. Only heartbeats overtake others."""
 
 import statistics
 import time
@@ -9,7 +9,7 @@ import zmq
 from wires import Ends, address, eventually, heartbeat, rounds
 
 from zraft.node.transport import PEER_QUEUE_MAX
-from zraft.raft.messages import AppendEntries, Message
+from zraft.raft.messages import AppendEntries, Heartbeat, Message
 from zraft.raft.types import Entry, EntryId, EntryKind
 from zraft.wire.codec import Codec
 from zraft.wire.requests import BATCH_BYTES_MAX
@@ -177,3 +177,18 @@ def test_cut_link_drops_messages_until_restored(ends: Ends) -> None:
     two.until_reached(one, heartbeat(4))
     assert 2 not in rounds(one.peers), "what came while it was deaf is gone"
     assert one.rejected == two.rejected == []
+
+
+def test_heartbeats_alone_tell_where_to_answer(ends: Ends, place: Path) -> None:
+    """An idle leader sends nothing else, also to a node that does not know it yet."""
+    n1, n2, n3 = (address(name, "tcp", place) for name in ("n1", "n2", "n3"))
+    one, three = ends.station(n1, n2), ends.station(n3, n1)
+
+    def is_heard() -> bool:
+        three.transport.links.renew()
+        three.transport.send("n1", Heartbeat(1, 0, 1))
+        return bool(one.peers)
+
+    one.until("the new leader is heard", is_heard)
+    one.until_reached(three, heartbeat(1))
+    assert one.rejected == []

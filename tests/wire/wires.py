@@ -14,7 +14,7 @@ from ports import free_port
 
 from zraft.config import Node
 from zraft.node.transport import PEER_OUT, Transport
-from zraft.raft.messages import Heartbeat, Message
+from zraft.raft.messages import HeartbeatResponse, Message
 from zraft.wire.codec import Codec
 from zraft.wire.requests import Hello
 from zraft.wire.sockets import SocketOptions
@@ -191,13 +191,14 @@ class Ends:
         self.context.destroy(0)
 
 
-def heartbeat(round: int) -> Heartbeat:
-    return Heartbeat(1, 0, round)
+def heartbeat(round: int) -> HeartbeatResponse:
+    """Return a small message with a number. It is the answer to a heartbeat, since heartbeats themselves keep no order."""
+    return HeartbeatResponse(1, round, "0" * 32)
 
 
 def rounds(received: list[tuple[str, Message]]) -> list[int]:
     """Return the rounds of the heartbeats among `received`, in order."""
-    return [message.round for _, message in received if isinstance(message, Heartbeat)]
+    return [message.round for _, message in received if isinstance(message, HeartbeatResponse)]
 
 
 def hello(id: int, codec: Codec | None = None) -> list[bytes]:

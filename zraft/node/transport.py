@@ -4,6 +4,7 @@ A node has
 
 - one ROUTER that only receives from peers,
 - one DEALER per peer, which sends everything to that peer, answers included (`PeerLinks`),
+- on tcp, a second DEALER per peer for heartbeats: on a slow network they must not wait behind long messages,
 - one ROUTER for clients, separate so that many clients cannot delay heartbeats,
 - one XPUB for events.
 
@@ -18,7 +19,7 @@ import resource
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
-from functools import lru_cache
+from functools import lru_cache, partial
 from math import inf
 from typing import Any, Protocol
 
@@ -162,8 +163,9 @@ class Transport:
         except BaseException:
             self.close()
             raise
-        self._identity = routing_id(me.id, boot_id, advertised or me.peer)
-        self.links = PeerLinks(self._connected)
+        identity = routing_id(me.id, boot_id, advertised or me.peer)
+        for_heartbeats = routing_id(me.id, boot_id, _HEARTBEATS)
+        self.links = PeerLinks(partial(self._connected, identity), partial(self._connected, for_heartbeats))
         """The sockets that send to peers."""
         self.links.connect({peer.id: peer.peer for peer in peers})
 
@@ -198,7 +200,8 @@ class Transport:
             if type(message) is Heartbeat:
                 self._peer_counters.heartbeat_sent(message)
         try:
-            sockets.send(socket, self._encoded[1])
+            if not (type(message) is Heartbeat and self.links.send_heartbeat(target, self._encoded[1])):
+                sockets.send(socket, self._encoded[1])
         except zmq.Again:
             self.dropped[target] += 1
             return False
@@ -212,7 +215,10 @@ class Transport:
             if source in self.deaf_to:
                 self._peer_counters.faults += 1
                 continue
-            self.links.heard[source] = connection
+            if not connection.endswith(_HEARTBEATS_END):
+                self.links.heard[source] = connection
+            elif self.links.socket(source) is None:
+                continue  # Its other connection will tell where to answer.
             name = routing_id(source, received.boot_id)
             proper = connection.startswith(name) and connection[len(name) : len(name) + 1] in (b"", b":")
             if source not in self.links and not (proper and self._admit(source, connection[len(name) + 1 :])):
@@ -369,8 +375,8 @@ class Transport:
         files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         self._limits.append(ConnectionLimit(socket, files_max, self._warn_of_connections))
 
-    def _connected(self, endpoint: str) -> Socket:
-        socket = self._socket(zmq.DEALER, PEER_OUT | {zmq.ROUTING_ID: self._identity}, endpoint)
+    def _connected(self, identity: bytes, endpoint: str) -> Socket:
+        socket = self._socket(zmq.DEALER, PEER_OUT | {zmq.ROUTING_ID: identity}, endpoint)
         names.connect(socket, endpoint)
         return socket
 
@@ -384,6 +390,9 @@ GUESTS_MAX = 16
 GUEST_ROUNDS = 10
 """After how many calls of `disconnect_others` without a message a guest is disconnected."""
 _ROUTING_ID_BYTES_MAX = 255
+_HEARTBEATS = "heartbeats"
+"""Stands in place of the endpoint in the name of a connection for heartbeats."""
+_HEARTBEATS_END = f":{_HEARTBEATS}".encode()
 
 
 @lru_cache(maxsize=256)
@@ -395,7 +404,7 @@ def routing_id(node: NodeId, boot_id: int, endpoint: str = "") -> bytes:
 
 
 class PeerLinks:
-    """The sockets that send to peers, one for each.
+    """The sockets that send to peers: one for each, and on tcp another for heartbeats.
 
     There are also guests: nodes that send messages, but are not in this node's log yet, such as a leader that joined
     while this node was down. A node must process their messages (thesis §4.1). It can answer, since the routing id
@@ -403,12 +412,15 @@ class PeerLinks:
 
     Parameters
     ----------
-    connect
-        Opens a socket that is connected to an endpoint.
+    connect, connect_heartbeats
+        Open a socket that is connected to an endpoint.
     """
 
-    def __init__(self, connect: Callable[[str], Socket]) -> None:
-        self._connect = connect
+    def __init__(self, connect: Callable[[str], Socket], connect_heartbeats: Callable[[str], Socket]) -> None:
+        self._connect, self._connect_heartbeats = connect, connect_heartbeats
+        self._for_heartbeats: dict[NodeId, Socket] = {}
+        self._told_endpoint: set[NodeId] = set()
+        """The peers whose first connection has carried a heartbeat since the last call of `renew`."""
         self._links: dict[NodeId, tuple[str, Socket]] = {}
         """Endpoint and socket."""
         self._guests: dict[NodeId, int] = {}
@@ -430,11 +442,30 @@ class PeerLinks:
         link = self._links.get(node)
         return None if link is None else link[1]
 
+    def send_heartbeat(self, node: NodeId, frames: list[bytes]) -> bool:
+        """Send a heartbeat past all other messages; return False if the first connection must carry it, instead or also.
+
+        It must once a second: only its name tells the peer where to answer a leader that is new or has moved.
+        """
+        socket = self._for_heartbeats.get(node)
+        if socket is None:
+            return False
+        try:
+            sockets.send(socket, frames)
+        except zmq.Again:
+            return False
+        is_told = node in self._told_endpoint
+        self._told_endpoint.add(node)
+        return is_told
+
     def renew(self) -> None:
         """Connect to the present addresses of peers; called about once a second.
 
         A peer that cannot be reached, but sends messages, is also tried at the endpoint that it gives itself: its address has changed.
         """
+        self._told_endpoint.clear()
+        for socket in self._for_heartbeats.values():
+            names.renew(socket)
         for node, (endpoint, socket) in list(self._links.items()):
             names.renew(socket)
             known = self._endpoints.get(node, endpoint)
@@ -488,17 +519,21 @@ class PeerLinks:
             return True
         try:
             socket = self._connect(endpoint)
+            self._close(node)
+            self._links[node] = (endpoint, socket)
+            if sockets.is_tcp(endpoint):
+                self._for_heartbeats[node] = self._connect_heartbeats(endpoint)
         except zmq.ZMQError as error:
             logger.error("cannot connect to {} at {}: {}", node, endpoint, error.strerror)
             return False
-        self._close(node)
-        self._links[node] = (endpoint, socket)
         return True
 
     def _close(self, node: NodeId) -> None:
         known = self._links.pop(node, None)
         if known is not None:
             known[1].close(0)
+        if (socket := self._for_heartbeats.pop(node, None)) is not None:
+            socket.close(0)
 
 
 class PeerMembership:

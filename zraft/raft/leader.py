@@ -14,13 +14,13 @@ from zraft.raft.messages import (
     ReadIndex,
     ReadIndexResponse,
 )
-from zraft.raft.progress import Progress, ProgressState
+from zraft.raft.progress import SLOW_BYTES_PER_MS, Progress, ProgressState
 from zraft.raft.reads import Context, RemoteRead, Rounds
 from zraft.raft.ready import ReadReady
 from zraft.raft.reconfiguration import Reconfiguration
 from zraft.raft.state import State
 from zraft.raft.transfer import LeadershipTransfer
-from zraft.raft.types import Ballot, Entry, EntryId, EntryKind, Index, NodeId, Role
+from zraft.raft.types import ENTRY_BYTES, Ballot, Entry, EntryId, EntryKind, Index, NodeId, Role
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -159,12 +159,14 @@ class Leader:
             return
         progress.give_up_probe()
         if progress.state is ProgressState.SNAPSHOT:
-            self._send_piece(peer, progress)
+            if progress.give_up_piece(self.state.now):
+                self._send_piece(peer, progress)
             return
         if progress.match_index >= self.state.log.last_index:
             return
         in_log = progress.next_index > self.state.log.base.index
-        if progress.state is ProgressState.REPLICATE and in_log and self.reconfiguration.counts(peer):
+        may_be_under_way = progress.state is ProgressState.REPLICATE or progress.has_long_probe
+        if may_be_under_way and in_log and self.reconfiguration.counts(peer):
             # An empty message after everything that was sent, even if the window is full: refused if anything is
             # missing.
             self._send(peer, progress, AppendEntries(self.state.term, *self._prev_and_commit(progress.next_index), []))
@@ -273,6 +275,9 @@ class Leader:
     def _send(self, peer: NodeId, progress: Progress, message: AppendEntries) -> None:
         self.state.send(peer, message)
         progress.sent(message.prev.index + len(message.entries), self.state.now)
+        if progress.state is ProgressState.PROBE and message.entries:
+            size = sum(ENTRY_BYTES + len(entry.data) for entry in message.entries)
+            progress.has_long_probe = size > SLOW_BYTES_PER_MS * self.state.settings.heartbeat_interval_ms
 
     def _append_entries(self, first: Index) -> AppendEntries:
         # Followers at the same position get the same object, so that it is encoded only once.

@@ -10,7 +10,12 @@ from collections import deque
 from enum import StrEnum
 from math import inf
 
+from zraft.raft.messages import CHUNK_BYTES_MAX
 from zraft.raft.types import EntryId, Index, Snapshot
+
+SLOW_BYTES_PER_MS = 50
+"""The speed of a slow network, 0.4 Mbit/s. Heartbeats overtake a long message there, so their answers do not show it lost."""
+_DOUBLINGS_MAX = 3
 
 
 class ProgressState(StrEnum):
@@ -41,10 +46,14 @@ class Progress:
         """In REPLICATE: last index of each message in flight, in increasing order."""
         self.probe_sent = False
         """In PROBE: a message is in flight, so wait."""
+        self.has_long_probe = False
+        """In PROBE: that message was long, so it is repeated without its entries."""
         self.snapshot: Snapshot | None = None
         """In SNAPSHOT: the snapshot that is being sent."""
         self.offset = 0
         """In SNAPSHOT: where the piece in flight begins."""
+        self._doublings = 0
+        """How often the time for a piece is doubled, because pieces were late."""
         self.sent_at = now
         """When entries, a probe or a piece of a snapshot were last sent."""
         self.round = 0
@@ -118,7 +127,7 @@ class Progress:
         self.state = ProgressState.PROBE
         self.snapshot = None
         self.inflight.clear()
-        self.probe_sent = False
+        self.probe_sent = self.has_long_probe = False
         self.next_index = self.match_index + 1
 
     def begin_snapshot(self, snapshot: Snapshot) -> None:
@@ -134,6 +143,16 @@ class Progress:
         if snapshot is None or snapshot.last != last or offset == self.offset or not 0 <= offset < snapshot.size:
             return False
         self.offset = offset
+        self._doublings = max(0, self._doublings - 1)
+        return True
+
+    def give_up_piece(self, now: float) -> bool:
+        """Treat the piece in flight as lost if a slow network would have carried it by now; return whether it is."""
+        assert self.snapshot is not None, "no piece is in flight"
+        size = min(CHUNK_BYTES_MAX, self.snapshot.size - self.offset)
+        if now < self.sent_at + (size // SLOW_BYTES_PER_MS << self._doublings):
+            return False
+        self._doublings = min(_DOUBLINGS_MAX, self._doublings + 1)
         return True
 
     def heard(self, round: int) -> None:
