@@ -7,6 +7,7 @@ import ctypes
 import errno
 import os
 import resource
+import select
 import signal
 import struct
 import time
@@ -46,6 +47,13 @@ def open_descriptors() -> list[int]:
     To close all possible ones instead takes minutes where a billion are allowed, as in some containers.
     """
     return [int(name) for name in os.listdir("/proc/self/fd")]
+
+
+def is_readable(descriptor: int, within_s: float | None) -> bool:
+    """Wait until a descriptor is readable; return False if it is not in time. `select.select` refuses those from 1,024 on."""
+    poll = select.poll()
+    poll.register(descriptor, select.POLLIN)
+    return bool(poll.poll(None if within_s is None else max(0.0, within_s) * 1_000))
 
 
 _OPEN_FILES_MAX = 1 << 20

@@ -6,7 +6,9 @@ from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
+from promises_hosts import Host, Network, network_of, this_host
 from promises_rig import Cluster, Place
+from released_versions import unpack
 
 LINES_SHOWN = 400
 _FAILED = pytest.StashKey[bool]()
@@ -26,6 +28,8 @@ def place(request: pytest.FixtureRequest) -> Iterator[Place]:
     path = Path(tempfile.mkdtemp(prefix="zp", dir="/tmp"))
     made = Place(path)
     try:
+        if commit := request.config.getoption("--commit"):
+            made.environment["PYTHONPATH"] = str(unpack(commit, path / "code"))
         yield made
         failed = request.node.stash.get(_FAILED, False)
         if failed:
@@ -45,3 +49,15 @@ def cluster(request: pytest.FixtureRequest, place: Place) -> Iterator[Cluster]:
     if place.remains() and not request.node.stash.get(_FAILED, False):
         made.say("down")
         place.gone(5)
+
+
+@pytest.fixture
+def here(place: Place) -> Iterator[Host]:
+    with this_host(place) as made:
+        yield made
+
+
+@pytest.fixture
+def network(here: Host) -> Iterator[Network]:
+    with network_of(here) as made:
+        yield made

@@ -334,7 +334,10 @@ class EventLoop:
         if ready:
             self._process(ready, now)
         # After the answers, because they may have arrived in time; before a waiting caller checks its call again.
-        self._session.expire(now)
+        self._session.expire(now, self._is_transferring)
+
+    def _is_transferring(self, node: NodeId) -> bool:
+        return self._links[node].is_transferring()
 
     def _sleep(self, ms: int) -> dict[Socket | int, int]:
         try:
@@ -419,8 +422,7 @@ class EventLoop:
                 return
         for name in self._readable:
             link = self._links[name]
-            if link.monitor in ready:
-                link.forget_disconnects()
+            if link.monitor in ready and link.take_reports():
                 self._asked_for_nodes.discard(name)
                 self._session.disconnected(name, now)
 
@@ -512,7 +514,7 @@ class EventLoop:
         """Poll the link to `node`, and the links to the nodes that have not answered yet."""
         if node in self._readable:
             return
-        self._links[node].forget_disconnects()  # Earlier ones do not concern the request that is about to be sent.
+        self._links[node].take_reports()  # Earlier ones do not concern the request that is about to be sent.
         self._readable = {node, *self._session.awaited_nodes(), *self._asked_for_nodes} & set(self._links)
         self._choose_sources()
 

@@ -324,7 +324,10 @@ class _PastReader:
         self._id += 1
         self._is_busy = False
         self.deadline = time.monotonic() + within_s
-        self.socket.send_multipart(self._codec.encode(self.readings[self._at].question(self._id)), zmq.NOBLOCK)
+        try:
+            frames.send(self.socket, self._codec.encode(self.readings[self._at].question(self._id)))
+        except zmq.Again:  # The name of its host cannot be looked up.
+            self.is_silent = True
 
 
 def _read_all(readers: list[_PastReader]) -> None:

@@ -13,24 +13,25 @@ from typing import TypeVar
 import msgspec
 import zmq
 
+from zraft.client.link import Link
 from zraft.client.topology import Topology, read_endpoints
 from zraft.errors import OutcomeUnknown, ProtocolError, Unavailable
 from zraft.raft.types import NodeId
 from zraft.wire import names, requests
 from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
 from zraft.wire.requests import Outcome, Reply
-from zraft.wire.sockets import Context, Socket, dealer
+from zraft.wire.sockets import Context
 
 Result = TypeVar("Result")
 PAUSE_S = 0.05
 """The pause before the next attempt with a node that refused or was not connected."""
 
 
-class _Link:
+class _Link(Link):
     """The connection to one node, and the requests sent over it."""
 
-    def __init__(self, socket: Socket) -> None:
-        self.socket = socket
+    def __init__(self, context: Context, endpoint: str) -> None:
+        super().__init__(context, endpoint, linger_ms=0)
         self.unresolved: set[int] = set()
         """Ids of requests that were handed to ZeroMQ and whose outcome is unknown."""
         self.due_at = 0.0
@@ -63,6 +64,8 @@ class LeaderClient:
 
     def close(self) -> None:
         """Close all connections, and drop the messages that are still pending."""
+        for link in self._links.values():
+            link.close()
         self._context.destroy(linger=0)
 
     def keep_only(self, node: NodeId) -> None:
@@ -71,7 +74,7 @@ class LeaderClient:
         for link in self._links.values():
             if link is not kept:
                 self._poller.unregister(link.socket)
-                link.socket.close(0)
+                link.close()
         self._links = {node: kept}
 
     def ask(
@@ -120,11 +123,13 @@ class LeaderClient:
     def _connect(self, endpoints: Mapping[NodeId, str]) -> None:
         for node, endpoint in endpoints.items():
             if node not in self._links:
-                socket = dealer(self._context, endpoint, wait_for_connection=True, linger_ms=0)
-                self._links[node] = _Link(socket)
-                self._poller.register(socket, zmq.POLLIN)
+                self._links[node] = _Link(self._context, endpoint)
+                self._poller.register(self._links[node].socket, zmq.POLLIN)
 
     def _send(self, link: _Link, make_request: Callable[[int], requests.Request], now: float) -> None:
+        if link.unresolved and link.is_transferring():  # A second answer would have to wait for the first.
+            link.due_at = now + self._patience_s
+            return
         id = self._new_id()
         try:
             link.socket.send_multipart(self._codec.encode(make_request(id)), zmq.NOBLOCK)

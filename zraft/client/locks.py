@@ -100,7 +100,7 @@ class Turn:
             self._own.on_change = None
             self._own.close()
         if self.lease.is_to_be_revoked:
-            self._kv.submit_delete(self.key)  # Revoking does not remove it if somebody has put it without the lease.
+            self._kv.submit_delete(self.key)  # Revoking does not remove it if it was put again without the lease.
         self.lease.revoke()
 
     def _watch_own_key(self, revision: int) -> None:

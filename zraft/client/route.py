@@ -86,6 +86,10 @@ class Route:
         self._suspected_until[node] = now + self._suspicion_s
         self._forget_leader(node)
 
+    def transferring(self, node: NodeId) -> None:
+        """Record that a long message is still on its way to or from `node`."""
+        self._reasons[node] = "is behind a slow network and needs a longer timeout"
+
     def disconnected(self, node: NodeId, now: float) -> None:
         """Record that the connection to `node` broke."""
         self._reasons[node] = "connection lost"

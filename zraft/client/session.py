@@ -512,13 +512,20 @@ class ClientSession:
 
     # Deadlines
 
-    def expire(self, now: float) -> None:
-        """Give up attempts that stay unanswered, and fail calls whose deadline has passed."""
+    def expire(self, now: float, is_transferring: Callable[[NodeId], bool] = lambda node: False) -> None:
+        """Give up attempts that stay unanswered, and fail calls whose deadline has passed.
+
+        `is_transferring` says whether a long message is on its way to or from a node. Such a node is not silent.
+        """
         unavailable = partial(_unavailable_error, self.route)
         for request in self._pending():
             if request.current is not None and request.silent_at <= now:
-                self.route.silent(request.attempts[request.current], now)
-                request.retry(now)
+                node = request.attempts[request.current]
+                if is_transferring(node):
+                    self._wait_longer_for(node, now)
+                else:
+                    self.route.silent(node, now)
+                    request.retry(now)
         if self._writing:
             self._expire_batch(self._writing, now)
         for reading in (self._reading, self._reading_any):
@@ -530,6 +537,13 @@ class ClientSession:
                 queue.popleft().fail_queued(unavailable())
         if self._opening and self._opening.current is None and not self.writes:
             self._finish(self._opening)
+
+    def _wait_longer_for(self, node: NodeId, now: float) -> None:
+        """Repeat no request to `node` yet: on a slow network, each copy would delay the first one further."""
+        self.route.transferring(node)
+        for request in self._pending():
+            if request.current is not None and request.attempts.get(request.current) == node:
+                request.silent_at = now + self._patience_s
 
     def _expire_batch(self, batch: PendingRequest, now: float) -> None:
         """Fail the calls of a batch whose deadline has passed.

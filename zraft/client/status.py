@@ -7,20 +7,21 @@ import functools
 import math
 import os
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
 import msgspec
 import zmq
 
+from zraft.client.link import FIRST_ANSWER_MAX_S, Link
 from zraft.config import Config, Node
 from zraft.errors import ProtocolError
 from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.wire import names, requests
 from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
 from zraft.wire.requests import Status, StatusRequest
-from zraft.wire.sockets import Context, Socket, dealer
+from zraft.wire.sockets import Context, Socket
 
 TIMEOUT_S = 0.5
 """How long to wait for a status. With the start of Python, ``zraft status`` then takes less than a second."""
@@ -157,7 +158,7 @@ def survey(
     nodes
         The nodes to ask; all nodes of `config` by default. A name that `config` does not have raises KeyError.
     timeout_s
-        How long to wait for the slowest node.
+        How long to wait for a silent node. A distant one that is still answering gets up to 2.5 s more.
 
     Returns
     -------
@@ -177,35 +178,36 @@ def ask(
     frames = codec.encode(request(_REQUEST_ID))
     answers: dict[NodeId, requests.Reply | None] = dict.fromkeys(endpoints)
     context: Context = zmq.Context()
-    sockets: dict[Socket, NodeId] = {}
+    links: dict[NodeId, Link] = {}
     try:
         names.prepare(endpoints.values())
         for name, endpoint in endpoints.items():
             # The request may wait inside the socket for a connection. Closing the context discards it.
-            socket = dealer(context, endpoint, wait_for_connection=False, linger_ms=0)
-            sockets[socket] = name
+            links[name] = Link(context, endpoint, wait_for_connection=False, linger_ms=0)
             with suppress(zmq.Again):  # The name of its host cannot be looked up.
-                socket.send_multipart(frames, zmq.NOBLOCK)
-        _collect(sockets, answers, codec, deadline)
+                links[name].socket.send_multipart(frames, zmq.NOBLOCK)
+        answers.update(_replies(links, codec, deadline))
     finally:
+        for link in links.values():
+            link.close()
         context.destroy(linger=0)
     return answers
 
 
-def _collect(
-    sockets: dict[Socket, NodeId], answers: dict[NodeId, requests.Reply | None], codec: Codec, deadline: float
-) -> None:
+def _replies(links: dict[NodeId, Link], codec: Codec, deadline: float) -> Iterator[tuple[NodeId, requests.Reply]]:
+    """Yield the replies that arrive until the deadline, and then those of connections that are not silent."""
+    waiting = {link.socket: name for name, link in links.items()}
     poller = zmq.Poller()
-    for socket in sockets:
+    for socket in waiting:
         poller.register(socket, zmq.POLLIN)
-    waiting = len(sockets)
-    while waiting and (left := deadline - time.monotonic()) > 0:
-        for socket, _ in poller.poll(math.ceil(left * 1_000)):
-            reply = _receive(socket, codec)
-            if reply is not None:
-                answers[sockets[socket]] = reply
+    while waiting and (now := time.monotonic()) < deadline + FIRST_ANSWER_MAX_S:
+        left_s = deadline - now if now < deadline else max(links[name].until_silent_s() for name in waiting.values())
+        if not left_s:
+            return
+        for socket, _ in poller.poll(math.ceil(left_s * 1_000)):
+            if (reply := _receive(socket, codec)) is not None:
                 poller.unregister(socket)
-                waiting -= 1
+                yield waiting.pop(socket), reply
 
 
 def _receive(socket: Socket, codec: Codec) -> requests.Reply | None:

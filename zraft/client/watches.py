@@ -8,22 +8,21 @@ the history of the store later.
 
 import math
 import os
-import select
 import threading
 import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from types import TracebackType
 from typing import Self
 
 import msgspec
 import zmq
 
-from zraft.client.link import Link
+from zraft.client.link import FIRST_ANSWER_MAX_S, ROUND_TRIP_MAX_S, Link
 from zraft.client.topology import Topology
 from zraft.errors import Compacted, ProtocolError, Unavailable
+from zraft.linux import is_readable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, Change, KeyValue, News
 from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
@@ -32,16 +31,14 @@ from zraft.wire.sockets import Context, receive, send
 
 SILENCE_S = 7.0
 """A node answers within 5 s, also if there is nothing new. One that is silent for longer is left."""
-CONNECT_S = 0.3
-"""How long to wait for a connection before the next node is tried."""
 AGAIN_S = 0.1
 """How long to wait before the next node is asked, after all have failed."""
 SETTLE_S, SETTLE_MAX_S = 0.002, 0.05
 """A program that begins many watches at once needs one query for all: so long to wait for the next one, and in all."""
 QUERY_BYTES_MAX = 1 << 20
 """The keys of a query have so many bytes at most."""
-BEHIND_MAX = 10_000
-"""So many changes may wait to be read; then a watch pauses until half of them are."""
+BEHIND_MAX, BEHIND_BYTES_MAX = 10_000, 16 << 20
+"""So many changes, or changes of this size, may wait to be read; then a watch pauses until half of them are."""
 _encode = commands.encode
 
 
@@ -61,6 +58,7 @@ class Watch:
         """The first revision whose changes have not arrived yet."""
         self.on_change: Callable[[], None] | None = None
         self._waiting: deque[Change] = deque()
+        self._waiting_bytes = 0
         self._changed = threading.Condition()
         self._failure: Exception | None = None
         self.is_closed = False
@@ -95,7 +93,8 @@ class Watch:
                     raise self._failure
                 return None
             change = self._waiting.popleft()
-            resumes = self.is_full and len(self._waiting) <= BEHIND_MAX // 2
+            self._waiting_bytes -= _size(change)
+            resumes = self.is_full and 2 * self._fullness() <= 1
             self.is_full = self.is_full and not resumes
         if resumes:
             self._watcher.wake()
@@ -112,6 +111,7 @@ class Watch:
         """Return these entries first, as if they had just been written."""
         with self._changed:
             self._waiting.extendleft(Change(entry, False, None) for entry in reversed(entries))
+            self._waiting_bytes = sum(map(_size, self._waiting))
             self._tell()
 
     def add(self, changes: list[Change], next_revision: int) -> None:
@@ -129,8 +129,9 @@ class Watch:
             if self.is_closed:
                 return
             self._waiting.extend(own)
+            self._waiting_bytes += sum(map(_size, own))
             self.next = max(self.next, next_revision)
-            self.is_full = self.is_full or len(self._waiting) > BEHIND_MAX
+            self.is_full = self.is_full or self._fullness() > 1
             if own:
                 self._tell()
 
@@ -140,6 +141,10 @@ class Watch:
             if not self.is_closed:
                 self._failure, self.is_closed = failure, True
                 self._tell()
+
+    def _fullness(self) -> float:
+        """Return how much waits to be read; 1 is the limit."""
+        return max(len(self._waiting) / BEHIND_MAX, self._waiting_bytes / BEHIND_BYTES_MAX)
 
     def _tell(self) -> None:
         self._changed.notify_all()
@@ -153,6 +158,10 @@ class Watch:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+
+
+def _size(change: Change) -> int:
+    return len(change.entry.key) + len(change.entry.value) + (len(change.previous.value) if change.previous else 0)
 
 
 class Watcher:
@@ -256,7 +265,7 @@ class Watcher:
         )
 
     def _sleep(self, timeout_s: float | None) -> None:
-        if select.select([self._bell], [], [], timeout_s)[0]:
+        if is_readable(self._bell, timeout_s):
             _hear(self._bell)
 
 
@@ -287,14 +296,12 @@ class _Conversation:
         )
         if not self._send(self._codec.encode(Queries(self._number, CHANGES, [_encode(query)], From.STALE))):
             return False
-        until = time.monotonic() + SILENCE_S
-        while (left_s := until - time.monotonic()) > 0:
-            ready = self._wait(left_s)
+        while (ready := self._wait(SILENCE_S)) or self._link.is_transferring():
             if self._link.socket in ready:
                 reply = self._receive()
                 if reply is None or reply.id == self._number:
                     return reply is not None and _pass_on(reply, watches, end)
-            elif self._link.monitor in ready:
+            elif self._link.monitor in ready and self._link.take_reports():
                 return False
             elif self._bell in ready:
                 _hear(self._bell)
@@ -302,12 +309,15 @@ class _Conversation:
         return False
 
     def _send(self, frames: list[bytes]) -> bool:
-        for _ in range(2):
-            with suppress(zmq.Again):
-                send(self._link.socket, frames)
-                return True
-            self._link.socket.poll(math.ceil(CONNECT_S * 1_000), zmq.POLLOUT)
-        return False
+        """Send a question once there is a connection; return False if the node stays silent instead."""
+        until, left_s = time.monotonic() + FIRST_ANSWER_MAX_S, ROUND_TRIP_MAX_S
+        while left_s and not self._link.socket.poll(math.ceil(left_s * 1_000), zmq.POLLOUT):
+            left_s = self._link.until_silent_s() if time.monotonic() < until else 0.0
+        try:
+            send(self._link.socket, frames)
+        except zmq.Again:
+            return False
+        return True
 
     def _wait(self, timeout_s: float) -> dict[object, int]:
         poller = zmq.Poller()
@@ -330,7 +340,7 @@ class _Conversation:
 def _hear(bell: int) -> None:
     """Read the bell until it is silent for a moment."""
     until = time.monotonic() + SETTLE_MAX_S
-    while time.monotonic() < until and select.select([bell], [], [], SETTLE_S)[0]:
+    while time.monotonic() < until and is_readable(bell, SETTLE_S):
         os.eventfd_read(bell)
 
 

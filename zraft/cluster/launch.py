@@ -1,7 +1,6 @@
 """Starts and stops a cluster: `zraft cluster up`, in the foreground or detached, and `zraft cluster down`."""
 
 import os
-import select
 import shlex
 import signal
 import subprocess
@@ -41,7 +40,7 @@ from zraft.config.nodelist import set_gateways
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch
 from zraft.hooks.programs import check_hooks
-from zraft.linux import boot_ms
+from zraft.linux import boot_ms, is_readable
 from zraft.text import wants_colour
 
 LOG = "supervisor.log"
@@ -218,7 +217,7 @@ def detach(launch: Launch, *, timeout_s: float, process_start_ms: float) -> str:
         with ControlClient(settings.supervisor.control) as client:
             reply = client.ask("wait", timeout_s=timeout_s, starting=exited)
     except Unavailable as error:
-        if time.monotonic() < deadline and _wait_readable(exited, patience_s(settings)):
+        if time.monotonic() < deadline and is_readable(exited, patience_s(settings)):
             _raise_logged_error(child.wait(), log, begin)  # It has exited on its own.
         _stop_child(child, settings)
         raise Unavailable(f"not ready after {timeout_s:g} s: {error}; all nodes were stopped; see {log}") from error
@@ -258,7 +257,7 @@ def stop(settings: Config) -> str:
             timeout_s = patience_s(settings) + settings.hooks.stopping_ms / 1_000
             with _telling_what_runs(settings, timeout_s):
                 reply = client.ask("down", timeout_s=timeout_s)
-            if not _wait_readable(exited, _EXIT_MARGIN_S):
+            if not is_readable(exited, _EXIT_MARGIN_S):
                 raise Unavailable(f"all nodes have stopped, but the supervisor (pid {pid}) is still running")
         finally:
             os.close(exited)
@@ -461,7 +460,3 @@ def _stop_child(child: subprocess.Popen[bytes], settings: Config) -> None:
     except subprocess.TimeoutExpired:
         child.kill()  # Its nodes exit with it.
         child.wait()
-
-
-def _wait_readable(fd: int, timeout_s: float) -> bool:
-    return bool(select.select([fd], [], [], timeout_s)[0])

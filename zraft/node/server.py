@@ -10,7 +10,6 @@ import math
 import os
 import random
 import secrets
-import select
 import signal
 import time
 from contextlib import closing
@@ -30,6 +29,7 @@ from zraft.hooks.guardprocess import GuardProcess
 from zraft.hooks.previousruns import LOCK, read_previous_runs
 from zraft.hooks.programs import hook_settings
 from zraft.hooks.scheduler import HookScheduler
+from zraft.linux import is_readable
 from zraft.machines.registry import mount
 from zraft.node import bootstrap, debuglog, logsinks
 from zraft.node.counters import NodeCounters, drops, to_peers
@@ -456,7 +456,7 @@ class CleanStop:
         if silent_ms <= (late_ms_max if self._guard.obeys else LOADING_MS_MAX):
             return
         # If this process was stopped instead, answers of the guard are waiting to be read.
-        if not select.select([self._guard], [], [], 0)[0]:
+        if not is_readable(self._guard.fileno(), 0):
             self._guard.give_up(f"the guard has not answered for {silent_ms:.0f} ms")
 
     def check_guard(self) -> None:

@@ -3,7 +3,7 @@
 import errno
 import os
 import stat
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import zmq
@@ -74,6 +74,7 @@ def dealer(
     wait_for_connection: bool,
     linger_ms: int,
     reconnect_ms: tuple[int, int] = (RECONNECT_LOWER_MS, RECONNECT_UPPER_MS),
+    prepare: Callable[[Socket], None] = lambda socket: None,
 ) -> Socket:
     """Open a DEALER socket for requests to a node; it tries to connect as long as it is open.
 
@@ -91,6 +92,8 @@ def dealer(
         How long messages are still delivered after the socket is closed.
     reconnect_ms
         The first and the longest pause between two attempts to connect.
+    prepare
+        Called with the socket before it connects.
     """
     socket: Socket = context.socket(zmq.DEALER)
     options = BOUNDED | CONNECTING | address_options(endpoint)
@@ -104,6 +107,7 @@ def dealer(
     }
     put(socket, options | chosen)
     try:
+        prepare(socket)
         # A message that waits in the socket needs a connection, at least one that is being made.
         names.connect(socket, endpoint, names.FIRST_WAIT_S if wait_for_connection else ANSWER_S)
     except zmq.ZMQError:
