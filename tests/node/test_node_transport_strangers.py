@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import pytest
 import zmq
+from msgspec.msgpack import encode
 from wires import GREETING, Ends, Station, eventually, frame, heartbeat, hello, ready, rounds, seal
 
 from zraft.node import transport
@@ -32,7 +33,7 @@ def goes_on(ends: Ends, station: Station) -> None:
     """Check that a peer, a client and a subscriber are served."""
     two = ends.as_peer(station, boot_id=99)
     client, subscriber = ends.as_client(station), ends.subscriber(station, b"proper")
-    two.send_multipart(seal(7, b"\x93\x01\x00\x07", boot=99))
+    two.send_multipart(seal(8, encode(heartbeat(7)), boot=99))
     client.send_multipart(hello(7))
     station.until("the peer is heard", lambda: rounds(station.peers) == [7])
     station.until("the client is heard", lambda: [request.id for _, request, _ in station.asked] == [7])
@@ -67,7 +68,7 @@ def hung_up(station: Station) -> zmq.Socket[bytes]:
 def test_partial_message_is_ignored(ends: Ends, station: Station, hung_up: zmq.Socket[bytes], sent: int) -> None:
     """ZeroMQ delivers all frames of a message or none."""
     end = ends.shaken(station.me.peer, "DEALER", b"n2:0000000000000007")
-    whole = seal(7, b"\x93\x01\x00\x05", b"third")
+    whole = seal(8, encode(heartbeat(5)), b"third")
     for part in whole[:sent]:
         end.sendall(frame(part, more=True))
     end.shutdown(socket.SHUT_WR)
@@ -88,7 +89,7 @@ def test_partial_frame_is_ignored(ends: Ends, station: Station, hung_up: zmq.Soc
 def test_handmade_message_is_received(ends: Ends, station: Station) -> None:
     """Shows that the messages above are ignored because they are incomplete, not because they are handmade."""
     end = ends.shaken(station.me.peer, "DEALER", b"n2:0000000000000007")
-    head, body = seal(7, b"\x93\x01\x00\x05")
+    head, body = seal(8, encode(heartbeat(5)))
     end.sendall(frame(head, more=True) + frame(body))
     station.until("it", lambda: station.peers == [("n2", heartbeat(5))])
 
