@@ -151,8 +151,11 @@ def txn(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJs
     """Carry out a transaction, from standard input.
 
     Three parts, each ended by an empty line: conditions such as value("a") = "1", mod("a") > "7", version, create or lease;
-    what to do if all of them hold: put KEY VALUE, get KEY, del KEY; and what to do otherwise. All of it happens in one
+    what to do if all of them hold: put KEY VALUE, get KEY [END], del KEY [END]; and what to do otherwise. All of it happens in one
     revision, or nothing.
+
+    Options as in etcdctl. put: --lease, --ignore-value, --ignore-lease, --prev-kv. del: --prefix, --from-key, --prev-kv. get:
+    --prefix, --from-key, --rev, --limit, --sort-by, --order, --keys-only.
 
     Exit code 1: a condition was false, and the third part was carried out.
     """
@@ -287,9 +290,9 @@ def _result(result: Written | Removed | Read | TransactionResult) -> dict[str, A
     """Return what an operation of a transaction has done, for JSON."""
     match result:
         case Written():
-            return {"put": True}
+            return {"put": True} | _previous(result)
         case Removed():
-            return {"deleted": result.count}
+            return {"deleted": result.count} | _previous(result)
         case Read():
             return {"entries": [_shown(entry) for entry in result.found.entries]}
     raise AssertionError("the text form has no transactions in transactions")
@@ -299,12 +302,25 @@ def _result_text(result: Written | Removed | Read | TransactionResult) -> str:
     """Return the same as text, as etcdctl prints it."""
     match result:
         case Written():
-            return "OK"
+            return "\n".join(["OK", *map(_entry_text, _replaced(result))])
         case Removed():
-            return str(result.count)
+            return "\n".join([str(result.count), *map(_entry_text, _replaced(result))])
         case Read():
-            return "\n".join(f"{printable(entry.key)}\n{printable(entry.value)}" for entry in result.found.entries)
+            return "\n".join(map(_entry_text, result.found.entries))
     raise AssertionError("the text form has no transactions in transactions")
+
+
+def _entry_text(entry: KeyValue) -> str:
+    return f"{printable(entry.key)}\n{printable(entry.value)}"
+
+
+def _replaced(result: Written | Removed) -> list[KeyValue]:
+    """Return the entries that --prev-kv has asked for."""
+    return result.previous if isinstance(result, Removed) else [result.previous] if result.previous else []
+
+
+def _previous(result: Written | Removed) -> dict[str, Any]:
+    return {"previous": [*map(_shown, _replaced(result))]} if result.previous else {}
 
 
 def _lease_number(text: str) -> int:

@@ -11,12 +11,13 @@ Three parts, each ended by an empty line: conditions, what to do if all of them 
     get app/colour
 """
 
+import os
 import re
-import shlex
 from collections.abc import Iterable
 
-from zraft.client.transactions import Compare, Delete, Get, Put, Step
+from zraft.client.transactions import Compare, Delete, Put, Step, span
 from zraft.errors import ConfigError
+from zraft.machines.kv.commands import Field, Range
 
 PARTS = ("compares:", "success requests (get, put, del):", "failure requests (get, put, del):")
 """What a terminal is asked for."""
@@ -30,13 +31,29 @@ _FIELDS = {
 _QUOTED = r'("(?:[^"\\]|\\.)*"|`[^`]*`)'
 _COMPARE = re.compile(rf"\s*(\w+)\(\s*{_QUOTED}\s*\)\s*(=|!=|<|>)\s*{_QUOTED}\s*")
 _ESCAPE = re.compile(r"\\(x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-7]{3}|.)")
-_CONTROLS = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
+_CONTROLS = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", '"': '"', "\\": "\\"}
+_QUOTED_WORD = r""""(?:[^"\\]|\\.)*"|'[^']*'"""
+_WORD = re.compile(rf"(?:{_QUOTED_WORD})(?!\S)|\S+", re.ASCII)
+_WITH_VALUE = {"--lease", "--rev", "--limit", "--sort-by", "--order"}
+_OPTIONS = {
+    b"put": {"--lease", "--prev-kv", "--ignore-value", "--ignore-lease"},
+    b"del": {"--prefix", "--from-key", "--prev-kv"},
+    b"get": {"--prefix", "--from-key", "--rev", "--limit", "--sort-by", "--order", "--keys-only"},
+}
+_ORDERS = {
+    "KEY": Field.KEY,
+    "VERSION": Field.VERSION,
+    "CREATE": Field.CREATED,
+    "MODIFY": Field.CHANGED,
+    "VALUE": Field.VALUE,
+}
 
 
 def parts(lines: Iterable[str]) -> list[list[str]]:
     """Return the lines of the three parts; parts that are missing are empty."""
     found: list[list[str]] = [[]]
-    for line in lines:
+    for number, read in enumerate(lines):
+        line = read if number else read.removeprefix("\ufeff")  # Some editors begin a file with a byte order mark.
         if line.strip():
             found[-1].append(line.rstrip("\r\n"))
         elif len(found) < len(PARTS):
@@ -65,40 +82,91 @@ def _unquoted(text: str) -> bytes:
     """Return the bytes that a quoted text stands for, with the escapes of etcdctl."""
     if text.startswith("`"):
         return text[1:-1].encode("utf-8", "surrogateescape")
-    found, at = b"", 0
+    found, at = bytearray(), 0
     inner = text[1:-1]
     for escape in _ESCAPE.finditer(inner):
         found += inner[at : escape.start()].encode("utf-8", "surrogateescape") + _character(escape[1])
         at = escape.end()
-    return found + inner[at:].encode("utf-8", "surrogateescape")
+    return bytes(found) + inner[at:].encode("utf-8", "surrogateescape")
 
 
 def _character(code: str) -> bytes:
-    if code[0] == "x" and len(code) > 1:
-        return bytes([int(code[1:], 16)])
-    if code[0] in "uU" and len(code) > 1:
-        return chr(int(code[1:], 16)).encode("utf-8", "replace")
-    if code.isdigit():
-        return bytes([int(code, 8) & 0xFF])
-    return _CONTROLS.get(code, code).encode("utf-8", "surrogateescape")
+    """Return what follows a backslash as bytes. Where that means nothing, the backslash stays."""
+    if len(code) == 1:
+        return _raw(_CONTROLS.get(code, f"\\{code}"))
+    try:
+        if code[0] in "uU":
+            return chr(int(code[1:], 16)).encode()
+        return bytes([int(code[1:], 16) if code[0] == "x" else int(code, 8)])
+    except (ValueError, OverflowError):
+        raise ConfigError(f"\\{code}: there is no such character; write \\\\ for a backslash") from None
 
 
 def step(line: str) -> Step:
-    """Return the operation of a line such as ``put KEY VALUE``, ``get KEY --prefix`` or ``del KEY``."""
+    """Return the operation of a line such as ``put KEY VALUE``, ``get KEY --prefix`` or ``del KEY END``."""
     try:
-        words = shlex.split(re.sub(r"(\s--lease)\s+", r"\1=", line))
+        return _step(*_arguments(line))
     except ValueError as error:
-        raise ConfigError(f"{line}: {error}") from None
-    options = {word.partition("=")[0]: word.partition("=")[2] for word in words if word.startswith("--")}
-    verb, *rest = [word for word in words if not word.startswith("--")] or [""]
-    if verb == "put" and len(rest) == 2 and options.keys() <= {"--lease"}:  # noqa: PLR2004 - key and value
-        lease = lease_number(options["--lease"]) if "--lease" in options else None
-        return Put(_raw(rest[0]), _raw(rest[1]), lease)
-    if verb in ("get", "del") and len(rest) == 1 and options in ({}, {"--prefix": ""}):
-        return (Get if verb == "get" else Delete)(_raw(rest[0]), prefix=bool(options))
-    raise ConfigError(
-        f"{line}: not an operation; write put KEY VALUE [--lease=ID], get KEY [--prefix] or del KEY [--prefix]"
-    )
+        raise ConfigError(
+            f"{line}: {error}; write put KEY VALUE [--lease=ID], get KEY [END] [--prefix] or del KEY [END] [--prefix]"
+        ) from None
+
+
+def _arguments(line: str) -> tuple[list[bytes], dict[str, str]]:
+    """Return the words of a line without their quotes, and the options. A quoted word is never an option."""
+    words: list[bytes] = []
+    options: dict[str, str] = {}
+    typed = iter(_WORD.findall(line))
+    for word in typed:
+        name, equals, value = word.partition("=")
+        if word == "--":
+            words += map(_word, typed)
+        elif name in _WITH_VALUE:
+            options[name] = os.fsdecode(_word(value if equals else next(typed, "")))
+        elif not word.startswith("--"):
+            words.append(_word(word))
+        elif value != "false":
+            options[word.removesuffix("=true")] = ""
+    return words, options
+
+
+def _word(typed: str) -> bytes:
+    """Return what a word stands for. Only a quote at its beginning is one, so JSON needs none around it."""
+    if not typed.startswith(("'", '"')):
+        return _raw(typed)
+    if not re.fullmatch(_QUOTED_WORD, typed):
+        raise ValueError("a quote must be closed at the end of its word")
+    return _raw(typed[1:-1]) if typed.startswith("'") else _unquoted(typed)
+
+
+def _step(words: list[bytes], options: dict[str, str]) -> Step:
+    if len(words) not in (2, 3) or words[0] not in _OPTIONS:
+        raise ValueError("not an operation")
+    verb, key, second = words[0], words[1], (*words, None)[2]
+    if unknown := options.keys() - _OPTIONS[verb]:
+        raise ValueError(f"no such option: {min(unknown)}")
+    previous = "--prev-kv" in options
+    if verb == b"put":
+        keeps_value = "--ignore-value" in options
+        if (second is None) != keeps_value:
+            raise ValueError("give either a value or --ignore-value")
+        lease = None if options.get("--lease", "0") == "0" else lease_number(options["--lease"])
+        return Put(key, second or b"", lease, previous, keeps_value, "--ignore-lease" in options)
+    if (second is not None) + ("--prefix" in options) + ("--from-key" in options) > 1:
+        raise ValueError("give one of END, --prefix and --from-key")
+    end = b"" if "--from-key" in options or second == b"\0" else second or None
+    key, end = span(key, end, prefix="--prefix" in options)
+    return Delete(key, previous=previous, end=end) if verb == b"del" else _range(key, end, options)
+
+
+def _range(key: bytes, end: bytes | None, options: dict[str, str]) -> Range:
+    revision, limit = options.get("--rev", "0"), options.get("--limit", "0")
+    field, order = options.get("--sort-by", "KEY").upper(), options.get("--order", "ASCEND").upper()
+    if not (revision.isdecimal() and limit.isdecimal()):
+        raise ValueError("--rev and --limit need a number")
+    if field not in _ORDERS or order not in ("ASCEND", "DESCEND"):
+        raise ValueError(f"--sort-by needs one of {', '.join(_ORDERS)}, and --order ASCEND or DESCEND")
+    return Range(key, end, int(revision), int(limit), _ORDERS[field], order == "DESCEND", "--keys-only" in options)
 
 
 def _raw(word: str) -> bytes:

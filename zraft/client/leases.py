@@ -13,6 +13,7 @@ from types import TracebackType
 from typing import NamedTuple, Self
 
 from zraft.client.session import Caller
+from zraft.client.transactions import number_of
 from zraft.errors import InvalidRequest, ZraftError
 from zraft.linux import boot_ms
 from zraft.machines.kv import commands
@@ -130,13 +131,13 @@ class LeaseKeeper:
         """Create a lease that is not kept alive; return its number, which can be chosen, and its time to live."""
         if isinstance(ttl_s, bool) or not isinstance(ttl_s, int | float) or not 0 <= ttl_s <= commands.LEASE_S_MAX:
             raise InvalidRequest(f"{ttl_s!r} s: a lease lasts from 2 s to {commands.LEASE_S_MAX:,} s")
-        number = secrets.randbits(62) + 1 if number is None else number
+        number = number_of(number) or secrets.randbits(62) + 1
         done = self._client.command(MACHINE, _encode(Grant(number, int(-(-ttl_s // 1)))), commands.decode_done)
         return number, done.seconds
 
     def end(self, number: int) -> None:
         """End a lease and remove its keys; raise `InvalidRequest` if there is none."""
-        self._client.command(MACHINE, _encode(Revoke(number)), commands.decode_done)
+        self._client.command(MACHINE, _encode(Revoke(number_of(number))), commands.decode_done)
 
     def numbers(self) -> list[int]:
         """Return the numbers of all leases, oldest first."""
@@ -145,6 +146,7 @@ class LeaseKeeper:
 
     def view(self, number: int, *, renews: bool = False) -> LeaseView | None:
         """Return what is known of a lease, None if there is none; with `renews`, give it its full time first."""
+        number = number_of(number)
         found: commands.Leases = self._client.query(MACHINE, _encode(ListLeases(number)), commands.decode_leases)
         question = _encode(KeepAlive([number], renews))
         (left_ms,) = self._client.query(LEASE_TIMES, question, commands.decode_times)

@@ -1,16 +1,13 @@
 """What a program writes for `Client.kv.transaction`: conditions and operations."""
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple, Union
+from typing import NamedTuple, Protocol
 
 import msgspec
 
 from zraft.errors import InvalidRequest
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Condition, Field, Operation, Range, Relation, Remove, Transaction, Write
-
-if TYPE_CHECKING:
-    from zraft.client.leases import Lease
 
 FIELDS = {
     "value": Field.VALUE,
@@ -26,6 +23,12 @@ RELATIONS = {
     ">": Relation.GREATER,
     "<": Relation.LESS,
 }
+
+
+class Numbered(Protocol):
+    """What a transaction needs of a `Lease`."""
+
+    number: int
 
 
 class Compare(NamedTuple):
@@ -52,7 +55,7 @@ class Put(NamedTuple):
 
     key: str | bytes
     value: bytes = b""
-    lease: Union["Lease", int, None] = None
+    lease: Numbered | int | None = None
     """The key goes with this lease."""
     previous: bool = False
     """Return the entry as it was before."""
@@ -140,7 +143,7 @@ def checked(query: Range) -> Range:
     return msgspec.structs.replace(query, key=raw(query.key), end=end)
 
 
-def number_of(lease: "Lease | int | None") -> int:
+def number_of(lease: Numbered | int | None) -> int:
     """Return the number of a lease; 0 for none."""
     found = 0 if lease is None else getattr(lease, "number", lease)
     if type(found) is not int or not 0 <= found < 1 << 63:
@@ -167,15 +170,15 @@ def _condition(each: Compare) -> Condition:
         raise InvalidRequest(f"{each}: {each.field} is compared with {kind.__name__}, not {each.operand!r}")
     if isinstance(each.operand, int):
         number(each.operand, each.field)
-    end = _end(each.key, each.end, prefix=each.prefix)
-    return Condition(raw(each.key), FIELDS[each.field], RELATIONS[each.relation], each.operand, end)
+    key, end = span(each.key, each.end, prefix=each.prefix)
+    return Condition(key, FIELDS[each.field], RELATIONS[each.relation], each.operand, end)
 
 
-def _end(key: str | bytes, end: str | bytes | None, *, prefix: bool) -> bytes | None:
-    """Return the end of a range; None for the key alone."""
-    if end is not None:
-        return raw(end)
-    return end_of_prefix(raw(key)) if prefix else None
+def span(key: str | bytes, end: str | bytes | None, *, prefix: bool) -> tuple[bytes, bytes | None]:
+    """Return the first key of a range and its end, which is None for the key alone. The empty prefix is all keys."""
+    if end is None and not prefix:
+        return raw(key), None
+    return raw(key) or b"\0", end_of_prefix(raw(key)) if end is None else raw(end)
 
 
 def _operation(step: Step) -> Operation:
@@ -187,11 +190,10 @@ def _operation(step: Step) -> Operation:
         raise InvalidRequest(
             f"a transaction needs lists of Put, Delete, Get, Range or Nested, not of {type(step).__name__}"
         )
-    key = raw(step.key)
     if isinstance(step, Put):
         if not isinstance(step.value, bytes):
             raise InvalidRequest(f"a value is bytes, not {type(step.value).__name__}")
-        return Write(key, step.value, number_of(step.lease), step.previous, step.keep_value, step.keep_lease)
+        return Write(raw(step.key), step.value, number_of(step.lease), step.previous, step.keep_value, step.keep_lease)
     if isinstance(step, Delete):
-        return Remove(key, _end(key, step.end, prefix=step.prefix), step.previous)
-    return Range(key, _end(key, None, prefix=step.prefix), limit=number(step.limit, "limit"))
+        return Remove(*span(step.key, step.end, prefix=step.prefix), step.previous)
+    return Range(*span(step.key, None, prefix=step.prefix), limit=number(step.limit, "limit"))
