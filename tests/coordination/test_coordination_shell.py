@@ -2,9 +2,13 @@
 
 import json
 import os
+import shutil
 import signal
 import subprocess
+import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -12,6 +16,7 @@ from awaiting import alive, eventually
 from cluster_rig import ZRAFT, Clusters
 
 from zraft import Client
+from zraft.cli.lock import GUARD
 
 pytestmark = pytest.mark.processes
 TRANSACTION = """
@@ -91,6 +96,26 @@ def test_old_revisions_until_a_compaction(client: Client, app: Clusters) -> None
     app.run("kv", "list", "old/", "--revision", str(first), code=2)
 
 
+@contextmanager
+def without_a_majority(app: Clusters) -> Iterator[None]:
+    app.run("cluster", "partition", "n1", "n2", "n3")
+    try:
+        yield
+    finally:
+        app.run("cluster", "heal")
+        app.leader()
+
+
+def test_keep_alive_outlasts_an_outage(client: Client, app: Clusters) -> None:
+    number, _ = client.leases.create(5)
+    with start(app, "lease", "keep-alive", f"{number:x}", "--timeout", "2") as keeping:
+        assert keeping.stdout.readline().endswith(" s\n")
+        with without_a_majority(app):
+            assert "trying again" in keeping.stderr.readline()
+        client.leases.end(number)
+        assert keeping.wait(20) == 1
+
+
 # -- zraft lock ----------------------------------------------------------------------------------------------------------
 
 
@@ -151,13 +176,17 @@ def test_lock_waits_in_line(client: Client, app: Clusters) -> None:
     assert time.monotonic() - began < 4, "at once after an orderly end"
 
 
-@pytest.mark.parametrize("how", ["killed", "stopped", "guard killed"])
+@pytest.mark.parametrize("how", ["killed", "stopped", "guard killed", "guard stopped"])
 def test_command_ends_before_the_lock_passes_on(client: Client, app: Clusters, how: str) -> None:
     """Also what it has started in a session of its own, and what ignores SIGTERM."""
     holder, pid = begin(app, "trap '' TERM; setsid sleep 61 & sleep 62")
     guard, *others = descendants(holder.pid)
     if how == "guard killed":
         os.kill(guard, signal.SIGKILL)
+    elif how == "guard stopped":  # To revoke the lease would pass the lock on at once, so this cuts the cluster off.
+        os.kill(guard, signal.SIGSTOP)
+        with without_a_majority(app):
+            eventually("the command has ended", lambda: not any(map(alive, others)), 10)
     else:
         holder.send_signal(signal.SIGKILL if how == "killed" else signal.SIGSTOP)
     following = start(app, "lock", "job", "--", "sh", "-c", f"kill -0 {' '.join(map(str, others))} 2>&1")
@@ -165,7 +194,7 @@ def test_command_ends_before_the_lock_passes_on(client: Client, app: Clusters, h
     assert pid in others
     assert shown.count("No such process") == len(others), "nothing of it was left when the next one began"
     holder.send_signal(signal.SIGCONT)
-    assert holder.wait(20) == {"killed": -9, "stopped": 124, "guard killed": 125}[how]
+    assert holder.wait(20) == {"killed": -9, "stopped": 124}.get(how, 125)
     assert not [each for each in (guard, *others) if alive(each)]
 
 
@@ -175,3 +204,11 @@ def descendants(pid: int) -> list[int]:
 
     found = eventually("all processes run", lambda: len(linux.descendants(pid)) >= 4 and linux.descendants(pid))
     return [*found]
+
+
+def test_command_does_not_begin_after_its_lock_has_ended() -> None:
+    """As when `zraft lock` was stopped just after it had got the lock. strace also shows a command that is killed at once."""
+    command = [sys.executable, "-S", GUARD, "0", "1", "3000", "sh", "-c", "echo began >&2"]
+    traced = ["strace", "-qq", "-e", "trace=clone"] if shutil.which("strace") else []
+    done = subprocess.run([*traced, *command], input="begin 7 1\n", capture_output=True, text=True, check=True)
+    assert (done.stdout, done.stderr) == ("lost", "")

@@ -1,6 +1,7 @@
 """``zraft lease``: leases of the key-value store, whose keys go with them."""
 
 import json
+import sys
 import time
 from typing import Annotated, Any
 
@@ -10,7 +11,7 @@ from zraft.cli.target import find_config
 from zraft.cli.txntext import lease_number
 from zraft.client.client import Client
 from zraft.client.leases import RENEWALS, LeaseView
-from zraft.errors import NotFound
+from zraft.errors import NotFound, Unavailable
 from zraft.machines.kv.commands import printable
 
 Number = Annotated[str, Argument(metavar="ID", help="What zraft lease grant printed.")]
@@ -54,17 +55,29 @@ def keep_alive(
 ) -> None:
     """Give a lease its full time again, until Ctrl-C.
 
-    Exit code 1: it has ended.
+    It goes on trying while no node answers, since a new leader gives each lease its full time. Exit code 1: it has ended.
     """
     with Client(find_config(config_file), timeout_s=timeout) as client:
-        while True:
-            view = client.leases.view(lease_number(number), renews=True)
-            if view is None:
-                raise _missing(number)
+        view = client.leases.view(lease_number(number), renews=True)
+        while view is not None:
             print(f"{view.left_s} s", flush=True)
             if once:
                 return
             time.sleep(view.ttl_s / RENEWALS)  # Nothing happens before that.
+            view = _renewed(client, view.number)
+    raise _missing(number)
+
+
+def _renewed(client: Client, number: int) -> LeaseView | None:
+    """Keep a lease alive as soon as a leader answers; say once that none does."""
+    has_said = False
+    while True:
+        try:
+            return client.leases.view(number, renews=True)
+        except Unavailable as error:
+            if not has_said:
+                print(f"zraft: note: trying again: {error}", file=sys.stderr)
+            has_said = True
 
 
 def show(number: Number, *, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:

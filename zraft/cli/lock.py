@@ -61,7 +61,7 @@ def lock(
     the lock can pass to another machine. This holds under the same conditions as for leader scripts: zraft help leader-scripts.
 
     Exit codes: that of CMD, or 128 and the number of the signal that ended it; 124 the lock was lost, or not free in time;
-    125 zraft failed; 126 CMD cannot be run; 127 CMD does not exist.
+    125 zraft failed; 126 CMD cannot be run; 127 CMD does not exist; 2 a mistake in these options or the configuration.
     """
     if not name:
         raise ConfigError("NAME: is empty; name what the lock is for")
@@ -207,8 +207,12 @@ def _run(guard: "_Guard", lease: Lease, token: int) -> int:
     """Run the command under its guard; return the exit code."""
     guard.begin(lease, token)
     while guard.process.poll() is None:
-        got = signal.sigwaitinfo(_awaited())
-        if got.si_signo != signal.SIGCHLD and got.si_code != _SI_KERNEL:
+        left_s = guard.overdue_in_s(lease)
+        got = signal.sigtimedwait(_awaited(), left_s) if left_s > 0 else None
+        if left_s <= 0:
+            guard.process.kill()  # It is stopped, or hangs. `exit_code` ends what it leaves behind.
+            guard.process.wait()
+        elif got is not None and got.si_signo in FORWARDED and got.si_code != _SI_KERNEL:
             guard.order(f"signal {got.si_signo}")
     lease.on_renewal = None
     return guard.exit_code()
@@ -242,6 +246,10 @@ class _Guard:
         lease.on_renewal = extend
         extend()
 
+    def overdue_in_s(self, lease: Lease) -> float:
+        """Return in how many seconds the guard has used half of its margin, unless the lease is kept alive."""
+        return (self._times.until_ms(lease) + self._times.margin_ms / 2 - linux.boot_ms()) / 1_000
+
     def dismiss(self) -> None:
         """End a guard that has not begun. One that has ends the command first, and then itself."""
         if not self._has_begun:
@@ -271,7 +279,7 @@ class _Guard:
             print(f"zraft: the lock was lost, so {program} was ended", file=sys.stderr)
             return LOST
         _end_orphans()
-        print(f"zraft: the guard of {program} was killed, so {program} was ended", file=sys.stderr)
+        print(f"zraft: the guard of {program} was killed or did not act, so {program} was ended", file=sys.stderr)
         return FAILED
 
 

@@ -88,6 +88,9 @@ class LockGuard:
         begin, self._rest = self._rest.split(b"\n", 1)
         _, os.environ["ZRAFT_FENCING_TOKEN"], until_ms = begin.decode().split(" ")
         self._until_ms = float(until_ms)
+        if linux.boot_ms() >= self._until_ms:  # This process was stopped meanwhile, or ``zraft lock`` was.
+            self._report("lost")
+            return
         self._failure, failure = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         self._pid = _start(self._command, failure, kept)
         os.close(failure)
@@ -105,8 +108,11 @@ class LockGuard:
                 elif descriptor == self._orders and not self._read_orders():
                     poll.unregister(self._orders)
             self._act(linux.boot_ms())
+        self._report(self._why or self._result)
+
+    def _report(self, line: str) -> None:
         with suppress(BrokenPipeError):  # ``zraft lock`` has gone.
-            os.write(self._reports, (self._why or self._result).encode("utf-8", "replace"))
+            os.write(self._reports, line.encode("utf-8", "replace"))
 
     def _due_ms(self) -> float:
         """Return when to act next, if nothing happens before."""
