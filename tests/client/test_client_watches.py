@@ -1,4 +1,4 @@
-"""A watch that is closed gets nothing more, also if its node has just told something."""
+"""What a watch keeps for its reader: nothing once it is closed, and never too much."""
 
 import threading
 from collections.abc import Callable
@@ -43,4 +43,14 @@ def test_change_that_comes_during_the_close_is_not_shown(monkeypatch: pytest.Mon
         watch.close()
     adding.join(10)
     assert watch.take(0) is None
+    watcher.close()
+
+
+def test_watch_pauses_after_few_long_values() -> None:
+    watcher = Watcher(lambda: None)
+    watch = watcher.watch(b"a", b"b", 1, previous=False)
+    watch.add([Change(KeyValue(b"a", bytes(1 << 20), 1, 1, 1), False, None)] * 16, 2)
+    for _ in range(9):
+        assert watch.is_full and watch.take(0)
+    assert not watch.is_full
     watcher.close()

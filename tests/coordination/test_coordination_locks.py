@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import os
 import threading
 from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack
@@ -11,8 +12,9 @@ from awaiting import eventually
 from cluster_rig import Clusters
 
 from zraft import AsyncClient, Client, DistDict
-from zraft.client.transactions import Compare, Put
-from zraft.errors import InvalidRequest, Unavailable
+from zraft.client.transactions import Compare, Delete, Put
+from zraft.errors import Compacted, InvalidRequest, Unavailable
+from zraft.linux import raise_file_limit
 from zraft.machines.kv.commands import CHANGES_MAX, Range
 
 pytestmark = pytest.mark.processes
@@ -488,3 +490,51 @@ def test_cancelled_tasks_leave_the_others_alone(app: Clusters, client: Client) -
                 await own.kv.put("here", b"", lease=lease)
 
     asyncio.run(asyncio.wait_for(program(), 60))
+
+
+def test_observer_sees_each_proclamation(client: Client) -> None:
+    election = client.election("chief")
+    election.campaign(b"0")
+    seen = election.observe()
+    assert next(seen) == b"0"
+    for value in (b"1", b"2"):
+        election.proclaim(value)
+    election.resign()
+    assert [next(seen) for _ in range(3)] == [b"1", b"2", None]
+
+
+def test_revision_that_is_longer_than_a_message(client: Client) -> None:
+    keys = [b"f/%02d" % n for n in range(18)]
+    for key in keys:
+        client.kv.put(key, bytes(1 << 20))
+    with client.kv.watch(prefix="f/", previous=True) as changes:
+        client.kv.transaction(then=[Delete("f/", prefix=True)])
+        client.kv.put("f/next", b"")
+        assert [changes.take(20).previous.key for _ in keys] == keys
+        assert changes.take(20).entry.key == b"f/next"
+    client.kv.compact(client.kv.put("f/next", b""))
+
+
+def test_idle_watch_survives_a_compaction(client: Client) -> None:
+    """Also if a second watch then replaces the query that has waited at the node."""
+    with client.kv.watch("idle") as idle:
+        client.kv.put("idle", b"0")
+        assert idle.take(20).entry.value == b"0"
+        last = max(client.kv.put("other", b"") for _ in range(50))
+        client.kv.compact(last)
+        client.kv.put("other", b"")  # So that followers know of the compaction too.
+        eventually("all nodes have applied it", lambda: len({s.last_applied for s in client.status().values()}) == 1)
+        with pytest.raises(Compacted):
+            client.kv.watch("other", start_revision=last - 1).take(20)
+        client.kv.put("idle", b"1")
+        assert idle.take(20).entry.value == b"1"
+
+
+def test_watch_in_a_program_with_many_open_files(client: Client) -> None:
+    raise_file_limit()
+    with ExitStack() as files:
+        for _ in range(1_024):
+            files.enter_context(open(os.devnull))
+        with client.kv.watch("a") as changes:
+            client.kv.put("a", b"1")
+            assert changes.take(20).entry.value == b"1"

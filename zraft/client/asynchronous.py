@@ -472,8 +472,9 @@ class AsyncElection(_AsyncCandidate):
         entry, revision = await in_thread(self._election.first)
         yield None if entry is None else entry.value
         async with AsyncWatch(functools.partial(self._election.changes, revision + 1)) as changes:
-            async for _ in changes:
-                before, (entry, _) = entry, await in_thread(self._election.first)
+            async for change in changes:
+                revision = max(revision, change.entry.mod_revision)
+                before, (entry, revision) = entry, await in_thread(self._election.first, revision)
                 if entry != before:
                     yield None if entry is None else entry.value
 

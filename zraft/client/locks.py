@@ -310,8 +310,8 @@ class Election(_Candidate):
         entry, revision = self.first()
         yield None if entry is None else entry.value
         with self.changes(revision + 1) as changes:
-            for _ in changes:
-                before, (entry, _) = entry, self.first()
+            for change in changes:
+                before, (entry, revision) = entry, self.first(max(revision, change.entry.mod_revision))
                 if entry != before:
                     yield None if entry is None else entry.value
 
@@ -319,8 +319,16 @@ class Election(_Candidate):
         """Return all changes of the line from a revision on."""
         return self._client.kv.watch(prefix=raw(self._name) + b"/", start_revision=revision)
 
-    def first(self) -> tuple[KeyValue | None, int]:
-        """Return the entry of the program that leads, and the store's revision; None if none does."""
+    def first(self, revision: int = 0) -> tuple[KeyValue | None, int]:
+        """Return the entry of the program that led at a revision, None if none did, and that revision.
+
+        For 0, and for a revision that is compacted, it is the present one.
+        """
         line = raw(self._name) + b"/"
-        found = self._client.kv.read(Range(line, end_of_prefix(line), limit=1, order=Field.CREATED))
-        return (found.entries[0] if found.entries else None), found.revision
+        try:
+            found = self._client.kv.read(Range(line, end_of_prefix(line), revision, limit=1, order=Field.CREATED))
+        except InvalidRequest:
+            if not revision:
+                raise
+            return self.first()
+        return (found.entries[0] if found.entries else None), revision or found.revision

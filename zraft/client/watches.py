@@ -285,28 +285,49 @@ class _Conversation:
         self._codec = Codec(cluster_id, f"watch-{os.getpid()}", new_boot_id())
         self._bell = bell
         self._number = 0
+        self._asked: dict[int, list[Watch]] = {}
+        """The watches of each query that is not answered yet."""
 
     def ask(self, watches: list[Watch], end: Callable[[Watch, int], None]) -> bool:
         """Ask for the next changes and pass them on; return False if another node should be asked."""
-        self._number += 1
         query = commands.Watch(
             min(watch.next for watch in watches),
             widened(merged([(watch.start, watch.end) for watch in watches])),
             any(watch.previous for watch in watches),
         )
-        if not self._send(self._codec.encode(Queries(self._number, CHANGES, [_encode(query)], From.STALE))):
+        parts: list[Change] = []
+        try:
+            while (news := self._news(query, watches, end, may_leave=not parts)) is not None and news.part:
+                parts += news.part
+                query = commands.WatchRest(news.next, query.ranges, query.previous, len(parts))
+        except (Unavailable, ProtocolError):
             return False
-        while (ready := self._wait(SILENCE_S)) or self._link.is_transferring():
+        if news is not None:
+            _pass_on(msgspec.structs.replace(news, changes=parts + news.changes), watches, end)
+        return True
+
+    def _news(
+        self, query: commands.Watch, watches: list[Watch], end: Callable[[Watch, int], None], *, may_leave: bool
+    ) -> News | None:
+        """Return the answer to a query; None if it `may_leave` the query for a new one, and the bell asks for that."""
+        self._number += 1
+        if not self._send(self._codec.encode(Queries(self._number, CHANGES, [_encode(query)], From.STALE))):
+            raise Unavailable("the node is not connected")
+        self._asked[self._number] = [*watches]
+        while (ready := self._wait(may_leave)) or self._link.is_transferring():
             if self._link.socket in ready:
-                reply = self._receive()
-                if reply is None or reply.id == self._number:
-                    return reply is not None and _pass_on(reply, watches, end)
+                reply: Reply = self._codec.decode(receive(self._link.socket), REPLY_KINDS).message
+                asked = self._asked.pop(reply.id, [])
+                if reply.id == self._number:
+                    return _read_news(reply)
+                # It says how far the watches of a replaced query have come. Without that, a compaction would end them.
+                _pass_on(_read_news(reply), asked, end)
             elif self._link.monitor in ready and self._link.take_reports():
-                return False
+                break
             elif self._bell in ready:
                 _hear(self._bell)
-                return True  # The next query takes the place of this one.
-        return False
+                return None
+        raise Unavailable("the node does not answer")
 
     def _send(self, frames: list[bytes]) -> bool:
         """Send a question once there is a connection; return False if the node stays silent instead."""
@@ -319,18 +340,11 @@ class _Conversation:
             return False
         return True
 
-    def _wait(self, timeout_s: float) -> dict[object, int]:
+    def _wait(self, hears_bell: bool) -> dict[object, int]:
         poller = zmq.Poller()
-        for source in (self._link.socket, self._link.monitor, self._bell):
+        for source in (self._link.socket, self._link.monitor, *[self._bell] * hears_bell):
             poller.register(source, zmq.POLLIN)
-        return dict(poller.poll(math.ceil(timeout_s * 1_000)))
-
-    def _receive(self) -> Reply | None:
-        try:
-            reply: Reply = self._codec.decode(receive(self._link.socket), REPLY_KINDS).message
-        except ProtocolError:
-            return None
-        return reply
+        return dict(poller.poll(math.ceil(SILENCE_S * 1_000)))
 
     def close(self) -> None:
         """Close the connection."""
@@ -344,20 +358,23 @@ def _hear(bell: int) -> None:
         os.eventfd_read(bell)
 
 
-def _pass_on(reply: Reply, watches: list[Watch], end: Callable[[Watch, int], None]) -> bool:
-    """Give an answer to all watches; return False if it is none."""
+def _read_news(reply: Reply) -> News:
     if reply.outcome != Outcome.DONE:
-        return False
+        raise Unavailable(reply.message)
     try:
         news: News = commands.decode_news(reply.result[0][1:])
-    except (msgspec.MsgspecError, TypeError, IndexError):
-        return False
+    except (msgspec.MsgspecError, TypeError, IndexError) as error:
+        raise ProtocolError(f"not an answer to a watch: {error}") from error
+    return news
+
+
+def _pass_on(news: News, watches: list[Watch], end: Callable[[Watch, int], None]) -> None:
+    """Give an answer to the watches for which it was asked."""
     for watch in watches:
         if watch.next < news.compacted:
             end(watch, news.compacted)
         elif not news.compacted:
             watch.add(news.changes, news.next)
-    return True
 
 
 def merged(ranges: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:

@@ -9,7 +9,7 @@ from math import inf
 import msgspec
 
 from zraft.machines.kv import changes
-from zraft.machines.kv.commands import UNKNOWN_QUERY, Watch, decode_watch
+from zraft.machines.kv.commands import UNKNOWN_QUERY, WatchRest, decode_watch
 from zraft.machines.state import Machines
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
@@ -27,7 +27,7 @@ class _Waiting(msgspec.Struct):
     """A query that waits."""
 
     request: int
-    query: Watch
+    query: WatchRest
     until: float
 
 

@@ -1,17 +1,19 @@
 """Finds the changes of some keys in the history of the store, for clients that watch them."""
 
 from bisect import bisect_right
-from itertools import islice
+from itertools import accumulate, islice
 
 import msgspec
 
 from zraft.machines.kv import commands
-from zraft.machines.kv.commands import PAGE_BYTES_MAX, KeyValue, Watch
+from zraft.machines.kv.commands import PAGE_BYTES_MAX, KeyValue, WatchRest
 from zraft.machines.kv.history import Change
 from zraft.machines.kv.keyspace import KeySpace
 
 REVISIONS_MAX = 10_000
 """How many revisions one answer looks at."""
+REVISION_BYTES_MAX = 14 << 20
+"""A longer revision comes in parts: after a page of other changes, it would not fit into a message."""
 
 
 class _Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -21,6 +23,11 @@ class _Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
     removed: bool
     previous: msgspec.Raw | None
 
+    @property
+    def size(self) -> int:
+        """Bytes of both entries."""
+        return len(self.entry) + len(self.previous or b"")
+
 
 class News(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A `commands.News` whose entries are already encoded."""
@@ -29,14 +36,15 @@ class News(msgspec.Struct, frozen=True, array_like=True, gc=False):
     next: int
     compacted: int
     term: int
+    part: list[_Change] = []
 
 
-def read(space: KeySpace, query: Watch, term: int) -> News:
+def read(space: KeySpace, query: WatchRest, term: int) -> News:
     """Return what is known now; `next` is after the store's revision if that is all."""
     history = space.history
     assert history is not None, "called below feature level 1"
     first = query.first or space.revision + 1
-    if first < min(history.first, space.revision + 1):
+    if first < min(max(history.first, history.compacted), space.revision + 1):
         return News([], first, max(history.first, history.compacted), term)
     starts = [start for start, _ in query.ranges]
     changes: list[_Change] = []
@@ -44,16 +52,27 @@ def read(space: KeySpace, query: Watch, term: int) -> News:
     for revision, changed in islice(history.changes(first), REVISIONS_MAX):
         if size >= PAGE_BYTES_MAX:
             break
-        first = revision + 1
+        found = []
         for change in changed:
             at = bisect_right(starts, change[0]) - 1
             if at >= 0 and (change[0] < query.ranges[at][1] or not query.ranges[at][1]):
-                changes.append(_change(change, revision, query.previous))
-                size += len(changes[-1].entry) + len(changes[-1].previous or b"")
+                found.append(_change(change, revision, query.previous))
+        if found := found[query.known :] if revision == query.first else found:
+            sizes = list(accumulate(each.size for each in found))
+            if sizes[-1] > REVISION_BYTES_MAX:
+                return News(
+                    changes, first, 0, term, [] if changes else found[: bisect_right(sizes, REVISION_BYTES_MAX)]
+                )
+            changes += found
+            size += sizes[-1]
+        first = revision + 1
     return News(changes, first, 0, term)
 
 
 def _change(change: Change, revision: int, wants_previous: bool) -> _Change:
     key, before, after = change
     shown = after if after is not None else commands.encode(KeyValue(key, b"", 0, revision, 0))
-    return _Change(msgspec.Raw(shown), after is None, msgspec.Raw(before) if wants_previous and before else None)
+    fits = len(shown) + len(before or b"") <= REVISION_BYTES_MAX
+    return _Change(
+        msgspec.Raw(shown), after is None, msgspec.Raw(before) if wants_previous and before and fits else None
+    )

@@ -371,6 +371,13 @@ class Watch(msgspec.Struct, frozen=True, array_like=True, gc=False, forbid_unkno
     """Return entries as they were before, too, as far as they are known."""
 
 
+class WatchRest(Watch, frozen=True):
+    """Asks for more of a revision after a `News.part`. It is no field of `Watch`, which version 0.2.0 would then refuse."""
+
+    known: _Number = 0
+    """How many changes of the first revision the client has."""
+
+
 SORT_KEYS: dict[Field, Callable[[KeyValue], int | bytes]] = {
     Field.KEY: attrgetter("key"),
     Field.VERSION: attrgetter("version"),
@@ -402,6 +409,8 @@ class News(msgspec.Struct, frozen=True, array_like=True, gc=False):
     compacted: int
     """The first revision that is still known, if the one asked for is not; otherwise 0."""
     term: int
+    part: list[Change] = []
+    """Instead of `changes`: some of those of revision `next`, which are too long for one answer. See `WatchRest`."""
 
 
 class Leases(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -435,7 +444,7 @@ decode_found = msgspec.msgpack.Decoder(Found).decode
 decode_transaction = msgspec.msgpack.Decoder(TransactionResult).decode
 decode_done = msgspec.msgpack.Decoder(Done).decode
 decode_keep_alive = msgspec.msgpack.Decoder(KeepAlive).decode
-decode_watch = msgspec.msgpack.Decoder(Watch).decode
+decode_watch = msgspec.msgpack.Decoder(WatchRest).decode
 decode_news = msgspec.msgpack.Decoder(News).decode
 decode_times = msgspec.msgpack.Decoder(list[int]).decode
 decode_leases = msgspec.msgpack.Decoder(Leases).decode
