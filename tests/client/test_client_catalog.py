@@ -154,7 +154,7 @@ def test_invalid_catalog_requests_are_not_sent(cluster: FakeCluster, connect: Co
         ("host must be", lambda: catalog.broker.register(1, "é", 1)),
         ("invalid catalog request", lambda: catalog.broker.register(1, "\udcff", 1)),
         ("names what changes", lambda: catalog.broker.change(1)),
-        ("the name of a topic is", lambda: catalog.topic.register("a b")),
+        ("the name of a topic is", lambda: catalog.topic.register("a\nb")),
         ("replicas names 1 more than once", lambda: catalog.partition.register("t", 0, [1, 1])),
         ("Expected `str`, got `int` - at `name`$", lambda: catalog.topic.register(5)),  # type: ignore[arg-type]
         ("invalid catalog request", lambda: catalog.topic.get("\udcff")),

@@ -10,6 +10,8 @@ import pytest
 ROOT = Path(__file__).parents[2]
 FIRST = "8131aa2"
 """Version 0.1.0; its data format is number 1."""
+SECOND = "11ccf7c"
+"""Version 0.2.0; its data format is number 2."""
 
 
 def unpack(commit: str, place: Path) -> Path:

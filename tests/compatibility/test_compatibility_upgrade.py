@@ -14,7 +14,7 @@ import pytest
 import yaml
 from awaiting import eventually
 from cluster_rig import Clusters, lent
-from released_versions import FIRST, ROOT, unpack
+from released_versions import FIRST, ROOT, SECOND, unpack
 
 from zraft import Client, config, errors
 from zraft.gateway import metrics
@@ -63,10 +63,10 @@ class Writer:
 
 
 @contextmanager
-def old_cluster(place: str) -> Iterator[tuple[Clusters, Path]]:
-    """Start a cluster of the first version, whose leader script notes its node; give it with the directory of its code."""
+def old_cluster(place: str, commit: str = FIRST) -> Iterator[tuple[Clusters, Path]]:
+    """Start a cluster of a released version, whose leader script notes its node; give it with the directory of its code."""
     with lent(place) as made:
-        code = unpack(FIRST, made.place / "code")
+        code = unpack(commit, made.place / "code")
         made.environment["PYTHONPATH"] = str(code)
         # A guard that is late by more than this ends its node; the tests may share the machine with others.
         made.environment["ZRAFT_HOOKS_KILL_MARGIN_MS"] = "5000"
@@ -141,8 +141,9 @@ def await_healthy(cluster: Clusters, node: str) -> None:
 
 @pytest.mark.processes
 @pytest.mark.timeout(400)
-def test_upgrade_node_by_node() -> None:
-    with old_cluster("zu") as (cluster, _):
+@pytest.mark.parametrize(("commit", "last_words"), [(FIRST, "requires-zraft-0.2"), (SECOND, "has feature level 2")])
+def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
+    with old_cluster("zu", commit) as (cluster, _):
         cluster.run("cluster", "down")
         config = cluster.directory / "cluster.yaml"
         processes: dict[str, subprocess.Popen[bytes]] = {}
@@ -160,7 +161,9 @@ def test_upgrade_node_by_node() -> None:
             await_healthy(cluster, node)
         writer = Writer(config)
         writer.goes_on()
-        for node in (*NODES, *NODES):  # To the new version, and once more, as a later restart.
+        for upgraded, node in enumerate((*NODES, *NODES)):  # To the new version, and once more, as a later restart.
+            if upgraded == 2:
+                check_last_node_is_named(cluster, config)
             processes[node].terminate()
             assert processes[node].wait(30) == 0
             writer.goes_on()
@@ -169,15 +172,23 @@ def test_upgrade_node_by_node() -> None:
             writer.goes_on()
         writer.finish()
         check_new_features(cluster, config)
-        check_older_version(cluster, processes["n3"])
+        check_older_version(cluster, processes["n3"], last_words)
         for node in ("n1", "n2"):
             processes[node].terminate()
         assert [processes[node].wait(30) for node in ("n1", "n2")] == [0, 0]
 
 
+def check_last_node_is_named(cluster: Clusters, config: Path) -> None:
+    eventually("n1 leads", lambda: cluster.run("leader", "--transfer", "n1", code=None, **NEW).returncode == 0)
+    with Client(config, timeout_s=30) as client, pytest.raises(errors.InvalidRequest, match="need zraft 0.3 .*n3$"):
+        client.catalog.topic.register("too early")
+
+
 def check_new_features(cluster: Clusters, config: Path) -> None:
     """Use what the first version does not have: all nodes know it now."""
     with Client(config, timeout_s=30) as client:
+        client.catalog.topic.register("Topic Name -1")
+        assert [topic.name for topic in client.catalog.topic.list()] == ["Topic Name -1"], "refused, also in a replay"
         before = client.kv.list("written/0")
         with client.lock("job") as lock:
             assert lock.token > before[0].mod_revision, "the numbers of the store go on"
@@ -187,8 +198,8 @@ def check_new_features(cluster: Clusters, config: Path) -> None:
         )
 
 
-def check_older_version(cluster: Clusters, node: subprocess.Popen[bytes]) -> None:
-    """Start the first version on data of the new one, and let one join: neither takes part, and both cases are explained."""
+def check_older_version(cluster: Clusters, node: subprocess.Popen[bytes], last_words: str) -> None:
+    """Start the older version on data of the new one, and let one join: neither takes part, and both cases are explained."""
     node.terminate()
     assert node.wait(30) == 0
     code = cluster.environment | {"PYTHONPATH": str(cluster.place / "code")}
@@ -203,7 +214,7 @@ def check_older_version(cluster: Clusters, node: subprocess.Popen[bytes]) -> Non
         timeout=60,
         check=False,
     )
-    assert stopped.returncode and "requires-zraft-0.2" in stopped.stderr
+    assert stopped.returncode and last_words in stopped.stderr
     joining = cluster.place / "joining.yaml"
     own = {name: f"ipc://{cluster.place}/n4.{name}" for name in ("peer", "client", "events")}
     known = config_text(config, own)

@@ -113,7 +113,7 @@ def test_topic_is_shown_with_the_name_that_was_sent(gateway: Gateway, name: str)
 def test_too_long_topic_name_is_refused_clearly(gateway: Gateway) -> None:
     """Other characters than letters and digits take the room of several."""
     assert "at most 249" in answered(gateway.post("/register_topic/", {"name": 250 * "a"}), 422)["message"]
-    assert "is too long" in answered(gateway.post("/register_topic/", {"name": 100 * " "}), 400)["message"]
+    assert "is too long" in answered(gateway.post("/register_topic/", {"name": 125 * "é"}), 400)["message"]
 
 
 def test_other_methods_are_refused_with_the_allowed_ones(gateway: Gateway) -> None:
@@ -251,3 +251,11 @@ def test_half_a_character_is_refused(gateway: Gateway, path: str, body: str) -> 
 def test_rule_of_the_catalog_is_told(gateway: Gateway) -> None:
     body = {"brokerId": next(numbers), "brokerHost": "two words", "brokerPort": 1}
     assert "host must be" in answered(gateway.post("/register_broker/", body), 400)["message"]
+
+
+def test_topic_has_one_name_for_gateway_and_shell(gateway: Gateway) -> None:
+    """A topic that version 0.2.0 has stored under an encoded name is still found."""
+    for stored, sent in (("in the shell", "in the shell"), ("sent--of_20old", "of old")):
+        uuid = gateway.clusters.run("catalog", "topic", "register", "--name", stored).stdout.strip()
+        assert answered(gateway.post("/register_topic/", {"name": sent})) == uuid
+        assert answered(gateway.get(f"/get_topic/{sent.replace(' ', '%20')}")) == {"name": sent, "topicUUID": uuid}

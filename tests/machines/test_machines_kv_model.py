@@ -38,7 +38,7 @@ from zraft.machines.kv.commands import (
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied
 
-AT = Applied(7, 3, 0, 1, "n1", None)
+AT = Applied(7, 3, 0, 1, "n1", None, 2)
 OWN = Applied(7, 3, 0, 0, "n1", None)
 KEYS = st.sampled_from([b"\x00", b"a", b"a\x00", b"aa", b"ab", b"b", b"\xff"])
 ENDS = st.none() | st.just(b"") | KEYS

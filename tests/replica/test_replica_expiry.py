@@ -21,7 +21,7 @@ LEASE = 0x1234
 @pytest.fixture
 def cluster() -> VirtualCluster:
     made = VirtualCluster().start()
-    made.until(lambda: levels(made) == [1, 1, 1], "all nodes have level 1")
+    made.until(lambda: levels(made) == [2, 2, 2], "all nodes have level 2")
     return made
 
 

@@ -26,13 +26,13 @@ from zraft.wire.requests import Batch, Commands, Joining, MembershipChange, Outc
 PUT = Transaction([], [Write(b"a", b"1")], [])
 
 
-def pretend_older(node: VirtualNode) -> None:
-    """Let a node say that it knows level 0 only, until it starts again."""
+def pretend_older(node: VirtualNode, level: int = 0) -> None:
+    """Let a node say that it knows no higher level, until it starts again."""
     encode_message = node.codec.encode
 
     def encode_older(message: Any, batch: bytes | None = None) -> list[bytes]:
         if isinstance(message, HeartbeatResponse):
-            message = msgspec.structs.replace(message, feature_level=0)
+            message = msgspec.structs.replace(message, feature_level=level)
         return encode_message(message, batch)
 
     node.codec.encode = encode_older  # type: ignore[method-assign]
@@ -62,7 +62,7 @@ def test_level_rises_once_all_members_know_it() -> None:
         cluster.run(3_000)
         cluster[id].start()
         cluster.settled()
-    cluster.until(lambda: levels(cluster) == [1, 1, 1], "all nodes have level 1")
+    cluster.until(lambda: levels(cluster) == [2, 2, 2], "all nodes have level 2")
     leader = cluster.settled()
     (answer,) = cluster.call(leader, Commands(0), cluster.batch(session, PUT)).result
     assert (decode_transaction(answer[1:]).succeeded, decode_transaction(answer[1:]).revision) == (True, 2)
@@ -71,7 +71,7 @@ def test_level_rises_once_all_members_know_it() -> None:
 def test_new_cluster_begins_at_revision_1() -> None:
     """So its first change has revision 2, as in etcd."""
     cluster = VirtualCluster().start()
-    cluster.until(lambda: levels(cluster) == [1, 1, 1], "all nodes have level 1")
+    cluster.until(lambda: levels(cluster) == [2, 2, 2], "all nodes have level 2")
     leader = cluster.settled()
     (answer,) = cluster.answered(cluster.read(leader, Range(b"a"))).result
     assert decode_found(answer[1:]).revision == 1
@@ -80,7 +80,7 @@ def test_new_cluster_begins_at_revision_1() -> None:
 
 def test_older_node_that_joins_gets_no_entries() -> None:
     cluster = VirtualCluster(spares=1).start()
-    cluster.until(lambda: levels(cluster)[:3] == [1, 1, 1], "all members have level 1")
+    cluster.until(lambda: levels(cluster)[:3] == [2, 2, 2], "all members have level 2")
     pretend_older(cluster["n4"])
     leader = cluster.settled()
     cluster.ask(leader, MembershipChange(0, add=(Joining("n4", at("n4")),)))
@@ -89,19 +89,19 @@ def test_older_node_that_joins_gets_no_entries() -> None:
     assert found(listed(cluster), "n4").too_old
     cluster["n4"].kill()
     cluster["n4"].start()
-    cluster.until(lambda: levels(cluster) == [1] * 4, "n4 has caught up")
+    cluster.until(lambda: levels(cluster) == [2] * 4, "n4 has caught up")
     assert not found(listed(cluster), "n4").too_old
 
 
 def test_level_is_in_snapshots_only_once_it_was_raised() -> None:
     cluster = VirtualCluster().start()
-    cluster.until(lambda: levels(cluster) == [1, 1, 1], "all nodes have level 1")
+    cluster.until(lambda: levels(cluster) == [2, 2, 2], "all nodes have level 2")
     node = cluster.settled()
     before = Machines({"kv": type(node.machines.store)()})
     assert b"requires-zraft" not in b"".join(before.snapshot())
     chunks = list(node.machines.snapshot())
     before.restore(chunks)
-    assert (before.feature_level, list(before.snapshot())) == (1, chunks)
+    assert (before.feature_level, list(before.snapshot())) == (2, chunks)
 
 
 def test_newer_level_stops_a_node_with_its_cure(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -118,3 +118,16 @@ def test_newer_level_stops_a_node_with_its_cure(monkeypatch: pytest.MonkeyPatch)
             act()
     with pytest.raises(StorageError, match="not a feature level"):
         featurelevel.read(b"\xa1x")
+
+
+def test_level_rises_as_far_as_all_members_know() -> None:
+    cluster = VirtualCluster()
+    for node in cluster.nodes.values():
+        node.start()
+        pretend_older(node, 1)
+    cluster.until(lambda: levels(cluster) == [1, 1, 1], "all nodes have level 1")
+    leader = cluster.settled()
+    (answer,) = cluster.call(leader, Commands(0), cluster.batch(cluster.open_session(leader), PUT)).result
+    assert decode_transaction(answer[1:]).succeeded
+    cluster.run(3_000)
+    assert levels(cluster) == [1, 1, 1]

@@ -8,7 +8,7 @@ from zraft.machines.kv.commands import Get, List, encode
 from zraft.raft.messages import Heartbeat
 from zraft.raft.types import Role
 from zraft.replica import pending
-from zraft.wire.requests import From, Outcome, Queries
+from zraft.wire.requests import Answer, From, Outcome, Queries
 
 
 def test_read_sees_acknowledged_writes(cluster: VirtualCluster, leader: VirtualNode, session: int) -> None:
@@ -134,3 +134,11 @@ def test_read_in_turn_of_lost_leadership_goes_to_new_leader(cluster: VirtualClus
     assert cluster.answered(asked).outcome == Outcome.DONE
     assert cluster.answered(waits).outcome == Outcome.REFUSED
     assert leader.replica.pending.count == 0
+
+
+def test_slow_queries_of_one_request_are_deferred(cluster: VirtualCluster, leader: VirtualNode) -> None:
+    ticks = iter(range(0, 1_000_000, pending.ANSWERING_MS_MAX // 2))
+    answer_reads = leader.replica.pending.answer_reads
+    leader.replica.pending.answer_reads = lambda _: answer_reads(lambda: next(ticks))  # type: ignore[method-assign]
+    reply = cluster.call(leader, Queries(0, "kv", [encode(List(b""))] * 5))
+    assert [answer[0] for answer in reply.result] == [Answer.DONE] * 2 + [Answer.DEFERRED] * 3

@@ -28,7 +28,7 @@ ALL = [(b"", b"")]
 @pytest.fixture
 def cluster() -> VirtualCluster:
     made = VirtualCluster().start()
-    made.until(lambda: levels(made) == [1, 1, 1], "all nodes have level 1")
+    made.until(lambda: levels(made) == [2, 2, 2], "all nodes have level 2")
     made.settled()
     return made
 

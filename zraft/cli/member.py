@@ -266,7 +266,7 @@ def _line(member: Member, known: Members) -> Line:
     notes = [f"replaces {member.replaces}"] if member.replaces else []
     notes += [f"to promote: zraft member promote {member.node}"] if member.promote == "manual" else []
     notes += [f"has lost its data: zraft member replace {member.node}"] if member.lost_data else []
-    notes += ["its zraft is too old for this cluster: install 0.2 or later"] if member.too_old else []
+    notes += ["its zraft is too old for this cluster: install that of the others"] if member.too_old else []
     is_known = member.match_index or member.answers or member.lost_data
     cells = (
         member.node,

@@ -193,8 +193,16 @@ async def delete_broker(backend: Cluster, broker_id: BrokerName) -> Response:
 async def register_topic(backend: Cluster, topic: TopicRequest) -> str:
     """Register a topic, and return its uuid; if the name exists, return the uuid of that topic."""
     name = stored(topic.name)
+    if await _catalog_name(backend, topic.name) != name:
+        try:
+            return (await backend.result(backend.client.catalog.topic.submit_register(topic.name))).uuid
+        except InvalidRequest as refusal:
+            if not str(refusal).startswith(commands.NOT_A_SIMPLE_NAME):
+                raise
     if len(name) > commands.NAME_CHARS_MAX:
-        raise InvalidRequest("the name is too long; each character but A-Z a-z 0-9 . - takes the room of several")
+        raise InvalidRequest(
+            f"the name is too long; there is room for {commands.NAME_CHARS_MAX} of A-Z a-z 0-9 . -, and for fewer of other characters"
+        )
     return (await backend.result(backend.client.catalog.topic.submit_register(name))).uuid
 
 
@@ -230,12 +238,20 @@ async def _topic(backend: Backend, name: str) -> Topic:
     """Return the topic with this uuid; or else with this name, since a name can look like a uuid."""
     topics = backend.client.catalog.topic
     found = await backend.result(topics.submit_get(name)) if commands.is_uuid(name) else None
-    return found or await _found(backend, topics.submit_get(stored(name)), Topic)
+    return found or await _found(backend, topics.submit_get(await _catalog_name(backend, name)), Topic)
 
 
-def _topic_key(name: str) -> str:
+async def _catalog_name(backend: Backend, name: str) -> str:
+    """Return the name that a topic has in the catalog, or would get there; see `topicnames`."""
+    encoded = stored(name)
+    if commands.is_simple_name(name) or not commands.is_name(name):
+        return encoded
+    return encoded if await backend.result(backend.client.catalog.topic.submit_get(encoded)) else name
+
+
+async def _topic_key(backend: Backend, name: str) -> str:
     """Return how the catalog names a topic that a request names by uuid or name."""
-    return name if commands.is_uuid(name) else stored(name)
+    return name if commands.is_uuid(name) else await _catalog_name(backend, name)
 
 
 # -- partitions --------------------------------------------------------------------------------------------------------
@@ -252,7 +268,7 @@ async def register_partition(backend: Cluster, partition: PartitionRequest) -> s
     ]
     leader = None if partition.leader is None else await _broker_id(backend, partition.leader)
     future = backend.client.catalog.partition.submit_register(
-        _topic_key(partition.topicUUID),
+        await _topic_key(backend, partition.topicUUID),
         partition.partitionId,
         replicas or (),
         isr=isr,
@@ -277,7 +293,7 @@ async def list_partitions(
     """List all partitions, those of a topic, or show one."""
     if partition_id is not None:
         return await show_partition(backend, partition_id, topicUUID)
-    topic = None if topicUUID is None else _topic_key(topicUUID)
+    topic = None if topicUUID is None else await _topic_key(backend, topicUUID)
     return _answer([form(each) for each in await backend.result(backend.client.catalog.partition.submit_list(topic))])
 
 
@@ -300,7 +316,7 @@ async def _partition(backend: Backend, number: int, topic: str | None) -> Partit
     """Return the only partition with this number, or that of a topic."""
     partitions = backend.client.catalog.partition
     if topic is not None:
-        record = await _found(backend, partitions.submit_get((_topic_key(topic), number)), Partition)
+        record = await _found(backend, partitions.submit_get((await _topic_key(backend, topic), number)), Partition)
         return record
     found = [each for each in await backend.result(partitions.submit_list()) if each.partition_id == number]
     if len(found) > 1:

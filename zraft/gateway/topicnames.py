@@ -1,6 +1,8 @@
-"""Stores topic names that the catalog does not accept, such as ``Topic Name -1``, in permitted characters.
+"""Stores topic names that the catalog does not accept in permitted characters.
 
-A name that the catalog accepts is stored as it is. Any other name is stored as `_MARK`, followed by the name with `_20` in place of a space,
+Below feature level 2, that is also ``Topic Name -1``. A topic that was registered then keeps its encoded name.
+
+A name that every catalog accepts is stored as it is. Any other name is stored as `_MARK`, followed by the name with `_20` in place of a space,
 and so on for each byte in UTF-8 that is neither a letter, a digit, a dot nor a hyphen.
 
 A name that already has this form, and so would be taken for another name, is encoded once more. So no two names are stored alike.
@@ -8,10 +10,9 @@ A name that already has this form, and so would be taken for another name, is en
 
 import re
 
-from zraft.machines.catalog.commands import NAME_CHARS_MAX, is_uuid
+from zraft.machines.catalog.commands import is_simple_name, is_uuid
 
 _MARK = "sent--"
-_ACCEPTED = re.compile(r"[A-Za-z0-9._-]+")
 _ENCODED = re.compile(rf"{_MARK}((?:[A-Za-z0-9.-]|_[0-9A-F]{{2}})*)")
 _OUTSIDE_COMMANDS = re.compile(rf"(?<!--topic ){_ENCODED.pattern}")
 _BYTE = re.compile(r"_([0-9A-F]{2})")
@@ -58,10 +59,5 @@ def _decoded(name: str) -> str | None:
 
 
 def _is_accepted(name: str) -> bool:
-    """Return whether the catalog accepts the name as it is."""
-    return (
-        len(name) <= NAME_CHARS_MAX
-        and _ACCEPTED.fullmatch(name) is not None
-        and name not in (".", "..")
-        and not is_uuid(name)
-    )
+    """Return whether every catalog accepts the name as it is."""
+    return is_simple_name(name) and not is_uuid(name)

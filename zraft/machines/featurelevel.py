@@ -7,8 +7,18 @@ the level of the cluster by a command in the log. From there on, all nodes use t
 
 The level is checked where a command is applied, not where it is proposed: an older leader lets anything into the log.
 
-The command is for a machine that older versions do not have, so they stop when they find it, and say so. Its name tells
-their users what to install. It is in a snapshot only above level 0, for the same reason.
+The command is for a machine that version 0.1.0 does not have, so it stops when it finds it, and says so. It is in a
+snapshot only above level 0, for the same reason. Later versions stop at a level that they do not know.
+
+=====  =======  ===========  ===========================================================================
+level  version  data format  what begins with it
+=====  =======  ===========  ===========================================================================
+0      0.1.0    1
+1      0.2.0    2            history, transactions and leases in the key-value store; `Membership.http`
+2      0.3.0    3            limits for a transaction as a whole; any printable text as a topic's name
+=====  =======  ===========  ===========================================================================
+
+A log is replayed at the levels at which it was written. So the rules of each level stay, with the texts of their refusals.
 """
 
 import msgspec
@@ -18,6 +28,8 @@ from zraft.raft.types import FEATURE_LEVEL
 
 MACHINE = "requires-zraft-0.2"
 """The name under which the command is in the log, and the level in a snapshot."""
+WHOLE_TRANSACTIONS = TOPIC_TEXTS = 2
+"""The level at which each of these begins."""
 encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(int).decode
 

@@ -63,6 +63,8 @@ class Applied(msgspec.Struct, frozen=True, gc=False):
     """The leader of `term`."""
     membership: Membership | None
     """The membership as of the entries before this one; None before the first membership entry."""
+    feature_level: int = 0
+    """What all nodes know, for the built-in machines; see `featurelevel`."""
 
 
 class StateMachine(Protocol):

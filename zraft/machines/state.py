@@ -177,7 +177,9 @@ class Machines:
         return _NOTHING
 
     def _at(self, entry: Entry, session: int) -> Applied:
-        return Applied(entry.index, entry.term, entry.time_ms, session, self.leader, self.membership)
+        return Applied(
+            entry.index, entry.term, entry.time_ms, session, self.leader, self.membership, self.feature_level
+        )
 
     def _apply_command(self, entry: Entry, batch: Batch | None) -> Result:
         if batch is None:
@@ -327,15 +329,17 @@ class Machines:
             return self._report_failure(machine, error)
         return answer if len(answer) <= ANSWERS_BYTES_MAX else self._replace_long_answer(machine, len(answer))
 
-    def query_all(self, machine: str, queries: list[bytes]) -> Result:
-        """Answer the queries of one request in order; defer those after `REPLY_BYTES_MAX`, but never the first."""
+    def query_all(self, machine: str, queries: list[bytes], is_late: Callable[[], bool] = lambda: False) -> Result:
+        """Answer the queries of one request in order, at least one; defer the rest after `REPLY_BYTES_MAX`, or once `is_late`."""
         answers: list[bytes] = []
         size = 0
         for query in queries:
-            answer = self.query(machine, query) if size < REPLY_BYTES_MAX else _DEFERRED
+            if size >= REPLY_BYTES_MAX or (answers and is_late()):
+                break
+            answer = self.query(machine, query)
             size += len(answer)
             answers.append(answer)
-        return Result(Outcome.DONE, answers)
+        return Result(Outcome.DONE, answers + [_DEFERRED] * (len(queries) - len(answers)))
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the whole state as of this call, in pieces of at most 256 KiB; equal on all nodes at one index."""
@@ -383,7 +387,7 @@ class Machines:
         self.leader, self.membership = None, membership
         if not keeps_sessions:
             self.sessions.restore((), self.sessions.ttl_ms, self.sessions.count_max)
-        at = Applied(last.index, last.term, self.time_ms, 0, None, membership)
+        at = Applied(last.index, last.term, self.time_ms, 0, None, membership, self.feature_level)
         for observer in self._observers:
             observer.membership_changed(membership, at)
         for _, machine in sorted(self._machines.items()):

@@ -15,11 +15,8 @@ NodeId = str
 """A node's name: 1 to 64 of ``A-Z a-z 0-9 . _ -``."""
 
 
-FEATURE_LEVEL = 1
-"""Rises with each change of the replicated state that older versions do not understand; see `machines.featurelevel`.
-
-Level 1 is history, transactions and leases of the key-value store, and `Membership.http`.
-"""
+FEATURE_LEVEL = 2
+"""Rises with each change of the replicated state that older versions do not understand; see `machines.featurelevel`."""
 
 
 class EntryId(NamedTuple):

@@ -5,6 +5,7 @@ from math import inf
 import msgspec
 
 from zraft.machines import featurelevel
+from zraft.machines.catalog.commands import NOT_A_SIMPLE_NAME
 from zraft.machines.kv.commands import UNKNOWN_COMMAND, UNKNOWN_QUERY
 from zraft.machines.state import OWN_SESSION, Machines, Result
 from zraft.raft.core import Raft
@@ -14,11 +15,19 @@ from zraft.wire.requests import Answer, Batch, Outcome
 
 _encode = msgspec.msgpack.Encoder().encode
 AGREEING = "the nodes have not agreed yet on what they all know"
-_UNKNOWN = {bytes([Answer.INVALID]) + text.encode() for text in (UNKNOWN_COMMAND, UNKNOWN_QUERY)}
+_NEEDS = {
+    bytes([Answer.INVALID]) + refusal.encode(): (level, words)
+    for refusal, level, words in (
+        (UNKNOWN_COMMAND, 1, ", or one that needs zraft 0.2"),
+        (UNKNOWN_QUERY, 1, ", or one that needs zraft 0.2"),
+        (NOT_A_SIMPLE_NAME, featurelevel.TOPIC_TEXTS, "; other names need zraft 0.3"),
+    )
+}
+"""The answers that a higher level may change: that level, and the words that say so."""
 
 
 class LevelRaiser:
-    """Proposes the newest feature level as leader, and explains what is refused until then.
+    """Proposes higher feature levels as leader, and explains what is refused until then.
 
     Parameters
     ----------
@@ -45,26 +54,29 @@ class LevelRaiser:
         return self._machines.feature_level >= FEATURE_LEVEL
 
     def is_open(self, now: float) -> bool:
-        """Return whether the level may rise in a moment: the members have not all said yet what they know.
+        """Return whether the level may rise above 0 in a moment: the members have not all said yet what they know.
 
         Commands should wait for that, or a new cluster would refuse the first ones. But a member that is down must not
         hold them up for longer than an election timeout.
         """
         role = self._raft.role
-        if self.is_done or not isinstance(role, Leader):
+        if self._machines.feature_level or not isinstance(role, Leader):
             return False
         if self._term != self._raft.term:
             self._term, self._led_from = self._raft.term, now
-        known = (role.progress[peer].feature_level for peer in self._raft.peers)
-        is_old = any(level is not None and level < FEATURE_LEVEL for level in known)
+        is_old = any(role.progress[peer].is_too_old(1) for peer in self._raft.peers)
         return not is_old and now < self._led_from + self._raft.settings.election_timeout_upper_ms
 
     def propose(self, now: float) -> None:
-        """Propose the newest level, if this node leads and all members know it."""
+        """Propose the newest level that all members know, if this node leads."""
         raft = self._raft
-        if not raft.is_established or self._proposed > raft.log.last_applied or self._lagging():
+        if not raft.is_established or self._proposed > raft.log.last_applied:
             return
-        data = _encode(Batch(OWN_SESSION, 0, featurelevel.MACHINE, [featurelevel.encode(FEATURE_LEVEL)]))
+        higher = range(FEATURE_LEVEL, self._machines.feature_level, -1)
+        level = next((each for each in higher if not self._lagging(each)), None)
+        if level is None:
+            return
+        data = _encode(Batch(OWN_SESSION, 0, featurelevel.MACHINE, [featurelevel.encode(level)]))
         id = raft.propose(EntryKind.COMMAND, data, now)
         self._proposed = 0 if id is None else id.index
 
@@ -79,22 +91,22 @@ class LevelRaiser:
 
         The replicated state cannot have it in its answers: an older node gives another one.
         """
-        if not isinstance(result.value, list) or not any(answer in _UNKNOWN for answer in result.value):
+        if not isinstance(result.value, list) or not any(answer in _NEEDS for answer in result.value):
             return result
         if self.is_open(now):
             return Result(Outcome.REFUSED, message=AGREEING)
-        answers = [answer + self._reason().encode() if answer in _UNKNOWN else answer for answer in result.value]
+        answers = [
+            answer + self._reason(*_NEEDS[answer]).encode() if answer in _NEEDS else answer for answer in result.value
+        ]
         return Result(result.outcome, answers, result.message)
 
-    def _reason(self) -> str:
-        lagging = self._lagging() if isinstance(self._raft.role, Leader) else []
+    def _reason(self, level: int, words: str) -> str:
+        lagging = self._lagging(level) if isinstance(self._raft.role, Leader) else []
         names = ", ".join(lagging) or "zraft status shows which"
-        return (
-            f", or one that needs zraft 0.2 or later on all nodes; some run an older version, or do not answer: {names}"
-        )
+        return f"{words} or later on all nodes; some run an older version, or do not answer: {names}"
 
-    def _lagging(self) -> list[str]:
-        """Return the members that do not know the newest level, as far as this leader has heard."""
+    def _lagging(self, level: int) -> list[str]:
+        """Return the members that do not know a level, as far as this leader has heard."""
         role = self._raft.role
         assert isinstance(role, Leader), "only a leader hears of levels"
-        return [peer for peer in self._raft.peers if (role.progress[peer].feature_level or 0) < FEATURE_LEVEL]
+        return [peer for peer in self._raft.peers if (role.progress[peer].feature_level or 0) < level]

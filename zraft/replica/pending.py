@@ -244,7 +244,7 @@ class PendingRequests:
             if request.machine == LEASE_TIMES:
                 result = self.expiry.answer(request.queries, now_ms())
             else:
-                result = self._machines.query_all(request.machine, request.queries)
+                result = self._machines.query_all(request.machine, request.queries, lambda: now_ms() > until)
             if not self.levels.is_done:
                 result = self.levels.explained(result, now_ms())
             self._network.reply(

@@ -28,7 +28,7 @@ def _topic() -> None:
 @app.command()
 def register(
     *,
-    name: Annotated[str, typer.Option(metavar="NAME", help="1 to 249 characters of A-Z a-z 0-9 . _ -")],
+    name: Annotated[str, typer.Option(metavar="NAME", help="Printable text of 1 to 249 bytes.")],
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
     as_json: AsJson = False,

@@ -35,7 +35,9 @@ ID_MAX = (1 << 31) - 1
 PRODUCER_ID_MAX = (1 << 63) - 1
 PORT_MAX = (1 << 16) - 1
 NAME_CHARS_MAX = 249
-"""Characters in the name of a topic; the same limit and the same characters as in Kafka."""
+"""Bytes in the name of a topic, as UTF-8; the same limit as in Kafka."""
+NOT_A_SIMPLE_NAME = f"the name of a topic is 1 to {NAME_CHARS_MAX} of A-Z a-z 0-9 . _ -, and neither . nor .."
+"""The refusal of other names below feature level 2."""
 HOST_CHARS_MAX = 255
 WORD_CHARS_MAX = 64
 """Characters in a security protocol or a status."""
@@ -327,8 +329,8 @@ _WORD = re.compile(r"[!-~]+")
 _UNSHOWABLE = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
 
 
-def check(command: Command) -> None:
-    """Raise InvalidRequest if no catalog would accept `command`."""
+def check(command: Command, *, only_simple_names: bool = False) -> None:
+    """Raise InvalidRequest if no catalog would accept `command`; below feature level 2 there are `only_simple_names`."""
     match command:
         case RegisterBroker():
             _check_number("broker_id", command.broker_id, 0, ID_MAX)
@@ -337,7 +339,7 @@ def check(command: Command) -> None:
             _check_gives_something(command)
             _check_registration(command)
         case RegisterTopic() | ChangeTopic():
-            _check_name(command.name)
+            _check_name(command.name, only_simple_names)
         case RegisterPartition():
             _check_number("partition_id", command.partition_id, 0, ID_MAX)
             _check_lists(command)
@@ -390,9 +392,23 @@ def _check_gives_something(change: ChangeBroker | ChangePartition) -> None:
         raise InvalidRequest(f"a change of {describe_key(change.key)} names what changes: {', '.join(names)}")
 
 
-def _check_name(name: str) -> None:
-    if not 0 < len(name) <= NAME_CHARS_MAX or not _NAME.fullmatch(name) or name in (".", ".."):
-        raise InvalidRequest(f"the name of a topic is 1 to {NAME_CHARS_MAX} of A-Z a-z 0-9 . _ -, and neither . nor ..")
+def is_name(text: str) -> bool:
+    """Return whether a topic can have this name, unless it looks like a uuid. `str.isprintable` differs between Pythons."""
+    return not _UNSHOWABLE.search(text) and 0 < len(text.encode()) <= NAME_CHARS_MAX and text not in (".", "..")
+
+
+def is_simple_name(text: str) -> bool:
+    """Return whether a topic can have this name at every feature level, unless it looks like a uuid."""
+    return is_name(text) and _NAME.fullmatch(text) is not None
+
+
+def _check_name(name: str, only_simple: bool) -> None:
+    if only_simple and not is_simple_name(name):
+        raise InvalidRequest(NOT_A_SIMPLE_NAME)
+    if not is_name(name):
+        raise InvalidRequest(
+            f"the name of a topic is 1 to {NAME_CHARS_MAX} bytes of printable text, and neither . nor .."
+        )
     if is_uuid(name):
         raise InvalidRequest("the name of a topic must not look like a uuid: get and delete could not tell them apart")
 

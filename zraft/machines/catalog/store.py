@@ -1,6 +1,7 @@
 """The state machine ``catalog``: brokers, topics, partitions and producers, with checks of their references."""
 
 import hashlib
+import shlex
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
@@ -45,6 +46,7 @@ from zraft.machines.catalog.records import (
     RegistrationChange,
     Topic,
 )
+from zraft.machines.featurelevel import TOPIC_TEXTS
 from zraft.machines.machine import Applied
 from zraft.raft.types import Ballot, Membership
 
@@ -98,7 +100,7 @@ class Catalog:
             decoded = commands.decode_command(command)
         except (msgspec.MsgspecError, ValueError) as error:
             raise InvalidRequest("not a command of catalog") from error
-        check(decoded)
+        check(decoded, only_simple_names=at.feature_level < TOPIC_TEXTS)
         return _encode(self._verbs[type(decoded)](decoded, at))
 
     # Registering returns the existing record with the key, or a new one.
@@ -259,7 +261,9 @@ class Catalog:
         counts, lists = [], []
         if partitions:
             counts.append(f"{partitions:,} partition{'s' if partitions > 1 else ''}")
-            flag = f"--topic {record.name}" if type(record) is Topic else f"--broker-id {_broker_id(record)}"
+            flag = (
+                f"--topic {shlex.quote(record.name)}" if type(record) is Topic else f"--broker-id {_broker_id(record)}"
+            )
             lists.append(f"zraft catalog partition list {flag}")
         if producers:
             counts.append(f"{producers:,} producer{'s' if producers > 1 else ''}")

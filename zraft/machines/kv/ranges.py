@@ -45,9 +45,9 @@ def check(space: KeySpace, query: Range) -> None:
             )
 
 
-def read(space: KeySpace, query: Range, term: int) -> Page:
-    """Return the entries of a range that `check` has accepted."""
-    view, end = space.at(query.revision or NOW), end_of(query.key, query.end)
+def read(space: KeySpace, query: Range, term: int, view: View | None = None) -> Page:
+    """Return the entries of a range that `check` has accepted; from `view` instead of its revision, if that is given."""
+    view, end = view or space.at(query.revision or NOW), end_of(query.key, query.end)
     count = 0 if query.uncounted else view.count(query.key, end)
     if query.count_only:
         return Page([], count, False, None, space.present_revision, term)

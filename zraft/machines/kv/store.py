@@ -181,7 +181,7 @@ class KeyValueStore:
         space, history = self.space, self.space.history
         assert history is not None, "called below feature level 1"
         if isinstance(command, Transaction):
-            return transactions.run(space, command, self.limits, at.term)
+            return transactions.run(space, command, self.limits, at)
         if isinstance(command, SetHistoryLimit | Sweep):
             _check_is_own(at)
             if isinstance(command, SetHistoryLimit):

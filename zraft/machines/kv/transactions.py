@@ -4,6 +4,7 @@ A transaction happens as a whole or not at all. So everything that could fail is
 etcd, the conditions of nested transactions are compared before anything runs, too.
 """
 
+from collections import Counter
 from collections.abc import Iterator
 from operator import eq, gt, lt, ne
 from typing import Any
@@ -11,6 +12,7 @@ from typing import Any
 import msgspec
 
 from zraft.errors import InvalidRequest
+from zraft.machines.featurelevel import WHOLE_TRANSACTIONS
 from zraft.machines.kv import commands, ranges
 from zraft.machines.kv.commands import (
     CHANGES_MAX,
@@ -29,6 +31,8 @@ from zraft.machines.kv.commands import (
 )
 from zraft.machines.kv.keyspace import NOW, KeySpace
 from zraft.machines.kv.ranges import Page, end_of
+from zraft.machines.kv.rehearsal import READS_TOO_MUCH, Rehearsal, check_changed
+from zraft.machines.machine import Applied
 
 _COMPARE = {Relation.EQUAL: eq, Relation.GREATER: gt, Relation.LESS: lt, Relation.NOT_EQUAL: ne}
 _FIELDS = {
@@ -72,18 +76,23 @@ class _Result(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
     term: int
 
 
-def run(space: KeySpace, transaction: Transaction, limits: SetLimits, term: int) -> bytes:
+def run(space: KeySpace, transaction: Transaction, limits: SetLimits, at: Applied) -> bytes:
     """Carry out a transaction and return its encoded `commands.TransactionResult`; raise `InvalidRequest` to refuse it."""
+    rehearsal = Rehearsal(space) if at.feature_level >= WHOLE_TRANSACTIONS else None
     for branch in (transaction.then, transaction.otherwise):
         _check_size(transaction.conditions, branch)
-        _check_duplicates(branch)
-    chosen = _choose(space, transaction)
+        _check_duplicates(branch, at.feature_level)
+    chosen = _choose(space, transaction, rehearsal)
     steps = list(_flat(chosen))
     for step in steps:
         _check(space, step, limits)
-    _check_changes(space, steps)
-    _check_reads(space, steps)
-    result = _carry_out(space, chosen, term)
+        if rehearsal is not None:
+            rehearsal.carry_out(step)
+    if rehearsal is None:
+        _check_estimates(space, steps)
+    else:
+        _check_leases(space, steps)
+    result = _carry_out(space, chosen, at.term)
     if space.present_revision > space.revision:
         space.finish()
     return commands.encode(result)
@@ -107,17 +116,22 @@ def _count(operations: list[Operation]) -> int:
     )
 
 
-def _check_duplicates(operations: list[Operation]) -> None:
+def _check_duplicates(operations: list[Operation], level: int) -> None:
     """Refuse a branch that writes a key twice, or writes and removes it. Removing it twice does no harm."""
-    written, removed = _touched(operations)
-    if len(set(written)) < len(written) or any(
-        start <= key < end or (not end and start <= key) for key in written for start, end in removed
+    touched = list(enumerate(_touched([each]) for each in operations))
+    written = [(key, writer) for writer, (keys, _) in touched for key in keys]
+    removed = [(start, end, remover) for remover, (_, gone) in touched for start, end in gone]
+    # Of a nested transaction only one branch runs, so it cannot clash with itself. Level 1 refuses that too.
+    if len(dict(written)) < len(written) or any(
+        start <= key and (key < end or not end) and (writer != remover or level < WHOLE_TRANSACTIONS)
+        for key, writer in written
+        for start, end, remover in removed
     ):
         raise InvalidRequest("a transaction cannot write a key twice, nor write and remove it")
     for each in operations:
         if isinstance(each, Transaction):
-            _check_duplicates(each.then)
-            _check_duplicates(each.otherwise)
+            _check_duplicates(each.then, level)
+            _check_duplicates(each.otherwise, level)
 
 
 def _touched(operations: list[Operation]) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
@@ -159,25 +173,19 @@ def no_lease(lease: int) -> str:
     return f"there is no lease {lease:x}; it has run out, or was revoked"
 
 
-def _check_changes(space: KeySpace, steps: list[Range | Write | Remove]) -> None:
-    count = 0
-    added: dict[int, int] = {}
-    for step in steps:
-        if isinstance(step, Remove):
-            count += space.at(NOW).count(step.key, end_of(step.key, step.end))
-        elif isinstance(step, Write):
-            count += 1
-            if step.lease and step.key not in space.leases[step.lease].keys:
-                added[step.lease] = added.get(step.lease, 0) + 1
-    if count > CHANGES_MAX:
-        raise InvalidRequest(f"this would change {count:,} keys; {CHANGES_MAX:,} at a time")
+def _check_leases(space: KeySpace, steps: list[Range | Write | Remove]) -> None:
+    leased = (step for step in steps if isinstance(step, Write) and step.lease)
+    added = Counter(step.lease for step in leased if step.key not in space.leases[step.lease].keys)
     for lease, more in added.items():
         if len(space.leases[lease].keys) + more > CHANGES_MAX:
             raise InvalidRequest(f"lease {lease:x} has {CHANGES_MAX:,} keys, and cannot have more")
 
 
-def _check_reads(space: KeySpace, steps: list[Range | Write | Remove]) -> None:
-    """Refuse to read more than is kept for a retry. What the transaction itself writes may be read as well."""
+def _check_estimates(space: KeySpace, steps: list[Range | Write | Remove]) -> None:
+    """Check the limits as feature level 1 does: each operation against the state before the transaction."""
+    removed = (space.at(NOW).count(step.key, end_of(step.key, step.end)) for step in steps if isinstance(step, Remove))
+    check_changed(sum(removed) + sum(isinstance(step, Write) for step in steps))
+    _check_leases(space, steps)
     size = 0
     for step in steps:
         if isinstance(step, Range):
@@ -189,17 +197,20 @@ def _check_reads(space: KeySpace, steps: list[Range | Write | Remove]) -> None:
             end = end_of(step.key, step.end)
             size += sum(len(space.entries[key]) for key in space.at(NOW).keys(step.key, end))
         if size > READ_BYTES_MAX:
-            raise InvalidRequest(f"a transaction reads at most {READ_BYTES_MAX:,} bytes; read the rest with a range")
+            raise InvalidRequest(READS_TOO_MUCH)
 
 
 # -- carrying out ------------------------------------------------------------------------------------------------------
 
 
-def _choose(space: KeySpace, transaction: Transaction) -> Branch:
+def _choose(space: KeySpace, transaction: Transaction, rehearsal: Rehearsal | None) -> Branch:
     """Compare all conditions, and return what is to be done."""
+    if rehearsal is not None:
+        for condition in transaction.conditions:
+            rehearsal.compare(condition.key, condition.end)
     holds = all(_holds(space, condition) for condition in transaction.conditions)
     steps = transaction.then if holds else transaction.otherwise
-    return Branch(holds, [_choose(space, step) if isinstance(step, Transaction) else step for step in steps])
+    return Branch(holds, [_choose(space, step, rehearsal) if isinstance(step, Transaction) else step for step in steps])
 
 
 def _flat(branch: Branch) -> Iterator[Range | Write | Remove]:

@@ -258,6 +258,7 @@ class Replay:
         self._sessions = ExpectedSessions()
         self._leader: str | None = None
         self._membership: Membership | None = None
+        self._level = 0
 
     def outcomes(self) -> Iterator[Outcome]:
         """Apply the entries, and yield the outcome of each."""
@@ -286,7 +287,7 @@ class Replay:
             call(observer, self._applied(entry, OWN_SESSION))
 
     def _applied(self, entry: Entry, session: int) -> Applied:
-        return Applied(entry.index, entry.term, entry.time_ms, session, self._leader, self._membership)
+        return Applied(entry.index, entry.term, entry.time_ms, session, self._leader, self._membership, self._level)
 
     def _carry_out(self, batch: Batch, entry: Entry) -> list[bytes] | None:
         own = batch.session == OWN_SESSION
@@ -294,7 +295,8 @@ class Replay:
             return None
         at = self._applied(entry, batch.session)
         if batch.machine == featurelevel.MACHINE:
-            self.store.raise_level(featurelevel.read(batch.commands[0]), at)
+            self._level = max(self._level, featurelevel.read(batch.commands[0]))
+            self.store.raise_level(self._level, at)
             return []
         machine = self.machines[batch.machine]
         return [answer_to(batch.machine, lambda: machine.apply(command, at)) for command in batch.commands]  # noqa: B023
