@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from zraft.client.watches import Watch
 
 Entries = list[KeyValue]
+LISTINGS_MAX = 5
+"""How often a listing begins, if its revision is compacted before its last page."""
 _MACHINE = commands.MACHINE
 _encode = commands.encode
 
@@ -137,8 +139,8 @@ class KeyValueClient:
     ) -> Entries:
         """Return the entries whose keys begin with `prefix`, in the order of their keys: all, or the first `limit`.
 
-        The other options are those of `get`. Up to 1 MiB of entries are read at a single point in time. More are read
-        in pages. Each page is linearizable, and a change between two pages is visible only in the later one.
+        The other options are those of `get`. All entries are of one revision. While a node runs version 0.1.0, that holds
+        only within each page of 1 MiB.
         """
         source = _source(from_follower, stale)
         entries: Entries = self._client.query(_MACHINE, *self._list(prefix, limit), source)
@@ -174,7 +176,8 @@ class KeyValueClient:
         if query.order == Field.KEY or not is_cut:
             return found
         # A node sorts only what fits on one page. So all entries are read by key, and sorted here.
-        changes = {"order": Field.KEY, "descending": False, "limit": 0, "keys_only": False, "revision": found.revision}
+        revision = query.revision or found.revision
+        changes = {"order": Field.KEY, "descending": False, "limit": 0, "keys_only": False, "revision": revision}
         whole = self.read(msgspec.structs.replace(query, **changes), from_follower=from_follower, stale=stale)
         return _sorted(whole, query)
 
@@ -252,9 +255,8 @@ class KeyValueClient:
         return _encode(commands.CompareAndSet(self._checked_key(key, value), expected, value))
 
     def _list(self, prefix: str | bytes, limit: int) -> tuple[bytes, Callable[[bytes], Entries | NextQuery]]:
-        start = raw(prefix)
-        number(limit, "limit")
-        return _encode(commands.List(start, limit=limit)), _pages(start, limit)
+        listing = _Listing(raw(prefix), number(limit, "limit"))
+        return listing.next_page().payload, listing.read
 
     def _checked_key(self, key: str | bytes, value: bytes) -> bytes:
         """Return the key as bytes; raise `InvalidRequest` if key or value exceeds the limits, if these are known."""
@@ -279,19 +281,52 @@ def _read_existed(result: bytes) -> bool:
     return commands.decode_deleted(result).existed
 
 
-def _pages(prefix: bytes, limit: int) -> Callable[[bytes], Entries | NextQuery]:
-    """Return a function that collects the pages of one listing."""
-    entries: Entries = []
+class _Listing:
+    """Collects the pages of one listing.
 
-    def read(result: bytes) -> Entries | NextQuery:
+    The first query is a `List`, which every version knows. The rest is a `Range` at the revision of the first page.
+    """
+
+    def __init__(self, prefix: bytes, limit: int) -> None:
+        self._prefix, self._limit = prefix, limit
+        self._entries: Entries = []
+        self._read_rest: Callable[[bytes], Found | NextQuery] | None = None
+        self._has_history = True
+        self._attempts = 1
+
+    @property
+    def _missing(self) -> int:
+        return self._limit - len(self._entries) if self._limit else 0
+
+    def next_page(self) -> NextQuery:
+        """Return the query for the next entries as they are now."""
+        after = self._entries[-1].key if self._entries else b""
+        return NextQuery(_encode(commands.List(self._prefix, after, self._missing)))
+
+    def read(self, result: bytes) -> Entries | NextQuery:
+        """Add a page; return all entries, or the query for more."""
+        if self._read_rest is not None:
+            rest = self._read_rest(result)
+            return self._entries + rest.entries if isinstance(rest, Found) else NextQuery(rest.payload, self._refused)
         page = commands.decode_page(result)
-        entries.extend(page.entries)
-        missing = limit - len(entries)
-        if not page.more or (limit and missing <= 0):
-            return entries
-        return NextQuery(_encode(commands.List(prefix, page.entries[-1].key, max(0, missing))))
+        self._entries += page.entries
+        if not page.more or 0 < self._limit <= len(self._entries):
+            return self._entries
+        if not self._has_history:
+            return self.next_page()
+        start = page.entries[-1].key + b"\0"
+        query = Range(start, end_of_prefix(self._prefix), page.revision, self._missing, uncounted=True)
+        self._read_rest = _all_pages(query)
+        return NextQuery(_encode(query), self._refused)
 
-    return read
+    def _refused(self, reason: str) -> NextQuery | None:
+        """Go on without revisions in a cluster of an older version; begin again if the node lacks this revision."""
+        self._read_rest = None
+        if reason.startswith(commands.UNKNOWN_QUERY):
+            self._has_history = False
+        else:
+            self._entries, self._attempts = [], self._attempts + 1
+        return self.next_page() if self._attempts <= LISTINGS_MAX else None
 
 
 def _all_pages(query: Range) -> Callable[[bytes], Found | NextQuery]:

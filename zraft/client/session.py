@@ -25,6 +25,7 @@ from zraft.client.route import Route
 from zraft.client.topology import Topology
 from zraft.config import Limits
 from zraft.errors import InvalidRequest, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
+from zraft.machines.kv.commands import UNKNOWN_COMMAND, UNKNOWN_QUERY
 from zraft.raft.types import NodeId
 from zraft.wire import requests
 from zraft.wire.codec import Codec
@@ -90,10 +91,13 @@ class NextQuery:
     ----------
     payload
         The query for the next part.
+    instead
+        Called with the reason if that query is refused; returns another query, or None to fail the call.
     """
 
-    def __init__(self, payload: bytes) -> None:
+    def __init__(self, payload: bytes, instead: "Callable[[str], NextQuery | None] | None" = None) -> None:
         self.payload = payload
+        self.instead = instead
 
 
 class Call(QuickFuture[Any]):
@@ -112,6 +116,9 @@ class Call(QuickFuture[Any]):
     source
         For a query: which nodes may answer it.
     """
+
+    _instead: Callable[[str], NextQuery | None] | None = None
+    """Of the `NextQuery` under way."""
 
     def __init__(
         self,
@@ -136,7 +143,7 @@ class Call(QuickFuture[Any]):
             self._is_started = self.set_running_or_notify_cancel()
         return self._is_started
 
-    def settle(self, answer: bytes, unreadable: type[ZraftError]) -> bool:
+    def settle(self, answer: bytes, unreadable: type[ZraftError], node: NodeId | None = None) -> bool:
         """Set the result or the error that `answer` holds; return False if the call must be sent again.
 
         Parameters
@@ -145,6 +152,8 @@ class Call(QuickFuture[Any]):
             A `requests.Answer` as one byte, then the result or the text of the error.
         unreadable
             The error to set if the answer cannot be decoded.
+        node
+            The node that has answered.
         """
         try:
             kind = answer[0]
@@ -157,13 +166,16 @@ class Call(QuickFuture[Any]):
             return True
         if kind == Answer.DONE:
             if type(value) is NextQuery:
-                self.payload = value.payload
+                self.payload, self._instead = value.payload, value.instead
                 return False
             self.set_result(value)
         elif kind == Answer.DEFERRED:
             return False
+        elif self._instead is not None and (other := self._instead(value)) is not None:
+            self.payload, self._instead = other.payload, other.instead
+            return False
         else:
-            self.set_exception(InvalidRequest(value))
+            self.set_exception(_refusal_error(value, node))
         return True
 
     def fail_queued(self, error: ZraftError) -> None:
@@ -413,9 +425,9 @@ class ClientSession:
         self.route.served(node)
         request.unresolved -= 1
         if request is self._writing:
-            self._settle_batch(request, reply)
+            self._settle_batch(request, node, reply)
         elif request is self._reading:
-            self._settle_queries(request, reply, self.reads)
+            self._settle_queries(request, node, reply, self.reads)
         elif request is self._opening:
             self._opened(request, reply, now)
         else:
@@ -435,7 +447,7 @@ class ClientSession:
     def _received_any(self, request: PendingRequest, node: NodeId, reply: requests.Reply, now: float) -> None:
         request.unresolved -= 1
         if reply.outcome != Outcome.REFUSED:
-            self._settle_queries(request, reply, self.any_node_reads)
+            self._settle_queries(request, node, reply, self.any_node_reads)
             return
         self.route.refused_any(node, reply.message)
         if request.current == reply.id:
@@ -448,7 +460,7 @@ class ClientSession:
         elif request.current == reply.id:
             request.back_off(now)
 
-    def _settle_batch(self, request: PendingRequest, reply: requests.Reply) -> None:
+    def _settle_batch(self, request: PendingRequest, node: NodeId, reply: requests.Reply) -> None:
         waiting = request.waiting()
         if reply.outcome == Outcome.SESSION_EXPIRED:
             self._session = None
@@ -458,7 +470,7 @@ class ClientSession:
                 self.writes.extendleft(reversed(waiting))
         elif reply.outcome == Outcome.DONE and _is_answer_list(reply.result, len(request.calls)):
             for call, answer in zip(waiting, reply.result[request.expired :], strict=True):
-                if not call.settle(answer, OutcomeUnknown):
+                if not call.settle(answer, OutcomeUnknown, node):
                     call.set_exception(OutcomeUnknown(_invalid_answer(reply)))
         elif reply.outcome == Outcome.INVALID:
             _fail_all(waiting, lambda: InvalidRequest(reply.message))
@@ -466,12 +478,12 @@ class ClientSession:
             _fail_all(waiting, lambda: OutcomeUnknown(_invalid_answer(reply)))
         self._finish(request)  # Last, so that an interrupt loses no call.
 
-    def _settle_queries(self, request: PendingRequest, reply: requests.Reply, queue: deque[Call]) -> None:
+    def _settle_queries(self, request: PendingRequest, node: NodeId, reply: requests.Reply, queue: deque[Call]) -> None:
         """Settle the queries of `request`; put those that need another answer back at the head of `queue`."""
         waiting = request.waiting()
         if reply.outcome == Outcome.DONE and _is_answer_list(reply.result, len(request.calls)):
             answered = zip(waiting, reply.result[request.expired :], strict=True)
-            unfinished = [call for call, answer in answered if not call.settle(answer, Unavailable)]
+            unfinished = [call for call, answer in answered if not call.settle(answer, Unavailable, node)]
             queue.extendleft(reversed(unfinished))
         elif reply.outcome == Outcome.INVALID:
             _fail_all(waiting, lambda: InvalidRequest(reply.message))
@@ -638,6 +650,15 @@ def _fail_all(calls: list[Call], make_error: Callable[[], ZraftError]) -> None:
     """Fail each call with an error object of its own."""
     for call in calls:
         call.set_exception(make_error())
+
+
+def _refusal_error(reason: str, node: NodeId | None) -> InvalidRequest:
+    """Return the error for a refusal. Newer nodes name the members that lag; an older one does not know that it does."""
+    if reason in (UNKNOWN_COMMAND, UNKNOWN_QUERY) and node is not None:
+        reason += (
+            f", or {node} runs an older version; this needs zraft 0.2 or later on all nodes: see zraft status {node}"
+        )
+    return InvalidRequest(reason)
 
 
 def _unavailable_error(route: Route) -> Unavailable:

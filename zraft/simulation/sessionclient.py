@@ -35,10 +35,10 @@ class RecordedCall(Call):
         self.answer = b""
         """The last answer, as it was sent."""
 
-    def settle(self, answer: bytes, unreadable: type[ZraftError]) -> bool:
+    def settle(self, answer: bytes, unreadable: type[ZraftError], node: str | None = None) -> bool:
         """Remember the answer, and do the same as every call."""
         self.answer = answer
-        return super().settle(answer, unreadable)
+        return super().settle(answer, unreadable, node)
 
 
 class SessionClient:
