@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from zraft import linux
-from zraft.hooks.guard.protocol import REPORTS, Decoder, Writer
+from zraft.hooks.guard.protocol import REPORTS, Decoder, Writer, encode
+from zraft.hooks.guard.scriptlease import CLEANERS
 
 GUARD = Path(__file__).parent / "guard" / "guard.py"
 READ_BYTES = 1 << 14
@@ -47,6 +48,7 @@ class GuardProcess:
 
     def __init__(self, grace_ms: int, lock: Path) -> None:
         self._grace_s = grace_ms / 1000
+        self._owed = _OwedCleanup(lock)
         self._process = _start(lock)
         assert self._process.stdin is not None
         assert self._process.stdout is not None
@@ -91,6 +93,7 @@ class GuardProcess:
         """Send an order of `zraft.hooks.guard.protocol` without blocking. Does nothing once the guard is `closed`."""
         if self.closed is not None:
             return
+        self._owed.ordered(order)
         if not self._writer.offer(order):
             self._kill("the guard does not read its orders")
         elif self._writer.broken:
@@ -121,7 +124,9 @@ class GuardProcess:
         except BlockingIOError:
             return []
         if not data:
-            self._kill("the guard was stopped" if self._stopping else "the guard ended by itself")
+            self._kill(
+                "the guard was stopped" if self._stopping else "the guard ended by itself", cleans=not self._stopping
+            )
             return []
         reports, errors = self._decoder.feed(data)
         if errors:
@@ -159,6 +164,7 @@ class GuardProcess:
 
         Call this before the first run, and after a change.
         """
+        self._owed.boot_id = boot_id
         numbers = {"boot_id": f"{boot_id:x}", "cluster_id": f"{cluster_id:x}"}
         self.tell({"kind": "peers", "node": node, **numbers, "endpoints": dict(endpoints), "path": list(sys.path)})
 
@@ -204,7 +210,7 @@ class GuardProcess:
             self._receive_until_closed(self._grace_s + EXIT_MARGIN_S, deliver, hurry)
         if self.closed is None and hurry is not None and hurry.wanted():
             self.closed = "the guard finishes without its node"
-        self._kill("the guard did not stop, and was killed")
+        self._kill("the guard did not stop, and was killed", cleans=False)
         self._orders.close()
         self._reports.close()
 
@@ -242,6 +248,7 @@ class GuardProcess:
         self._unanswered = deque((number, newest) for number, _ in self._unanswered)
 
     def _is_for_node(self, report: dict[str, Any]) -> bool:
+        self._owed.reported(report)
         kind = report["kind"]
         if kind == "pong":
             self._pinged_ms = None if report["n"] == self._pings else self._pinged_ms
@@ -257,22 +264,59 @@ class GuardProcess:
             self._begin_to_obey()
         return kind not in ("pong", "renewed", "ready")
 
-    def _kill(self, why: str) -> None:
-        """Kill the guard and remember why. Its keeper then kills the script."""
+    def _kill(self, why: str, *, cleans: bool = True) -> None:
+        """Kill the guard and remember why. Its keeper then kills the script; with `cleans`, another guard cleans up after that."""
         if self.closed is not None:
             return
         self.closed = why
         self._process.kill()
         self._process.wait()
+        if cleans:
+            try:
+                self._owed.pass_on()
+            except OSError as error:
+                self.closed += f", and no other one can be started to run the follower script ({error.strerror})"
 
 
-def _start(lock: Path) -> subprocess.Popen[bytes]:
+class _OwedCleanup:
+    """The cleanup after the newest ``leader`` script, until it has run. It must not be lost with the guard."""
+
+    def __init__(self, lock: Path) -> None:
+        self.boot_id = 0
+        self._lock = lock
+        self._order: dict[str, Any] | None = None
+        self._settling: set[int] = set()
+        """The runs whose end makes it needless."""
+
+    def ordered(self, order: dict[str, Any]) -> None:
+        if order.get("afterwards") is not None:
+            self._order, self._settling = order["afterwards"], {order["afterwards"]["seq"]}
+        elif self._order is not None and order.get("event") in CLEANERS:
+            self._settling.add(order["seq"])
+
+    def reported(self, report: dict[str, Any]) -> None:
+        if report["kind"] == "ended" and report["seq"] in self._settling:
+            self._order = None
+
+    def pass_on(self) -> None:
+        """Start a guard that runs it, if it is still owed. That guard outlives the node."""
+        if self._order is None:
+            return
+        with open(os.memfd_create("cleanup"), "w+b") as file:
+            file.write(encode(self._order | {"env": self._order["env"] | {"ZRAFT_REASON": "node_died"}}))
+            file.seek(0)
+            _start(self._lock, f"{self.boot_id:016x}", stdin=file.fileno(), stdout=subprocess.DEVNULL)
+
+
+def _start(
+    lock: Path, *more: str, stdin: int = subprocess.PIPE, stdout: int = subprocess.PIPE
+) -> subprocess.Popen[bytes]:
     # The guard gets its own session, so that Ctrl-C in a terminal reaches only the node, which then decides what happens.
     # -S -E -s: without site-packages and PYTHON* variables the guard starts at once, and no .pth file runs in it.
     process = subprocess.Popen(  # noqa: S603 - a fixed program, run by this interpreter
-        [sys.executable, "-S", "-E", "-s", str(GUARD), str(lock.absolute())],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
+        [sys.executable, "-S", "-E", "-s", str(GUARD), str(lock.absolute()), *more],
+        stdin=stdin,
+        stdout=stdout,
         bufsize=0,
         close_fds=True,
         start_new_session=True,

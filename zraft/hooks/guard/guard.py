@@ -17,11 +17,14 @@ advance.
   (`notices`).
 - When the node exits or its pipe closes, the guard ends a ``leader`` script and then runs the cleanup that is due. A
   cleanup script that runs already may finish. No other waiting run is started. Then the guard exits.
+- When the guard dies first, its node starts another one for that cleanup alone: ``guard.py LOCKFILE BOOT_ID``. Its standard
+  input is then a file with the order.
 
 The loop never blocks. Pipes are non-blocking, a fork does not wait for exec, and a timer on CLOCK_BOOTTIME gives the
 time. While there is a lease, the guard reads no files but those of ``/proc``, which are in memory.
 """
 
+import json
 import os
 import select
 import sys
@@ -111,6 +114,12 @@ class Guard:
         self._queue.leave()
         if self._notices is not None:
             self._notices.close()
+
+    def inherit(self, order: dict[str, Any], boot_id: str) -> None:
+        """Do nothing but the cleanup that a dead guard has owed. The node is about to exit."""
+        self._reporter.life = boot_id
+        self._orphan()
+        self._queue.inherit(order)
 
     def _wait(self) -> None:
         """Wait for the next event and handle it.
@@ -269,9 +278,10 @@ class Guard:
 
 def main(arguments: list[str]) -> int:
     """Serve one node on standard input and output; return the exit code."""
-    if os.isatty(0) or len(arguments) != 1 or not os.path.isabs(arguments[0]):
+    if os.isatty(0) or len(arguments) not in (1, 2) or not os.path.isabs(arguments[0]):
         print("the guard is started by a node; run: zraft node run", file=sys.stderr)
         return 2
+    inherited = json.load(sys.stdin) if arguments[1:] else None
     orders, reports = children.claim_pipes()
     children.ignore_signals()
     linux.become_subreaper()
@@ -282,7 +292,10 @@ def main(arguments: list[str]) -> int:
         print(f"the guard cannot open its lock file {arguments[0]}: {error.strerror}", file=sys.stderr)
         return 2
     try:
-        Guard(orders, reports, lock, linux.parent_pidfd()).serve()
+        guard = Guard(orders, reports, lock, linux.parent_pidfd())
+        if inherited is not None:
+            guard.inherit(inherited, arguments[1])
+        guard.serve()
     except BaseException:
         children.kill_all_descendants()
         raise

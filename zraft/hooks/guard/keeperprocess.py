@@ -190,10 +190,15 @@ class ActiveRun:
 
     @property
     def lacked_process(self) -> str | None:
-        """Why there was no process for the script; None if there was one."""
+        """Why the script could not start, if a later attempt may succeed; else None."""
         final = self._final
         lacked = final is not None and final["kind"] == "failed" and final["exit_code"] is None and self._reason is None
         return final["reason"] if final is not None and lacked else None
+
+    @property
+    def lost_keeper_early(self) -> bool:
+        """Whether the keeper ended by itself before it had started the script."""
+        return self._final is None and self._reason is None and not self.started
 
     def finish(self) -> None:
         """Report the end of the run."""

@@ -2,6 +2,7 @@
 
 import json
 import os
+import select
 import time
 from contextlib import suppress
 from typing import Any
@@ -127,4 +128,5 @@ def _write(path: str, data: bytes, how: int, *, is_durable: bool = False) -> Non
     except OSError as error:
         # Standard error is the only place left for this error. Running the scripts has priority.
         with suppress(OSError):
-            os.write(2, f"{path}: {error.strerror}\n".encode())
+            if select.select([], [2], [], 0)[1]:
+                os.write(2, f"{path}: {error.strerror}\n".encode())

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from zraft import linux
 from zraft.hooks.guard.children import KillRounds
 from zraft.hooks.guard.protocol import KEEPER_WAIT_MS, Writer
-from zraft.hooks.guard.spawn import spawn
+from zraft.hooks.guard.spawn import NOT_NOW, spawn
 
 READ_BYTES = 1 << 16
 DRAIN_BYTES_MAX = 1 << 20
@@ -172,7 +172,8 @@ class Run:
             self._writer.put({"kind": "dropped", "seq": self.seq, "lines": self._dropped})
         if self._failure:
             code, _, sentence = self._failure.decode().partition(" ")
-            self._writer.put({"kind": "failed", "seq": self.seq, "exit_code": int(code), "reason": sentence})
+            exit_code = None if int(code) == NOT_NOW else int(code)
+            self._writer.put({"kind": "failed", "seq": self.seq, "exit_code": exit_code, "reason": sentence})
         else:
             reason = self.reason or "exit"
             self._writer.put(

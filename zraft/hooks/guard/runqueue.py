@@ -28,6 +28,8 @@ KEEPER_RETRY_MS = 1_000.0
 """Delay after a keeper could not be started."""
 CLEANUP_RETRY_MS = 250.0
 """Delay before another attempt to start a cleanup for which there was no process."""
+KEEPERS_MAX = 4
+"""How many keepers in a row may end before they start a cleanup. Then the cause is one that stays."""
 LOCK_RETRY_MS = 20.0
 """How often to try to take a lock that another guard holds."""
 
@@ -66,9 +68,10 @@ class RunQueue:
         self._waiting: dict[str, Any] | None = None
         """The newest `run` order that is not started yet."""
         self._owed: dict[str, Any] | None = None
-        """A cleanup that could not start, since there was no free process or memory. It is tried until it can."""
+        """A cleanup that could not start, for a reason that passes, such as a lack of memory. It is tried until it can."""
         self._owed_at = 0.0
         """When to try it next."""
+        self._keepers_lost = 0
         self._retry_at: float | None = None
         """When to try to take the lock again."""
         self._lock_missed = False
@@ -96,7 +99,7 @@ class RunQueue:
         moments = [
             self.leases.due_ms(),
             self._retry_at,
-            None if self._owed is None or self._run is not None else self._owed_at,
+            None if self._owed is None or self._run is not None or self._retry_at else self._owed_at,
             next_keeper_at,
             self._notification_until,
             None if self._run is None else self._run.due_ms(),
@@ -217,6 +220,10 @@ class RunQueue:
         self.leases.orphan()
         self._end_run("node_died", ORPHAN_GRACE_MS_MAX)
 
+    def inherit(self, order: dict[str, Any]) -> None:
+        """Take over the cleanup that a dead guard has owed."""
+        self._owed = order
+
     def _end_run(self, reason: str, grace_ms_max: int | None = None, late_ms: int = 0) -> None:
         """End the active script unless it cleans up."""
         if self._run is not None and self._run.event not in CLEANERS:
@@ -298,16 +305,18 @@ class RunQueue:
         """Try a cleanup again in a moment: what a ``leader`` script has done must be undone."""
         self._owed, self._owed_at = order, linux.boot_ms() + CLEANUP_RETRY_MS
         self.leases.failed(order["seq"])  # So the node may order it again meanwhile.
-        self._reporter.put({"kind": "waiting", "what": f"a free process: {why}"})
+        self._reporter.put({"kind": "waiting", "what": f"another attempt to start the cleanup: {why}"})
 
     def _finish(self, run: ActiveRun) -> None:
-        if run.lacked_process is not None and run.event in CLEANERS:
+        self._keepers_lost = self._keepers_lost + 1 if run.lost_keeper_early else 0
+        why = "its keeper has ended" if 0 < self._keepers_lost < KEEPERS_MAX else run.lacked_process
+        if why is not None and run.event in CLEANERS:
             self._run = self._notification_until = None
-            self._put_off(run.order, run.lacked_process)
+            self._put_off(run.order, why)
             return
         run.finish()
         self._run = self._notification_until = None
-        if run.event in CLEANERS:
+        if run.event in CLEANERS and run.started:
             self._reporter.cleaned()
         if run.failed:
             self.leases.failed(run.seq)

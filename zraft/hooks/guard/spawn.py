@@ -17,6 +17,10 @@ from zraft import linux
 NOT_FOUND = 127
 NOT_RUNNABLE = 126
 """Exit codes for a program that could not be started, as in a shell."""
+NOT_NOW = 75
+"""In their place, if a later attempt may succeed."""
+_PASSING = (errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ETXTBSY)
+"""The errors of execve(2) that pass. ETXTBSY means that the script is being written."""
 KEEPER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "keeper.py")
 LOCK_FD = 3
 """Descriptor of the guard's locked file in a keeper. The lock is held until both have exited."""
@@ -124,6 +128,7 @@ def _become_script(order: dict[str, Any], keeper: int, stdout: int, stderr: int,
     except OSError as error:
         missing = error.errno in (errno.ENOENT, errno.ENOTDIR)
         code = NOT_FOUND if missing and what == order["argv"][0] else NOT_RUNNABLE
+        code = NOT_NOW if error.errno in _PASSING else code
         hint = " (it, or the interpreter in its first line)" if code == NOT_FOUND else ""
         os.write(failure, f"{code} {what}: {error.strerror}{hint}".encode("utf-8", "replace"))
     except (ValueError, OverflowError) as error:
