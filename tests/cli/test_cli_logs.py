@@ -15,7 +15,15 @@ from zraft.node import logsinks as logs
 
 
 @pytest.fixture(autouse=True)
-def quiet_afterwards():
+def quiet_afterwards(monkeypatch):
+    """Also let each line be written before the test goes on."""
+    make_sink = logs._sink
+
+    def flushing_sink(*arguments):
+        sink = make_sink(*arguments)
+        return lambda message: (sink(message), logs.flush(20))
+
+    monkeypatch.setattr(logs, "_sink", flushing_sink)
     yield
     logger.remove()
     logger.configure(patcher=None)
@@ -196,9 +204,10 @@ class TestOutput:
         os.close(write_end)
 
 
-def test_terminal_that_stands_still_delays_nothing():
+def test_terminal_that_stands_still_delays_nothing(monkeypatch):
+    monkeypatch.setattr(logs, "_LINES_MAX", 100)
     screen, terminal = os.openpty()
-    writer = logs._Terminal(terminal)
+    writer = logs._Background(lambda line: logs._write_all(terminal, line))
     line = b"x" * 999 + b"\n"
     while writer._dropped < 10:  # Nobody reads, so the terminal soon takes nothing more.
         writer.write(line)
@@ -208,8 +217,7 @@ def test_terminal_that_stands_still_delays_nothing():
         if writer._dropped and not writer._lines.full():
             writer.write(b"again\n")
     assert b"lines dropped: output was not read)" in seen
-    writer.close()
-    assert not writer._thread.is_alive()
+    writer.flush(20)
     os.close(screen)
     os.close(terminal)
 

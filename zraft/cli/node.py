@@ -14,7 +14,7 @@ from zraft.cli.arguments import TWO_CLUSTERS
 from zraft.cli.requirements import check_file_limit, check_libzmq, check_system
 from zraft.cli.target import FILE, find_path
 from zraft.config.validation import LEVELS
-from zraft.errors import TRY_AGAIN, ConfigError, TemporaryStorageError, ZraftError
+from zraft.errors import TRY_AGAIN, ConfigError, TemporaryStorageError
 
 _STATUS_EVERY_MIN_S = 0.1
 
@@ -58,8 +58,6 @@ def run_node(arguments: list[str]) -> int:
         )
     except Exception as error:
         reason = out_of_memory() if lacks_memory(error) else error
-        if not isinstance(reason, ZraftError):
-            raise
         logsinks.say_end(reason)
         if options.supervised is not None and isinstance(reason, TemporaryStorageError):
             reason.exit_code = TRY_AGAIN

@@ -1,6 +1,6 @@
 """The text log of a node, through loguru: to standard output, to a file, and to the event stream.
 
-Every line has UTC time, level, node, role and term. No sink may stop or delay the node: with a full disk, a closed pipe
+Every line has UTC time, level, node, role and term. No sink may stop or delay the node: with a full or hung disk, a closed pipe
 or a stopped reader, lines are lost and counted, and nothing else happens.
 """
 
@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC
+from functools import partial
 from pathlib import Path
 from queue import Full, Queue
 from typing import TYPE_CHECKING, Any
@@ -36,8 +37,10 @@ _PIPE_BYTES = 4_096
 _STALL_MS = 20
 """How long a line waits for a reader that does not read. The lines after it do not wait at all."""
 _PENDING_MAX = 1_000
+_LINES_MAX = 10_000
+"""How many lines may wait for a terminal or a file."""
 _CLOSE_S = 0.5
-"""How long the end of the process waits for a terminal."""
+"""How long the end of the process waits for each of them."""
 
 Context = Callable[[], tuple[str | None, int]]
 """Returns the node's current role and term."""
@@ -78,10 +81,11 @@ def configure(
     path = file or Path(config.log.directory) / f"{node_id}.log"
     _live = _Live(node_id, level)
     render = _json_line if (config.log.json if json is None else json) else _text_line
-    writers: list[Callable[[bytes], None]] = [_File(path, make_directory=file is None).write]
+    writers = [_live.in_background(_File(path, make_directory=file is None).write)]
     if sys.stdout is not None:
         fd = sys.stdout.fileno()
-        writers.insert(0, (_Terminal if os.isatty(fd) else _Output)(fd).write)
+        may_block = os.isatty(fd) or stat.S_ISREG(os.fstat(fd).st_mode)
+        writers.insert(0, _live.in_background(partial(_write_all, fd)) if may_block else _Output(fd).write)
     logger.remove()
     logger.configure(patcher=_live.patch)
     # One sink for both writers: loguru takes a while to add one, and a node should start fast. Publishing has its own
@@ -90,6 +94,13 @@ def configure(
     logger.add(_live.publish, level=level, format="{message}", filter=_live.may_publish)
     if context is not None:
         attach(context, publish)
+
+
+@atexit.register
+def flush(within_s: float = _CLOSE_S) -> None:
+    """Wait until the lines so far are written, unless a terminal or a disk stands still."""
+    for writer in _live.backgrounds if _live is not None else ():
+        writer.flush(within_s)
 
 
 def shows(level: str) -> bool:
@@ -128,6 +139,7 @@ def say_warnings(config: Config) -> None:
 def say_end(error: Exception) -> None:
     """Write to the log file alone why the node ends. Standard error gets the same line from the command."""
     logger.bind(only_file=True).error("the node ends: {}", error)
+    flush()
 
 
 class _Live:
@@ -147,6 +159,11 @@ class _Live:
         """Set while `publisher` runs. What it logs itself is not published, which would never end."""
         self._pending: deque[tuple[str, str]] = deque(maxlen=_PENDING_MAX)
         """Level and message of records that are not published yet."""
+        self.backgrounds: list[_Background] = []
+
+    def in_background(self, write: Callable[[bytes], None]) -> Callable[[bytes], None]:
+        self.backgrounds.append(_Background(write))
+        return self.backgrounds[-1].write
 
     def patch(self, record: "Record") -> None:
         role, term = self.context()
@@ -255,17 +272,15 @@ class _Output:
         return True
 
 
-class _Terminal:
-    """Writes to a terminal from a thread of its own. A terminal that stands still blocks a write, although `poll` calls it ready."""
+class _Background:
+    """Writes lines from a thread of its own. A terminal or a disk that stands still blocks a write, although `poll` calls it ready."""
 
-    def __init__(self, fd: int) -> None:
-        self._fd = fd
-        self._lines: Queue[bytes | None] = Queue(_PENDING_MAX)
+    def __init__(self, write: Callable[[bytes], None]) -> None:
+        self._write = write
+        self._lines: Queue[bytes | threading.Event] = Queue(_LINES_MAX)
         self._dropped = 0
         """Lines lost since the last line accepted."""
-        self._thread = threading.Thread(target=self._run, name="terminal", daemon=True)
-        self._thread.start()
-        atexit.register(self.close)
+        threading.Thread(target=self._run, name="log", daemon=True).start()
 
     def write(self, line: bytes) -> None:
         notice = b"(%d lines dropped: output was not read)\n" % self._dropped if self._dropped else b""
@@ -276,17 +291,25 @@ class _Terminal:
         else:
             self._dropped = 0
 
-    def close(self) -> None:
-        """Write the lines that wait, unless the terminal stands still."""
+    def flush(self, within_s: float) -> None:
+        written = threading.Event()
         with suppress(Full):
-            self._lines.put(None, timeout=_CLOSE_S)
-            self._thread.join(_CLOSE_S)
+            self._lines.put(written, timeout=within_s)
+            written.wait(within_s)
 
     def _run(self) -> None:
-        while (line := self._lines.get()) is not None:
-            with suppress(OSError):  # The terminal is gone.
-                while line:
-                    line = line[os.write(self._fd, line) :]
+        while True:
+            line = self._lines.get()
+            if isinstance(line, bytes):
+                self._write(line)
+            else:
+                line.set()
+
+
+def _write_all(fd: int, line: bytes) -> None:
+    with suppress(OSError):  # The terminal is gone, or the disk is full. The log file has its own count of lost lines.
+        while line:
+            line = line[os.write(fd, line) :]
 
 
 class _File:
