@@ -3,6 +3,7 @@
 Data directories use the `FileSystem` interface of `storage.filesystem` instead.
 """
 
+import errno
 import fcntl
 import os
 import signal
@@ -99,6 +100,12 @@ def replace_text(path: Path, text: str, mode: int) -> None:
         raise OSError(error.errno, error.strerror, str(draft)) from None  # Only some of these calls name the file.
     os.replace(draft, path)
     sync_directory(str(path.parent))
+
+
+def why_unwritable(error: OSError) -> str:
+    """Return why a file could not be written, with the cure."""
+    is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+    return f"{error.strerror}; {'free some space there' if is_full else 'correct its permissions'}"
 
 
 def make_directory(path: Path) -> None:

@@ -1,5 +1,6 @@
 """Text for terminals: text from outside made safe to print, and times as people write them."""
 
+import json
 import os
 import re
 from collections.abc import Mapping
@@ -21,6 +22,11 @@ def one_line(text: str) -> str:
 def several_lines(text: str) -> str:
     """Return `text` with its line breaks, and with other control characters escaped."""
     return text.translate(_CONTROLS)
+
+
+def ascii_json(encoded: bytes) -> str:
+    """Return JSON with escapes for all characters beyond ASCII, so that it stays valid on any output."""
+    return re.sub("[^\0-\x7f]+", lambda found: json.dumps(found[0])[1:-1], encoded.decode())
 
 
 def fit(text: str, width: int) -> str:

@@ -14,7 +14,7 @@ from zraft.cli.target import chosen, find_config
 from zraft.client.eventlog import completed, follow, merged, read_past
 from zraft.cluster.localrecords import LocalRecords
 from zraft.errors import ConfigError, Unavailable
-from zraft.text import iso, one_line
+from zraft.text import ascii_json, iso, one_line
 from zraft.wire.events import RECORDED, Event, as_json
 
 app = typer.Typer(add_completion=False)
@@ -99,7 +99,7 @@ def is_shown(event: Event) -> bool:
 
 def event_as_json(event: Event) -> str:
     """Return the whole record on one line."""
-    return as_json(event).decode()
+    return ascii_json(as_json(event))
 
 
 def event_as_text(event: Event, width: int = 0, *, brief: bool = False, dated: bool = False) -> str:

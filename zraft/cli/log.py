@@ -30,7 +30,7 @@ from zraft.storage.recovery import read_log
 from zraft.storage.segments import LOCK_NAME
 from zraft.storage.verify import Findings, Problem
 from zraft.storage.verify import verify as verify_storage
-from zraft.text import one_line
+from zraft.text import ascii_json, one_line
 from zraft.wire.requests import EntryView, Status, StatusRequest
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
@@ -102,7 +102,7 @@ def verify(
     _check_exists(directory, "name a node's data directory (storage.directory/NODE)")
     found = verify_directory(directory)
     if as_json:
-        print(msgspec.json.format(msgspec.json.encode(findings_as_json(found)), indent=2).decode())
+        print(ascii_json(msgspec.json.format(msgspec.json.encode(findings_as_json(found)), indent=2)))
     else:
         for line in findings_as_text(found):
             print(one_line(line))

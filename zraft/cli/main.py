@@ -7,11 +7,13 @@ import errno
 import gc
 import importlib
 import os
+import select
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from zraft.cli import streams
 from zraft.cli.arguments import Group, parse
 from zraft.cli.requirements import check_libzmq, check_python
 from zraft.errors import ZraftError
@@ -22,18 +24,23 @@ _INTERRUPTED = 130
 _BROKEN_PIPE = 141
 _UNWRITABLE = 5
 """The command was carried out, but its output could not be written."""
+_READER_S = 1.0
+"""How long a node that ends waits for the reader of its standard error."""
 _WITHOUT_TYPER = {name: f"zraft.cli.{name}" for name in ("kv", "fence", "leader", "status")}
 """Commands that scripts call often. Without typer they start in half the time."""
 
 
 def run() -> None:
     """Run the command line of this process and exit."""
-    _open_closed_streams()
-    code = _guarded(sys.argv[1:])
+    output = streams.prepare()
     try:
+        code = _guarded(sys.argv[1:], output)
+    except SystemExit as leaving:  # As after --help, whose output must be checked too.
+        code = int(leaving.code or 0)
+    with suppress(OSError):  # `output` keeps the error.
         sys.stdout.flush()
-    except OSError as error:
-        code = _unheard(error)
+    if output.failure is not None:
+        code = _unheard(output.failure)
     if code in (_BROKEN_PIPE, _UNWRITABLE):
         # The interpreter flushes once more at exit, and would complain.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
@@ -44,22 +51,7 @@ def run() -> None:
     sys.exit(code)
 
 
-def _open_closed_streams() -> None:
-    """Open the standard streams that were closed at the start; else the first sockets and files would get their numbers."""
-    for number in range(3):
-        try:
-            os.fstat(number)
-        except OSError:
-            os.open(os.devnull, os.O_RDWR)  # Gets the lowest free number, which is this one.
-    for stream in (sys.stdout, sys.stderr):
-        if stream is not None:
-            # A terminal or cron job without UTF-8 must not cut a command short: unknown characters are printed as escapes.
-            stream.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
-    sys.stdout = sys.stdout or open(1, "w", closefd=False)  # noqa: SIM115 - stays open until the process ends
-    sys.stderr = sys.stderr or open(2, "w", closefd=False)  # noqa: SIM115
-
-
-def _guarded(arguments: list[str]) -> int:
+def _guarded(arguments: list[str], output: streams.WholeOutput) -> int:
     """Run the command; print errors to stderr, and return the exit code."""
     try:
         check_python()
@@ -70,6 +62,8 @@ def _guarded(arguments: list[str]) -> int:
     except KeyboardInterrupt:
         return _INTERRUPTED
     except OSError as error:
+        if error is output.failure:
+            return _UNWRITABLE
         stdout_is_full = error.errno == errno.ENOSPC and error.filename is None
         return _unheard(error) if isinstance(error, BrokenPipeError) or stdout_is_full else _unexpected(error)
     except Exception as error:  # noqa: BLE001 - the outermost frame
@@ -162,4 +156,6 @@ def _unexpected(error: Exception) -> int:
 def _say(text: str) -> None:
     with suppress(OSError):  # If standard error cannot be written, the exit code still tells what happened.
         for line in text.splitlines():
+            if sys.argv[1:3] == ["node", "run"] and not select.select([], [2], [], _READER_S)[1]:
+                return  # A node must exit to be started again. Its log has the line too.
             print(f"zraft: {line}", file=sys.stderr)

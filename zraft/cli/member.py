@@ -24,7 +24,7 @@ from zraft.cluster.control import listens
 from zraft.config import Config
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.raft.types import Endpoints, NodeId, Role
-from zraft.text import wants_colour
+from zraft.text import ascii_json, wants_colour
 from zraft.wire.requests import Member, Members, Status
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
@@ -242,7 +242,7 @@ def _listed_url(config: Config, node: NodeId) -> str | None:
 def show(known: Members, *, as_json: bool) -> None:
     """Print the members."""
     if as_json:
-        print(msgspec.json.format(msgspec.json.encode(as_keys(known)), indent=2).decode())
+        print(ascii_json(msgspec.json.format(msgspec.json.encode(as_keys(known)), indent=2)))
         return
     rows = [_line(each, known) for each in known.members]
     print("\n".join(grid(_HEADERS, rows, colour=wants_colour(sys.stdout.fileno(), os.environ))))

@@ -26,6 +26,7 @@ from zraft.storage import failures
 from zraft.storage.filesystem import FileSystem, OsFileSystem
 from zraft.storage.snapshots import NewFile, opened
 from zraft.storage.writequeue import Draft
+from zraft.text import ascii_json
 from zraft.wire.requests import BackupPiece
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
@@ -89,7 +90,7 @@ def inspect(file: SavedFile, as_json: AsJson = False) -> None:
             contents(saved.pieces(), {kv.MACHINE: count_keys}),
         )
     if as_json:
-        print(msgspec.json.format(msgspec.json.encode(_as_keys(cluster_id, snapshot, found)), indent=2).decode())
+        print(ascii_json(msgspec.json.format(msgspec.json.encode(_as_keys(cluster_id, snapshot, found)), indent=2)))
         return
     members = snapshot.membership
     print(f"cluster   {cluster_id:016x}")

@@ -15,7 +15,7 @@ from zraft.client.status import ask_all, ask_statuses, is_removed
 from zraft.client.verdict import Process, Verdict, judge
 from zraft.config import Config
 from zraft.errors import ConfigError, Unavailable
-from zraft.text import one_line, wants_colour
+from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
@@ -151,7 +151,7 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
     whole = {"cluster": config.cluster.name, "nodes": nodes, "office": lease and msgspec.to_builtins(lease)}
     if verdict is not None:
         whole["verdict"] = {**verdict._asdict(), "serves": verdict.serves}
-    return msgspec.json.format(msgspec.json.encode(whole), indent=2).decode()
+    return ascii_json(msgspec.json.format(msgspec.json.encode(whole), indent=2))
 
 
 def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) -> list[str]:

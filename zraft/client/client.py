@@ -1,5 +1,6 @@
 """The public entry point: `Client`, a program's connection to a cluster."""
 
+import errno
 import functools
 import os
 import time
@@ -103,6 +104,8 @@ class Client:
         try:
             self._connection.start()
         except zmq.ZMQError as error:
+            if error.errno in (errno.EMFILE, errno.ENFILE):
+                raise ConfigError("a client cannot open its sockets: too many open files; raise ulimit -n") from error
             raise ConfigError(f"not endpoints (tcp://host:port or ipc://path): {', '.join(seeds)}: {error}") from error
         self.kv = KeyValueClient(self)
         """The key-value store."""

@@ -12,7 +12,7 @@ from zraft.config.loading import load
 from zraft.config.schema import Config
 from zraft.config.yamlreader import Document, read
 from zraft.errors import ConfigError
-from zraft.files import replace_text
+from zraft.files import replace_text, why_unwritable
 
 _PLACEHOLDER = "# hooks:"
 """In the file of a run directory, where no program is configured yet."""
@@ -47,7 +47,7 @@ def set_programs(file: Path, programs: Mapping[str, Path]) -> bool:
     try:
         replace_text(target, text, target.stat().st_mode & 0o777)
     except OSError as error:
-        raise ConfigError(f"{file}: cannot be changed: {error.strerror}; correct its permissions") from error
+        raise ConfigError(f"{file}: cannot be changed: {why_unwritable(error)}") from error
     return True
 
 

@@ -21,7 +21,7 @@ from zraft.config.loading import load
 from zraft.config.schema import Config, Node
 from zraft.config.yamlreader import Document, read
 from zraft.errors import ConfigError
-from zraft.files import replace_text
+from zraft.files import replace_text, why_unwritable
 from zraft.raft.types import NodeId
 
 _ENDPOINTS = ("peer", "client", "events")
@@ -216,7 +216,7 @@ def _write(config: Config, lines: list[str | None], env: Mapping[str, str], name
     try:
         replace_text(path, text, path.stat().st_mode & 0o777)
     except OSError as error:
-        raise ConfigError(f"{config.path}: cannot be changed: {error.strerror}; correct its permissions") from error
+        raise ConfigError(f"{config.path}: cannot be changed: {why_unwritable(error)}") from error
     return after
 
 

@@ -1,0 +1,48 @@
+"""The standard streams of a command: all of its output arrives, or it learns why not."""
+
+import io
+import os
+import select
+import sys
+from typing import Any
+
+
+class WholeOutput(io.FileIO):
+    """Standard output without partial writes. Python ignores them with PYTHONUNBUFFERED, and fails at a non-blocking pipe."""
+
+    failure: OSError | None = None
+    """The last error. Some libraries swallow it."""
+
+    def write(self, data: Any) -> int:
+        """Write all of `data`, waiting for the reader if need be."""
+        rest = whole = memoryview(data).cast("B")
+        while rest:
+            try:
+                rest = rest[os.write(self.fileno(), rest) :]
+            except BlockingIOError:
+                select.select([], [self], [])
+            except OSError as error:
+                self.failure = error
+                raise
+        return len(whole)
+
+
+def prepare() -> WholeOutput:
+    """Set up the standard streams; return what is below standard output."""
+    for number in range(3):
+        try:
+            os.fstat(number)
+        except OSError:  # It was closed at the start, so the first socket or file would get its number.
+            os.open(os.devnull, os.O_RDWR)
+    output = WholeOutput(1, "w", closefd=False)
+    if sys.stdout is sys.__stdout__:
+        is_unbuffered = getattr(sys.stdout, "write_through", False)
+        sys.stdout = io.TextIOWrapper(
+            output if is_unbuffered else io.BufferedWriter(output),
+            encoding=getattr(sys.stdout, "encoding", None),
+            errors="backslashreplace",  # A terminal or cron job without UTF-8 must not cut a command short.
+            line_buffering=output.isatty(),
+            write_through=is_unbuffered,
+        )
+    sys.stderr = sys.stderr or open(2, "w", errors="backslashreplace", closefd=False)  # noqa: SIM115 - stays open
+    return output
