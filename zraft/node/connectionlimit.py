@@ -93,6 +93,7 @@ class ConnectionLimit:
                 return False
             if event == zmq.EVENT_DISCONNECTED:
                 self.connections -= 1
+                self._excess.pop(descriptor, None)  # A peer's connection may get its number next.
                 continue
             self.connections += 1
             self._accepted(descriptor)
