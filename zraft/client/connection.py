@@ -381,11 +381,7 @@ class EventLoop:
         for request in self._session.due(now):
             if not self._attempt(request, codec, now):
                 request.wait_for_connection(now)
-        if not self._session.needs_connection:
-            return set()
-        for link in self._links.values():
-            names.renew(link.socket)
-        return set(self._links)
+        return set(self._links) if self._session.needs_connection else set()
 
     def _attempt(self, request: PendingRequest, codec: Codec, now: float) -> bool:
         """Send `request` to the best node that is connected; return False if none is."""
@@ -400,6 +396,7 @@ class EventLoop:
                     self._ask_for_nodes(node)
                 return True
             self._session.route.unreachable(node, now, names.missing_address(self._links[node].socket))
+            names.renew(self._links[node].socket)
         return False
 
     def _send(self, link: Link, parts: list[bytes]) -> bool:

@@ -480,7 +480,7 @@ def _follow_all(nodes: list[FollowedNode], show: Show) -> None:
         poller.register(socket, zmq.POLLIN)
     while True:
         due = min((file.deadline for node in nodes for file in node.files), default=math.inf) - time.monotonic()
-        for socket, _ in poller.poll(None if due == math.inf else max(0, math.ceil(due * 1_000))):
+        for socket, _ in poller.poll(max(0, math.ceil(min(due, names.AGAIN_S) * 1_000))):
             found = owners[socket].take(socket)
             if found:
                 show(found)

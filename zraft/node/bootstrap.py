@@ -1,5 +1,6 @@
 """Creates the parts of a node from the configuration: storage, state machines, health check, event file, publisher."""
 
+import itertools
 import os
 import secrets
 import sys
@@ -135,11 +136,12 @@ def check_scripts(config: Config) -> None:
 
 def wait_for_name_server(listening: Node) -> None:
     """Return once the host name in the endpoints of this node can be looked up, or the answer is that there is no such host."""
-    while True:
+    for attempt in itertools.count():
         try:
             own_address(listening.peer, "peer socket")
         except Unavailable as error:
-            logger.warning("{}; trying again", error)
+            if not attempt:
+                logger.warning("{}; trying again", error)
             time.sleep(LOOKUP_AGAIN_S)  # Nothing tells when a name server is back.
         else:
             return

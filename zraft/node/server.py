@@ -315,6 +315,8 @@ class Node:
         self._next_status_at = now + STATUS_EVERY_MS
         self._peer_membership.disconnect_removed(self._replica.raft)
         self._peer_membership.renew_addresses()
+        if self._replica.raft.leader is None:
+            self._transport.check_own_address()
         self._replica.publish_status()
         self._replica.lease_holder.notices.remind()
         if self._longest_turn_ms > self._config.heartbeat.interval_ms:

@@ -132,6 +132,7 @@ class Transport:
         counters: NodeCounters | None = None,
     ) -> None:
         self._me = me
+        self._moved_to = ""
         self._codec = Codec(cluster_id, me.id, boot_id)
         self._rejected = rejected
         counters = counters or NodeCounters(me.id)
@@ -177,6 +178,14 @@ class Transport:
         self._context.destroy()
         for lock in self._locks:
             lock.release()
+
+    def check_own_address(self) -> None:
+        """Log, once, that the host name of this node means another address than the one at which it listens."""
+        bound = self.peers_in.get_string(zmq.LAST_ENDPOINT)
+        before, self._moved_to = self._moved_to, names.moved_to(self._me.peer, bound)
+        if self._moved_to not in ("", before):
+            text = '{} is {} now, but this node listens at {}; restart it, and set listen: "0.0.0.0" to follow such changes'
+            logger.error(text, self._me.peer, self._moved_to, bound)
 
     def leave_clients(self) -> None:
         """Close the client socket when it is no longer read, so that clients ask another node at once."""

@@ -6,9 +6,11 @@ in use while a name server does not answer.
 """
 
 import re
+import select
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from contextlib import ExitStack, suppress
 from weakref import WeakKeyDictionary
 
 import zmq
@@ -17,6 +19,8 @@ FIRST_WAIT_S = 0.05
 """How long `connect` waits for a name that was never looked up. Most answers come from a file, or from near by."""
 AGAIN_S = 1.0
 """Time between two look-ups of a name while there is no connection to its host, and between two checks of a connection."""
+_HEAD_START_MS, _LAST_PROBE_MS = 100, 1_000
+"""Of a host with several addresses: how long one is tried before the next is too, and how long the last one is."""
 _NAMED = re.compile(r"tcp://(?P<host>[^\[\]]*[^\[\]0-9.:][^\[\]]*):(?P<port>[0-9]+)")
 """An endpoint with a host name. Addresses consist of digits and dots, or stand in brackets."""
 
@@ -27,29 +31,70 @@ class _Host:
     def __init__(self, name: str) -> None:
         self.name = name
         self.addresses: tuple[str, ...] = ()
-        """The last addresses that were found, IPv4 first."""
+        """The last addresses that were found; first the one that has answered last."""
         self.failure = "no answer yet"
         """Why no address is known."""
+        self.is_new = True
+        """Whether no look-up has ended yet."""
         self._thread: threading.Thread | None = None
         self._began_at = self._again_at = 0.0
 
-    def look_up(self, wait_s: float = 0.0) -> None:
+    def look_up(self, port: str, wait_s: float = 0.0) -> None:
         """Start a look-up, unless one runs or has just ended; wait for its end until `wait_s` after its start."""
         now = time.monotonic()
-        if self._thread is None and now >= self._again_at:
-            self._began_at = now
-            self._thread = threading.Thread(target=self._run, name=f"lookup-{self.name}", daemon=True)
-            self._thread.start()
-        if (thread := self._thread) is not None and self._began_at + wait_s > now:
+        with _starting:
+            if self._thread is None and now >= self._again_at:
+                self._began_at = now
+                self._thread = threading.Thread(target=self._run, args=(port,), name=f"lookup-{self.name}", daemon=True)
+                try:
+                    self._thread.start()
+                except RuntimeError:
+                    self.failure = "the limit of processes and threads is reached"
+                    self._ended()
+            thread = self._thread
+        if thread is not None and self._began_at + wait_s > now:
             thread.join(self._began_at + wait_s - now)
 
-    def _run(self) -> None:
+    def _run(self, port: str) -> None:
         try:
-            self.addresses = look_up(self.name)
+            self.addresses = _preferring(self.addresses[:1], look_up(self.name))
+            if len(self.addresses) > 1:
+                self.addresses = _preferring(_answering(self.addresses, port), self.addresses)
         except OSError as error:  # The last addresses stay in use; the next look-up may succeed.
             self.failure = error.strerror or str(error)
-        self._again_at = time.monotonic() + AGAIN_S
+        finally:
+            self._ended()
+
+    def _ended(self) -> None:
+        self._again_at, self.is_new = time.monotonic() + AGAIN_S, False
         self._thread = None
+
+
+def _preferring(preferred: Collection[str], addresses: Iterable[str]) -> tuple[str, ...]:
+    return tuple(sorted(addresses, key=lambda address: address not in preferred))
+
+
+def _answering(addresses: tuple[str, ...], port: str) -> list[str]:
+    """Return the address that accepts a connection first, if any does. Each begins a moment before the next (RFC 8305)."""
+    import socket  # noqa: PLC0415 - as in `look_up`
+
+    poll = select.poll()
+    tried: dict[int, str] = {}
+    with ExitStack() as probes:
+        for address in addresses:
+            with suppress(OSError):  # This machine may have no IPv6.
+                probe = probes.enter_context(socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET))
+                probe.setblocking(False)
+                probe.connect_ex((address, int(port)))
+                poll.register(probe, select.POLLOUT)
+                tried[probe.fileno()] = address
+            while tried and (ended := poll.poll(_LAST_PROBE_MS if address == addresses[-1] else _HEAD_START_MS)):
+                descriptor, events = ended[0]
+                if events == select.POLLOUT:
+                    return [tried[descriptor]]
+                poll.unregister(descriptor)
+                del tried[descriptor]
+    return []
 
 
 class _Connection:
@@ -64,6 +109,7 @@ class _Connection:
         """When to check the connection next."""
 
 
+_starting = threading.Lock()
 _hosts: dict[str, _Host] = {}
 _connections: "WeakKeyDictionary[zmq.Socket[bytes], _Connection]" = WeakKeyDictionary()
 
@@ -72,7 +118,10 @@ def look_up(name: str) -> tuple[str, ...]:
     """Return the addresses of a host, IPv4 first; raise `socket.gaierror` if none is found. This may take many seconds."""
     import socket  # noqa: PLC0415 - most clusters have addresses, and commands start faster without it
 
-    found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+    try:
+        found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+    except UnicodeError:
+        raise socket.gaierror(socket.EAI_NONAME, "it is no valid host name") from None
     ordered = sorted(found, key=lambda each: each[0] != socket.AF_INET)
     return tuple(dict.fromkeys(str(each[4][0]) for each in ordered))
 
@@ -90,10 +139,8 @@ def with_address(endpoint: str, address: str) -> str:
 
 def prepare(endpoints: Iterable[str]) -> None:
     """Start to look up all host names in `endpoints` that are not known yet."""
-    for name in filter(None, map(host_name, endpoints)):
-        host = _hosts.setdefault(name, _Host(name))
-        if not host.addresses:
-            host.look_up()
+    for endpoint in endpoints:
+        numeric(endpoint, 0)
 
 
 def numeric(endpoint: str, wait_s: float = FIRST_WAIT_S) -> str | None:
@@ -102,8 +149,8 @@ def numeric(endpoint: str, wait_s: float = FIRST_WAIT_S) -> str | None:
     if name is None:
         return endpoint
     host = _hosts.setdefault(name, _Host(name))
-    if not host.addresses:
-        host.look_up(wait_s)
+    if not host.addresses or host.is_new:
+        host.look_up(endpoint.rpartition(":")[2], wait_s)
     return with_address(endpoint, host.addresses[0]) if host.addresses else None
 
 
@@ -125,15 +172,28 @@ def renew(socket: "zmq.Socket[bytes]") -> None:
         return
     connection.renew_at = time.monotonic() + AGAIN_S
     host, before = connection.host, connection.endpoint
-    if before is None or not int(socket.get(zmq.EVENTS)) & int(zmq.POLLOUT):
-        host.look_up()
-    if not host.addresses or (before is not None and before in _endpoints(connection)):
+    is_connected = before is not None and int(socket.get(zmq.EVENTS)) & int(zmq.POLLOUT)
+    if not is_connected:
+        host.look_up(connection.port)
+    endpoints = _endpoints(connection)
+    if not endpoints or before in (endpoints if is_connected else endpoints[:1]):
         return
-    connection.endpoint = _endpoints(connection)[0]
+    connection.endpoint = endpoints[0]
     if before is not None:
         socket.disconnect(before)
     socket.set(zmq.IPV6, int("[" in connection.endpoint))
     socket.connect(connection.endpoint)
+
+
+def moved_to(endpoint: str, bound: str) -> str:
+    """Return where an endpoint is now, if its host name no longer means the address in `bound`; else empty. It does not wait."""
+    name = host_name(endpoint)
+    if name is None:
+        return ""
+    host = _hosts.setdefault(name, _Host(name))
+    host.look_up(endpoint.rpartition(":")[2])
+    known = [with_address(endpoint, address) for address in host.addresses]
+    return known[0] if known and bound not in known else ""
 
 
 def missing_address(socket: "zmq.Socket[bytes]") -> str:

@@ -145,6 +145,8 @@ def bind(socket: zmq.Socket[bytes], endpoint: str, purpose: str = "socket") -> L
 def bind_held(socket: zmq.Socket[bytes], endpoint: str, purpose: str = "socket") -> None:
     """Bind `socket` to an endpoint whose lock this process already holds; raises the same errors as `bind`."""
     address = own_address(endpoint, purpose)
+    if address.startswith("tcp://["):
+        socket.set(zmq.IPV6, 1)
     before = os.umask(0o077)
     try:
         socket.bind(address)
@@ -179,8 +181,20 @@ def own_address(endpoint: str, purpose: str) -> str:
                 " which the node listens to its entry in the configuration: listen: 0.0.0.0"
             ) from None
         raise ConfigError(f"{endpoint}: there is no host {name} for the {purpose}; correct the name") from None
-    reachable = [each for each in addresses if not ip_address(each.partition("%")[0]).is_loopback]
-    return names.with_address(endpoint, (reachable or [*addresses])[0])
+    best = min(addresses, key=lambda each: (ip_address(each.partition("%")[0]).is_loopback, not _is_own(each)))
+    return names.with_address(endpoint, best)
+
+
+def _is_own(address: str) -> bool:
+    """Return whether this machine has an address."""
+    import socket  # noqa: PLC0415 - as in `names.look_up`
+
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
+            probe.bind((address, 0))
+    except OSError:
+        return False
+    return True
 
 
 def _claim_ipc(path: Path, endpoint: str, purpose: str) -> Lock:
