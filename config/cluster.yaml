@@ -7,7 +7,7 @@
 #
 # Paths and ipc:// sockets are relative to the directory of this file. In a variable or a flag they are relative to the
 # current directory. If the path of a socket is longer than 100 bytes, zraft puts the socket into a private directory
-# under XDG_RUNTIME_DIR or the temporary directory instead.
+# under /tmp instead.
 
 cluster:
   # The name of the cluster, 1 to 64 of A-Z a-z 0-9 . _ -. Hooks get it as ZRAFT_CLUSTER.

@@ -22,6 +22,7 @@ from networktools import needs_root_and
 from promises_rig import PATIENCE_S, ZRAFT, Place, Worker, wait_for
 
 needs_namespaces = needs_root_and("ip", "tc", "unshare", "nsenter", untested="several machines are")
+needs_strace = needs_root_and("strace", untested="failing system calls are")
 _HOLDER = """
 import fcntl, os, socket, struct
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
@@ -47,6 +48,17 @@ class Host:
     def under(self, *words: str | Path) -> "Host":
         """Return this host with more words before each command, such as ``prlimit --nofile=64``."""
         return Host(self.place, self._ending, [*self._before, *map(str, words)])
+
+    def failing(self, injection: str, also: str = "") -> "Host":
+        """Return this host with a system call that fails, as strace writes it. The file ``calls`` gets it, and `also`."""
+        traced = f"{injection.partition(':')[0]},{also}".rstrip(",")
+        return self.under("strace", "-f", "--seccomp-bpf", "-ocalls", f"--trace={traced}", f"--inject={injection}")
+
+    def inject(self, pid: int, injection: str, *more: str | Path) -> None:
+        """Do the same to a process that runs already."""
+        calls = (f"--trace={injection.partition(':')[0]}", f"--inject={injection}")
+        tracer = self.start("strace", "-f", "-ocalls", f"--attach={pid}", *calls, *more, stderr=subprocess.PIPE)
+        assert "attached" in tracer.stderr.readline()
 
     def start(self, *command: str | Path, **options: Any) -> subprocess.Popen[str]:
         """Start a command; it is killed after the test. Its output goes to `output`, unless the options say otherwise."""
@@ -110,6 +122,12 @@ def entry(number: int, host: str, port: int | None = None, **more: Any) -> dict[
     first = port or 7_000 + 10 * number
     kinds = enumerate(("peer", "client", "events"))
     return {"id": f"n{number}", **{kind: f"tcp://{host}:{first + step}" for step, kind in kinds}, **more}
+
+
+def local_nodes(count: int) -> list[dict[str, Any]]:
+    """Return nodes for `configure` that need no ports."""
+    kinds = ("peer", "client", "events")
+    return [{"id": f"n{n}", **{kind: f"ipc://n{n}.{kind}" for kind in kinds}} for n in range(1, count + 1)]
 
 
 def configure(place: Place, nodes: list[dict[str, Any]], name: str = "cluster.yaml", **sections: Any) -> Path:

@@ -1,0 +1,122 @@
+"""On machines as people have them, one leader job runs at a time, and the follower script undoes it."""
+
+import os
+import re
+import resource
+import signal
+import sys
+import time
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from awaiting import alive
+from promises_hosts import Host, configure, local_nodes, needs_namespaces, needs_strace
+from promises_rig import LIMIT_S, Place, size, wait_for
+
+from zraft import linux
+
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
+
+
+def noted(place: Place) -> list[str]:
+    notes = place.path / "notes"
+    return notes.read_text().splitlines() if notes.exists() else []
+
+
+@pytest.mark.parametrize(
+    "harm", ["full disk", "guard killed", "guard stopped", "script being written", "keeper killed"]
+)
+def test_address_is_given_back_before_it_is_taken(here: Host, place: Place, harm: str):
+    take, give = (place.script(name, f'echo "{name} $ZRAFT_NODE" >> {place.path}/notes') for name in ("take", "give"))
+    leader, follower = {"run": str(take), "mode": "oneshot"}, {"run": str(give), "timeout_ms": 2_000}
+    hooks = {"leader": leader, "follower": follower, "grace_ms": 500, "yield_after_ms": 3_000}
+    configure(place, [each | {"priority": 9 if each["id"] == "n1" else 1} for each in local_nodes(3)], hooks=hooks)
+    first, *_ = map(here.node, ("n1", "n2", "n3"))
+    wait_for("n1 has the address", lambda: "take n1" in noted(place))
+    guard, before = linux.descendants(first.pid)[0], len(noted(place))
+    with ExitStack() as meanwhile:
+        if harm == "full disk":
+            resource.prlimit(first.pid, resource.RLIMIT_FSIZE, (1, 1))
+            here.zraft("kv", "put", "a", "1", code=None)
+        elif harm == "script being written":
+            meanwhile.enter_context(give.open("a"))
+            keeper = spare_keeper(guard)
+            first.kill()
+            wait_for("the first attempt is over", lambda: not alive(keeper))
+        elif harm == "keeper killed":
+            keeper = spare_keeper(guard)
+            os.kill(keeper, signal.SIGSTOP)
+            orders = meanwhile.enter_context(open(order_pipe(keeper), "rb"))
+            first.kill()
+            assert linux.is_readable(orders.fileno(), 20)
+            os.kill(keeper, signal.SIGKILL)
+        else:
+            os.kill(guard, signal.SIGKILL if harm == "guard killed" else signal.SIGSTOP)
+    taken = wait_for("another node takes it", lambda: [line for line in noted(place)[before:] if "take" in line], 40)
+    assert "give n1" in noted(place)[before : noted(place).index(taken[0], before)]
+
+
+def spare_keeper(guard: int) -> int:
+    """Wait until a guard has one child, which waits for its order; return that."""
+
+    def waiting() -> int | None:
+        children = linux.descendants(guard)
+        return children[0] if len(children) == 1 and "poll" in Path(f"/proc/{children[0]}/wchan").read_text() else None
+
+    return wait_for("a keeper is ready", waiting)
+
+
+def order_pipe(keeper: int) -> Path:
+    """Return the first pipe of a keeper."""
+    descriptors = sorted(Path(f"/proc/{keeper}/fd").iterdir(), key=lambda path: int(path.name))
+    return next(path for path in descriptors if path.is_fifo())
+
+
+@needs_namespaces
+def test_script_ends_with_a_hidden_proc(here: Host, place: Place):
+    """Without its capabilities and its group, root may not look at other processes of root."""
+    mounted = 'mount -t proc -o hidepid=1 proc /proc && exec "$@"'
+    powerless = ["setpriv", "--bounding-set=-all", "--inh-caps=-all", "--regid=65534", "--clear-groups"]
+    hardened = here.under("unshare", "--mount", "sh", "-c", mounted, "sh", *powerless)
+    hardened.run("cat", "/proc/1/stat", code=1)
+    hardened.up("--leader-script", place.script("lead", f"sleep 1000 & echo $! >> {place.path}/notes; wait"), nodes=1)
+    job = int(wait_for("the job runs", lambda: noted(place))[0])
+    hardened.zraft("cluster", "down", code=None)
+    assert not alive(job)
+
+
+@pytest.mark.alone
+def test_endless_output_costs_no_leadership(here: Host, place: Place):
+    """A slow processor loses heartbeat rounds from 500 lines a second on, so that many must not reach the node on any."""
+    began = time.monotonic()
+    small = here.under("taskset", "-c", str(min(os.sched_getaffinity(0))))
+    small.up(
+        "--leader-script", place.script("lead", f"echo $ZRAFT_TERM >> {place.path}/notes; exec yes {'word ' * 16}")
+    )
+    until = time.monotonic() + size(10, 60)
+    while time.monotonic() < until:
+        small.zraft("kv", "put", "a", "1")
+        assert len(noted(place)) <= 1
+    log = "\n".join(place.log_lines())
+    assert "lines of output dropped" in log
+    lines_per_s = log.count("| word") / (time.monotonic() - began)
+    assert lines_per_s < 500
+
+
+def test_default_covers_a_slewed_clock(here: Host, place: Place):
+    """Chrony corrects a clock by up to 83,333 ppm."""
+    program = "import sys; from zraft import config; print(config.load(sys.argv[1]).hooks.clock_drift_max)"
+    assert float(here.run(sys.executable, "-c", program, configure(place, local_nodes(1)))) > 0.083_333
+
+
+@needs_strace
+@pytest.mark.thorough
+def test_snapshot_closes_only_open_descriptors(here: Host, place: Place):
+    """Without close_range(2), Python closes every possible descriptor, and some containers allow a billion."""
+    configure(place, local_nodes(1), storage={"snapshot_bytes": 1 << 16})
+    here.under("prlimit", "--nofile=4096").failing("close_range:error=ENOSYS", also="close").node("n1")
+    for key in "ab":
+        here.zraft("kv", "put", key, "-", "--timeout", "30", given="x" * 100_000)
+    wait_for("a snapshot is written", lambda: list(place.path.glob("config/data/n1/**/*.snap")))
+    assert not re.search(r"close\(4000\b", (place.path / "calls").read_text())
