@@ -145,8 +145,15 @@ class Clusters:
         """Kill all remaining processes."""
         if self.foreground is not None and self.foreground.poll() is None:
             self.remember()
-        for pid in self.left():
+        stopped: set[int] = set()
+        while running := {*self.left()} - stopped:  # All stop first, since each would replace a child that is killed.
+            stopped |= running
+            for pid in running:
+                linux.send(pid, signal.SIGSTOP)
+                self.pids.update(linux.listed_children(pid))
+        for pid in stopped:
             linux.send(pid, signal.SIGKILL)
+        eventually("all processes have ended", lambda: not self.left())
         if self.foreground is not None:
             self.foreground.wait(PATIENCE_S)
 

@@ -178,7 +178,7 @@ def test_node_is_added_stopped_and_restarted(app: Clusters) -> None:
     eventually("it follows", lambda: app.status()["n4"]["role"] == "follower")
     app.say("restart", "n4")
     eventually("it follows again", lambda: app.status()["n4"]["role"] == "follower")
-    assert "n4 is no member any more" in app.say("remove", "n4")
+    assert "n4 is no longer a member" in app.say("remove", "n4")
     assert list(app.status()) == NODES
 
 

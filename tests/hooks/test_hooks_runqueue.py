@@ -39,6 +39,7 @@ class FakeRun:
         HAPPENED.append(f"run {order['seq']}")
         self.order, self.seq, self.event = order, order["seq"], order["event"]
         self.lacked_process: str | None = None
+        self.lost_keeper_early = False
         self.started = self.is_over = self.failed = False
         self.is_done = True
 

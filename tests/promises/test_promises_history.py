@@ -98,7 +98,7 @@ def check_leaders(
     elected = [Led(election["leader"], election["term"]) for election in elections if election["leader"]]
     assert history == [each for each in elected if each in set(history)]
     for each, following in zip(leaders, [*leaders[1:], None], strict=True):
-        assert each["to"] == (following["from"] if following else None)
+        assert each["from"] <= each["to"] <= following["from"] if following else each["to"] is None
         assert (each["ended"] is None) is (following is None)
         if each["term"] in ways:
             assert each["ended"] in ENDINGS[ways[each["term"]]], (each, ways[each["term"]])

@@ -33,7 +33,7 @@ from zraft.wire.requests import Outcome, Queries, Reply
 pytestmark = pytest.mark.long
 
 EVENTS = 4_000
-SEEDS_MAX = 12
+SEEDS_MAX = 100
 Patch = pytest.MonkeyPatch
 
 

@@ -88,12 +88,19 @@ def _answering(addresses: tuple[str, ...], port: str) -> list[str]:
                 probe.connect_ex((address, int(port)))
                 poll.register(probe, select.POLLOUT)
                 tried[probe.fileno()] = address
-            while tried and (ended := poll.poll(_LAST_PROBE_MS if address == addresses[-1] else _HEAD_START_MS)):
-                descriptor, events = ended[0]
-                if events == select.POLLOUT:
-                    return [tried[descriptor]]
-                poll.unregister(descriptor)
-                del tried[descriptor]
+            if found := _connected(poll, tried, _LAST_PROBE_MS if address == addresses[-1] else _HEAD_START_MS):
+                return found
+    return []
+
+
+def _connected(poll: select.poll, tried: dict[int, str], within_ms: int) -> list[str]:
+    """Return the address of the first probe that connects, if any does in time; forget those that are refused."""
+    while tried and (ended := poll.poll(within_ms)):
+        descriptor, events = ended[0]
+        if events == select.POLLOUT:
+            return [tried[descriptor]]
+        poll.unregister(descriptor)
+        del tried[descriptor]
     return []
 
 
