@@ -38,7 +38,15 @@ def test_operation(line: str, wanted: object) -> None:
 @pytest.mark.parametrize(
     "line",
     ["put a", "put a b c", 'put a "b', 'put a "b"c', r'put a "\Uffffffff"', "del a b --prefix", "del a --prefix=no"]
-    + ["get a --rev", "get a --sort-by=size", "get a --lease=1", "put a b --lease", "--prefix"],
+    + [
+        "get a --rev",
+        "get a --sort-by=size",
+        "get a --lease=1",
+        "put a b --lease",
+        "del a -p",
+        "get a --x=false",
+        "--prefix",
+    ],
 )
 def test_mistake(line: str) -> None:
     with pytest.raises(ConfigError):

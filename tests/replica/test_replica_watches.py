@@ -164,3 +164,24 @@ def test_watcher_sees_each_change_once(cluster: VirtualCluster, seed: int) -> No
         ]
         first = found.next
     assert seen == wanted
+
+
+def test_compaction_tells_idle_watchers_where_to_go_on(cluster: VirtualCluster) -> None:
+    """If their node failed, they would otherwise ask another one for revisions that are forgotten."""
+    leader = cluster.settled()
+    session, asked = cluster.open_session(leader), watch(cluster, leader, Watch(2, [(b"x", b"y")]))
+    for _ in range(3):
+        cluster.answered(cluster.put(leader, session, b"a"))
+    cluster.call(leader, Commands(0), cluster.batch(session, Compact(4)))
+    began, found = cluster.now, news(cluster, asked)
+    assert (found.next, found.compacted) == (5, 0) and cluster.now - began < 100
+
+
+def test_part_of_a_revision_is_no_news_to_old_clients(cluster: VirtualCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They would ask for it again without end."""
+    monkeypatch.setattr("zraft.machines.kv.changes.NEWS_BYTES_MAX", 150)
+    leader = cluster.settled()
+    both = Transaction([], [Write(b"a", bytes(100)), Write(b"b", bytes(100))], [])
+    cluster.call(leader, Commands(0), cluster.batch(cluster.open_session(leader), both))
+    found = news(cluster, watch(cluster, leader, Watch(2, ALL)))
+    assert (found.changes, found.compacted, len(found.part)) == ([], 3, 1)

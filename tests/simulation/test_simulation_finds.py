@@ -184,7 +184,7 @@ ROT = {"faults": {"bit_rot": 300.0, "kill": 5_000.0}, "clients": 3, "client_thin
 
 @pytest.mark.thorough
 def test_damaged_log_end_taken_for_interrupted_write(monkeypatch: Patch) -> None:
-    monkeypatch.setattr(Found, "is_short", property(lambda self: False))
+    monkeypatch.setattr(Found, "acknowledged", property(lambda self: EntryId(0, 0)))
     found("I17", **ROT)
 
 

@@ -123,9 +123,9 @@ def _arguments(line: str) -> tuple[list[bytes], dict[str, str]]:
             words += map(_word, typed)
         elif name in _WITH_VALUE:
             options[name] = os.fsdecode(_word(value if equals else next(typed, "")))
-        elif not word.startswith("--"):
+        elif not word.startswith("--" if len(words) < 2 or words[0] == b"put" else "-"):  # noqa: PLR2004 - -p is no END
             words.append(_word(word))
-        elif value != "false":
+        elif value != "false" or not any(name in known for known in _OPTIONS.values()):
             options[word.removesuffix("=true")] = ""
     return words, options
 

@@ -370,6 +370,8 @@ def _read_news(reply: Reply) -> News:
 
 def _pass_on(news: News, watches: list[Watch], end: Callable[[Watch, int], None]) -> None:
     """Give an answer to the watches for which it was asked."""
+    if news.part:
+        return  # Of a query that was replaced.
     for watch in watches:
         if watch.next < news.compacted:
             end(watch, news.compacted)

@@ -29,6 +29,8 @@ class _Waiting(msgspec.Struct):
     request: int
     query: WatchRest
     until: float
+    asked_from: int
+    """Where its client would go on at another node. `query` moves on with each revision that has nothing for it."""
 
 
 class Watches:
@@ -50,8 +52,8 @@ class Watches:
         self._network = network
         self._waiting: dict[bytes, _Waiting] = {}
         """By client, in the order in which they came."""
-        self._seen = 0
-        """The store's revision when all of them were last looked at."""
+        self._seen = (0, 0)
+        """The store's revision, and the oldest one that it knew, when all of them were last looked at."""
         self._leaderless_since = inf
         """Since when this node has heard no leader."""
         self.deadline = inf
@@ -74,7 +76,7 @@ class Watches:
             self._refuse(client, request.id, Outcome.REFUSED, f"busy: {WAITING_MAX:,} clients watch this node")
             return
         first = query.first or space.revision + 1
-        waiting = _Waiting(request.id, msgspec.structs.replace(query, first=first), now + WAIT_MS)
+        waiting = _Waiting(request.id, msgspec.structs.replace(query, first=first), now + WAIT_MS, first)
         if not self._has_news(client, waiting):
             self._waiting[client] = waiting
             self.deadline = min(self.deadline, waiting.until)
@@ -88,8 +90,8 @@ class Watches:
         lonely_at = self._lonely_at(now)
         if now >= lonely_at:
             self._refuse_all("this node hears no leader")
-        elif space is not None and space.revision != self._seen:
-            self._seen = space.revision
+        elif space is not None and (space.revision, space.compacted) != self._seen:
+            self._seen = space.revision, space.compacted
             for client, waiting in [*self._waiting.items()]:
                 if self._has_news(client, waiting):
                     del self._waiting[client]
@@ -116,7 +118,8 @@ class Watches:
         space = self._machines.space
         assert space is not None, "checked by `request`"
         news = changes.read(space, waiting.query, self._machines.term)
-        if news.changes or news.compacted or news.next <= space.revision:  # Or there is more than one answer looks at.
+        has_more = news.next <= space.revision  # Than one answer looks at.
+        if news.changes or news.compacted or has_more or waiting.asked_from < space.compacted:
             self._send(client, waiting.request, news)
             return True
         waiting.query = msgspec.structs.replace(waiting.query, first=news.next)

@@ -12,8 +12,8 @@ from zraft.machines.kv.keyspace import KeySpace
 
 REVISIONS_MAX = 10_000
 """How many revisions one answer looks at."""
-REVISION_BYTES_MAX = 14 << 20
-"""A longer revision comes in parts: after a page of other changes, it would not fit into a message."""
+NEWS_BYTES_MAX = (16 << 20) - (128 << 10)
+"""So many bytes of entries fit into a message. A longer revision comes in parts."""
 
 
 class _Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -57,22 +57,25 @@ def read(space: KeySpace, query: WatchRest, term: int) -> News:
             at = bisect_right(starts, change[0]) - 1
             if at >= 0 and (change[0] < query.ranges[at][1] or not query.ranges[at][1]):
                 found.append(_change(change, revision, query.previous))
-        if found := found[query.known :] if revision == query.first else found:
-            sizes = list(accumulate(each.size for each in found))
-            if sizes[-1] > REVISION_BYTES_MAX:
-                return News(
-                    changes, first, 0, term, [] if changes else found[: bisect_right(sizes, REVISION_BYTES_MAX)]
-                )
-            changes += found
-            size += sizes[-1]
+        found = found[query.known :] if revision == query.first else found
+        size += sum(each.size for each in found) if found else 0
+        if size > NEWS_BYTES_MAX:
+            return News(changes, first, 0, term) if changes else _part(found, revision, term)
+        changes += found
         first = revision + 1
     return News(changes, first, 0, term)
+
+
+def _part(changes: list[_Change], revision: int, term: int) -> News:
+    """Return as much of one revision as fits. Clients of version 0.2.0 know no parts; to them, it says "compacted"."""
+    count = bisect_right(list(accumulate(each.size for each in changes)), NEWS_BYTES_MAX)
+    return News([], revision, revision + 1, term, changes[:count])
 
 
 def _change(change: Change, revision: int, wants_previous: bool) -> _Change:
     key, before, after = change
     shown = after if after is not None else commands.encode(KeyValue(key, b"", 0, revision, 0))
-    fits = len(shown) + len(before or b"") <= REVISION_BYTES_MAX
+    fits = len(shown) + len(before or b"") <= NEWS_BYTES_MAX
     return _Change(
         msgspec.Raw(shown), after is None, msgspec.Raw(before) if wants_previous and before and fits else None
     )

@@ -410,7 +410,7 @@ class News(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The first revision that is still known, if the one asked for is not; otherwise 0."""
     term: int
     part: list[Change] = []
-    """Instead of `changes`: some of those of revision `next`, which are too long for one answer. See `WatchRest`."""
+    """Instead of `changes` and `compacted`: some changes of revision `next`, which is too long for one answer. See `WatchRest`."""
 
 
 class Leases(msgspec.Struct, frozen=True, array_like=True, gc=False):

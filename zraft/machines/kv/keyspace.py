@@ -124,6 +124,11 @@ class KeySpace:
         """The newest revision, also if it is not finished."""
         return self.revision + bool(self._changed)
 
+    @property
+    def compacted(self) -> int:
+        """The first revision that can be read."""
+        return self.revision if self.history is None else self.history.compacted
+
     def at(self, revision: int) -> "View":
         """Return the entries as of a revision that is still known, or `NOW`."""
         if revision == NOW or self.history is None:

@@ -34,7 +34,7 @@ def check(space: KeySpace, query: Range) -> None:
     """Raise `InvalidRequest` if a range cannot be read."""
     if query.revision > space.revision:
         raise InvalidRequest(f"revision {query.revision} is in the future; the store is at {space.revision}")
-    compacted = space.history.compacted if space.history is not None else space.revision
+    compacted = space.compacted
     if 0 < query.revision < compacted:
         raise InvalidRequest(f"revision {query.revision} has been compacted; the oldest that is known is {compacted}")
     if query.order != Field.KEY and not query.count_only:
