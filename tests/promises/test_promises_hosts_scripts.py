@@ -57,6 +57,23 @@ def test_address_is_given_back_before_it_is_taken(here: Host, place: Place, harm
     assert "give n1" in noted(place)[before : noted(place).index(taken[0], before)]
 
 
+@pytest.mark.parametrize("victim", ["guard", "keeper"])
+def test_interrupted_cleanup_runs_again(here: Host, place: Place, victim: str):
+    """The node is stopping, and the first attempt to give the address back hangs."""
+    take = place.script("take", f"touch {place.path}/taken; echo take >> {place.path}/notes")
+    give = place.script(
+        "give", f"cd {place.path}; rm taken && echo $PPID >> notes && exec sleep 60; echo give >> notes"
+    )
+    configure(place, local_nodes(1), hooks={"leader": {"run": str(take), "mode": "oneshot"}, "follower": str(give)})
+    node = here.node("n1")
+    wait_for("it has the address", lambda: "take" in noted(place))
+    node.terminate()
+    keeper = int(wait_for("the cleanup runs", lambda: next(filter(str.isdigit, noted(place)), None)))
+    os.kill(keeper if victim == "keeper" else linux.descendants(node.pid)[0], signal.SIGKILL)
+    place.gone(20)
+    assert noted(place)[-1] == "give"
+
+
 def spare_keeper(guard: int) -> int:
     """Wait until a guard has one child, which waits for its order; return that."""
 

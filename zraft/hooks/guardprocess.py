@@ -124,9 +124,7 @@ class GuardProcess:
         except BlockingIOError:
             return []
         if not data:
-            self._kill(
-                "the guard was stopped" if self._stopping else "the guard ended by itself", cleans=not self._stopping
-            )
+            self._kill("the guard was stopped" if self._stopping else "the guard ended by itself")
             return []
         reports, errors = self._decoder.feed(data)
         if errors:
@@ -270,8 +268,7 @@ class GuardProcess:
             return
         self.closed = why
         self._process.kill()
-        self._process.wait()
-        if cleans:
+        if self._process.wait() and cleans:
             try:
                 self._owed.pass_on()
             except OSError as error:

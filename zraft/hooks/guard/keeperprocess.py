@@ -197,8 +197,8 @@ class ActiveRun:
 
     @property
     def lost_keeper_early(self) -> bool:
-        """Whether the keeper ended by itself before it had started the script."""
-        return self._final is None and self._reason is None and not self.started
+        """Whether the keeper ended by itself before its script had."""
+        return self._final is None and self._reason is None
 
     def finish(self) -> None:
         """Report the end of the run."""

@@ -29,7 +29,7 @@ KEEPER_RETRY_MS = 1_000.0
 CLEANUP_RETRY_MS = 250.0
 """Delay before another attempt to start a cleanup for which there was no process."""
 KEEPERS_MAX = 4
-"""How many keepers in a row may end before they start a cleanup. Then the cause is one that stays."""
+"""How many keepers in a row may end before their cleanup does. Then the cause is one that stays."""
 LOCK_RETRY_MS = 20.0
 """How often to try to take a lock that another guard holds."""
 
