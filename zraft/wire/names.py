@@ -114,6 +114,8 @@ class _Connection:
         """The endpoint with the address; None while no address is known."""
         self.renew_at = 0.0
         """When to check the connection next."""
+        self.addresses: tuple[str, ...] = ()
+        """Those of the host at the last check. If they change, the next one is due at once."""
 
 
 _starting = threading.Lock()
@@ -175,10 +177,12 @@ def connect(socket: "zmq.Socket[bytes]", endpoint: str, wait_s: float = FIRST_WA
 def renew(socket: "zmq.Socket[bytes]") -> None:
     """Connect a socket to the present address of its host, if that has a name. To be called often; it seldom has to do anything."""
     connection = _connections.get(socket)
-    if connection is None or (connection.endpoint and time.monotonic() < connection.renew_at):
+    if connection is None:
         return
-    connection.renew_at = time.monotonic() + AGAIN_S
     host, before = connection.host, connection.endpoint
+    if before and host.addresses == connection.addresses and time.monotonic() < connection.renew_at:
+        return
+    connection.renew_at, connection.addresses = time.monotonic() + AGAIN_S, host.addresses
     is_connected = before is not None and int(socket.get(zmq.EVENTS)) & int(zmq.POLLOUT)
     if not is_connected:
         host.look_up(connection.port)
