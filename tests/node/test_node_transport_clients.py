@@ -70,7 +70,7 @@ def test_reply_to_disconnected_client_is_counted(ends: Ends, kind: str) -> None:
         return station.transport.dropped["clients"]
 
     eventually("its going is noticed", counted)
-    assert station.reasons("client")[0].startswith("a reply could not be sent: ")
+    assert station.reasons("client") == [], "it is no reason for a warning"
     other = ends.as_client(station)
     other.send_multipart(hello(2))
     station.until("another asks", lambda: len(station.asked) == 2)

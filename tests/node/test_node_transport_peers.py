@@ -192,3 +192,12 @@ def test_heartbeats_alone_tell_where_to_answer(ends: Ends, place: Path) -> None:
     one.until("the new leader is heard", is_heard)
     one.until_reached(three, heartbeat(1))
     assert one.rejected == []
+
+
+def test_heartbeat_tells_of_a_broken_connection(ends: Ends) -> None:
+    """Also if the next one stands by then: a piece of a snapshot may be lost, and would be waited for for seconds."""
+    one, two = ends.two("tcp")
+    one.until_reached(two, heartbeat(1))
+    ends.close(two)
+    one.until_reached(ends.station(two.me, one.me), heartbeat(2))
+    assert [one.transport.send("n2", Heartbeat(1, 0, 1)) for _ in range(2)] == [False, True]

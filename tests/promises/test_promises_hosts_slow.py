@@ -89,3 +89,18 @@ def test_distant_node_catches_up(network: Network, place: Place, snapshot_bytes:
     figures("slow follower", f"catches up with 1 MB: {time.monotonic() - began:.1f} s")
     assert ("installed snapshot" in far.output) == (snapshot_bytes < 1_000_000)
     assert network.carried - before < 1_600_000
+
+
+def test_leader_whose_long_packets_are_lost_is_replaced(network: Network, place: Place):
+    """Its heartbeats are short enough."""
+    hosts = {f"n{n}": network.host() for n in (1, 2, 3)}
+    configure(place, [entry(n, f"10.0.0.{n}") for n in (1, 2, 3)])
+    for name, host in hosts.items():
+        host.node(name)
+    leader = hosts.pop(hosts["n1"].leader()["node"])
+    leader.run(
+        *["tc", "qdisc", "add", "dev", "line", "root", "tbf", "rate", "100mbit", "burst", "1400", "latency", "50ms"]
+    )
+    began = time.monotonic()
+    hosts.popitem()[1].zraft("kv", "put", "long", "x" * 4_000, "--timeout", "9")
+    figures("wrong MTU", f"a put takes {time.monotonic() - began:.1f} s")

@@ -20,7 +20,6 @@ from contextlib import suppress
 import msgspec
 import zmq
 
-from zraft.client.link import LINGER_MS, Link
 from zraft.client.session import Call, ClientSession, PendingRequest
 from zraft.client.topology import Discovery, Topology, read_endpoints
 from zraft.errors import ProtocolError
@@ -28,6 +27,7 @@ from zraft.raft.types import NodeId
 from zraft.wire import names, requests
 from zraft.wire import sockets as frames
 from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.link import LINGER_MS, Link
 from zraft.wire.sockets import Context, Socket
 
 CLOSE_S = 0.2

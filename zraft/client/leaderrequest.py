@@ -13,12 +13,12 @@ from typing import TypeVar
 import msgspec
 import zmq
 
-from zraft.client.link import Link
 from zraft.client.topology import Topology, read_endpoints
 from zraft.errors import OutcomeUnknown, ProtocolError, Unavailable
 from zraft.raft.types import NodeId
 from zraft.wire import names, requests
 from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.link import Link
 from zraft.wire.requests import Outcome, Reply
 from zraft.wire.sockets import Context
 

@@ -14,12 +14,12 @@ from typing import NamedTuple
 import msgspec
 import zmq
 
-from zraft.client.link import FIRST_ANSWER_MAX_S, Link
 from zraft.config import Config, Node
 from zraft.errors import ProtocolError
 from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.wire import names, requests
 from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.link import FIRST_ANSWER_MAX_S, Link
 from zraft.wire.requests import Status, StatusRequest
 from zraft.wire.sockets import Context, Socket
 

@@ -19,13 +19,13 @@ from typing import Self
 import msgspec
 import zmq
 
-from zraft.client.link import FIRST_ANSWER_MAX_S, ROUND_TRIP_MAX_S, Link
 from zraft.client.topology import Topology
 from zraft.errors import Compacted, ProtocolError, Unavailable
 from zraft.linux import is_readable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, Change, KeyValue, News
 from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.link import FIRST_ANSWER_MAX_S, ROUND_TRIP_MAX_S, Link
 from zraft.wire.requests import From, Outcome, Queries, Reply
 from zraft.wire.sockets import Context, receive, send
 

@@ -1,7 +1,8 @@
 """The node process: runs a `Replica` with real sockets, files, processes and time.
 
 `server` has the event loop, which is the best place to start reading. `bootstrap` creates what the loop needs from the
-configuration. `transport` has all ZeroMQ sockets. `diskthread` makes writes durable without blocking the loop, and
+configuration. `transport` has all ZeroMQ sockets, and `heartbeats` lets heartbeats overtake long messages.
+`diskthread` makes writes durable without blocking the loop, and
 `snapshotchild` writes snapshots in a forked process. `eventfile` records the node's events, `counters` counts what it does,
 `logsinks` writes its log, and `debuglog` adds details to the log at level DEBUG.
 

@@ -143,10 +143,7 @@ class Node:
         self._foreign_processes = ForeignProcessWatch(self._guard.pid, logger.error)
         self._event_file = bootstrap.event_file(config, node_id)
         self._counters = NodeCounters(node_id, SILENT_INTERVALS * config.heartbeat.interval_ms / 1_000)
-        known = (config.cluster_id, self._boot_id, self._rejected)
-        self._transport = Transport(
-            listening or self._me, [], *known, advertised=self._me.peer, counters=self._counters
-        )
+        self._transport = self._new_transport(listening or self._me)
         self._peer_membership = PeerMembership(config, node_id, self._transport, logger.log, self._send_peers_to_guard)
         self._publisher = self._new_publisher()
         self._rejected.publisher = self._publisher
@@ -172,6 +169,14 @@ class Node:
         self._next_status_at = self._started_at
         """When to publish the next status."""
         self._longest_turn_ms = 0.0
+
+    def _new_transport(self, listening: NodeConfig) -> Transport:
+        return Transport(
+            *(listening, [], self._config.cluster_id, self._boot_id, self._rejected),
+            advertised=self._me.peer,
+            counters=self._counters,
+            patience_s=self._config.election.timeout_upper_ms / 1_000,
+        )
 
     def _new_publisher(self) -> Publisher:
         return bootstrap.publisher(

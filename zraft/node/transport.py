@@ -4,7 +4,7 @@ A node has
 
 - one ROUTER that only receives from peers,
 - one DEALER per peer, which sends everything to that peer, answers included (`PeerLinks`),
-- on tcp, a second DEALER per peer for heartbeats: on a slow network they must not wait behind long messages,
+- on tcp, a second DEALER per peer for heartbeats (`HeartbeatLane`),
 - one ROUTER for clients, separate so that many clients cannot delay heartbeats,
 - one XPUB for events.
 
@@ -19,7 +19,7 @@ import resource
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
-from functools import lru_cache, partial
+from functools import lru_cache
 from math import inf
 from typing import Any, Protocol
 
@@ -33,6 +33,7 @@ from zraft.errors import ProtocolError
 from zraft.files import Lock
 from zraft.node.connectionlimit import ConnectionLimit, RareWarning
 from zraft.node.counters import NodeCounters
+from zraft.node.heartbeats import HeartbeatLane
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.messages import Heartbeat, flaw
@@ -41,6 +42,7 @@ from zraft.replica.members import Addresses
 from zraft.wire import codec, events, names, sockets
 from zraft.wire.codec import Codec, Received
 from zraft.wire.events import Publisher
+from zraft.wire.link import ConnectionWatch
 from zraft.wire.poller import Poller
 from zraft.wire.requests import LinkFaults, Outcome, Reply
 from zraft.wire.scriptlease import PeerMessage
@@ -118,6 +120,8 @@ class Transport:
         The endpoint at which peers reach this node, if it is not the one where it listens.
     counters
         Counts the messages.
+    patience_s
+        See `HeartbeatLane`.
     """
 
     def __init__(
@@ -130,6 +134,7 @@ class Transport:
         *,
         advertised: str | None = None,
         counters: NodeCounters | None = None,
+        patience_s: float = 1.0,
     ) -> None:
         self._me = me
         self._moved_to = ""
@@ -164,9 +169,10 @@ class Transport:
         except BaseException:
             self.close()
             raise
-        identity = routing_id(me.id, boot_id, advertised or me.peer)
-        for_heartbeats = routing_id(me.id, boot_id, _HEARTBEATS)
-        self.links = PeerLinks(partial(self._connected, identity), partial(self._connected, for_heartbeats))
+        self._identity = routing_id(me.id, boot_id, advertised or me.peer)
+        self._lane_identity = routing_id(me.id, boot_id, _HEARTBEATS)
+        self._patience_s = patience_s
+        self.links = PeerLinks(self._connected)
         """The sockets that send to peers."""
         self.links.connect({peer.id: peer.peer for peer in peers})
 
@@ -196,7 +202,7 @@ class Transport:
     # -- peers ---------------------------------------------------------------------------------------------------------
 
     def send(self, target: NodeId, message: PeerMessage) -> bool:
-        """Pass `message` to the peer's socket; return False if it was refused, and is certainly lost."""
+        """Pass `message` to the peer's socket; return False if it was refused, or if earlier ones may be lost."""
         if target in self.lost_to:
             self._peer_counters.faults += 1
             return True  # As on a broken network: the sender does not notice the loss.
@@ -208,14 +214,17 @@ class Transport:
             self._encoded = (message, frames, sum(map(len, frames)))  # Followers in step get the same message.
             if type(message) is Heartbeat:
                 self._peer_counters.heartbeat_sent(message)
+        is_unbroken = True
         try:
-            if not (type(message) is Heartbeat and self.links.send_heartbeat(target, self._encoded[1])):
+            if type(message) is Heartbeat:
+                is_unbroken = self.links.send_heartbeat(target, self._encoded[1])
+            else:
                 sockets.send(socket, self._encoded[1])
         except zmq.Again:
             self.dropped[target] += 1
             return False
         self._peer_counters.sent(target, self._encoded[2])
-        return True
+        return is_unbroken
 
     def receive_peers(self, count_max: int) -> Iterator[tuple[NodeId, PeerMessage]]:
         """Yield at most `count_max` valid messages from peers."""
@@ -264,7 +273,8 @@ class Transport:
             sockets.send(self.clients, [client, *frames])
         except zmq.ZMQError as error:  # EAGAIN: its queue is full. EHOSTUNREACH: it is gone.
             self.dropped["clients"] += 1
-            self._rejected("client", f"a reply could not be sent: {error.strerror}")
+            if error.errno != zmq.EHOSTUNREACH:  # That is no fault: each client that ends leaves its watches waiting.
+                self._rejected("client", f"a reply could not be sent: {error.strerror}")
         else:
             self._client_counters.to_clients.add(sum(map(len, frames)))
 
@@ -384,10 +394,14 @@ class Transport:
         files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         self._limits.append(ConnectionLimit(socket, files_max, self._warn_of_connections))
 
-    def _connected(self, identity: bytes, endpoint: str) -> Socket:
-        socket = self._socket(zmq.DEALER, PEER_OUT | {zmq.ROUTING_ID: identity}, endpoint)
+    def _connected(self, endpoint: str) -> tuple[Socket, HeartbeatLane | None]:
+        socket, lane = self._socket(zmq.DEALER, PEER_OUT | {zmq.ROUTING_ID: self._identity}, endpoint), None
+        if sockets.is_tcp(endpoint):
+            second = self._socket(zmq.DEALER, PEER_OUT | {zmq.ROUTING_ID: self._lane_identity}, endpoint)
+            names.connect(second, endpoint)
+            lane = HeartbeatLane(second, ConnectionWatch(socket, endpoint), self._patience_s)
         names.connect(socket, endpoint)
-        return socket
+        return socket, lane
 
 
 # -- peers -------------------------------------------------------------------------------------------------------------
@@ -421,15 +435,15 @@ class PeerLinks:
 
     Parameters
     ----------
-    connect, connect_heartbeats
-        Open a socket that is connected to an endpoint.
+    connect
+        Opens the sockets for an endpoint.
     """
 
-    def __init__(self, connect: Callable[[str], Socket], connect_heartbeats: Callable[[str], Socket]) -> None:
-        self._connect, self._connect_heartbeats = connect, connect_heartbeats
-        self._for_heartbeats: dict[NodeId, Socket] = {}
-        self._told_endpoint: set[NodeId] = set()
-        """The peers whose first connection has carried a heartbeat since the last call of `renew`."""
+    def __init__(self, connect: Callable[[str], tuple[Socket, HeartbeatLane | None]]) -> None:
+        self._connect = connect
+        self._lanes: dict[NodeId, HeartbeatLane] = {}
+        self._heard_before: set[NodeId] = set()
+        """The nodes in `heard` at the last call of `renew`."""
         self._links: dict[NodeId, tuple[str, Socket]] = {}
         """Endpoint and socket."""
         self._guests: dict[NodeId, int] = {}
@@ -452,29 +466,23 @@ class PeerLinks:
         return None if link is None else link[1]
 
     def send_heartbeat(self, node: NodeId, frames: list[bytes]) -> bool:
-        """Send a heartbeat past all other messages; return False if the first connection must carry it, instead or also.
+        """Send a heartbeat, or raise `zmq.Again`; return False if a connection has broken, with what was on its way.
 
-        It must once a second: only its name tells the peer where to answer a leader that is new or has moved.
+        A silent peer gets it on both connections: only the name of the first tells where to answer a leader that has moved.
         """
-        socket = self._for_heartbeats.get(node)
-        if socket is None:
-            return False
-        try:
-            sockets.send(socket, frames)
-        except zmq.Again:
-            return False
-        is_told = node in self._told_endpoint
-        self._told_endpoint.add(node)
-        return is_told
+        lane = self._lanes.get(node)
+        if lane is None or not lane.send(frames) or not (node in self.heard or node in self._heard_before):
+            sockets.send(self._links[node][1], frames)
+        return lane is None or not lane.take_break()
 
     def renew(self) -> None:
         """Connect to the present addresses of peers; called about once a second.
 
         A peer that cannot be reached, but sends messages, is also tried at the endpoint that it gives itself: its address has changed.
         """
-        self._told_endpoint.clear()
-        for socket in self._for_heartbeats.values():
-            names.renew(socket)
+        self._heard_before = {*self.heard}
+        for lane in self._lanes.values():
+            lane.renew()
         for node, (endpoint, socket) in list(self._links.items()):
             names.renew(socket)
             known = self._endpoints.get(node, endpoint)
@@ -527,22 +535,22 @@ class PeerLinks:
         if known is not None and known[0] == endpoint:
             return True
         try:
-            socket = self._connect(endpoint)
-            self._close(node)
-            self._links[node] = (endpoint, socket)
-            if sockets.is_tcp(endpoint):
-                self._for_heartbeats[node] = self._connect_heartbeats(endpoint)
+            socket, lane = self._connect(endpoint)
         except zmq.ZMQError as error:
             logger.error("cannot connect to {} at {}: {}", node, endpoint, error.strerror)
             return False
+        self._close(node)
+        self._links[node] = (endpoint, socket)
+        if lane is not None:
+            self._lanes[node] = lane
         return True
 
     def _close(self, node: NodeId) -> None:
+        if (lane := self._lanes.pop(node, None)) is not None:
+            lane.close()
         known = self._links.pop(node, None)
         if known is not None:
             known[1].close(0)
-        if (socket := self._for_heartbeats.pop(node, None)) is not None:
-            socket.close(0)
 
 
 class PeerMembership:

@@ -33,7 +33,7 @@ class Network(Protocol):
     """Unreliable links to each peer and each client."""
 
     def send(self, target: NodeId, message: PeerMessage) -> bool:
-        """Send `message` without blocking; return False if it was refused and is certainly lost."""
+        """Send `message` without blocking; return False if it was refused, or if earlier ones may be lost."""
 
     def reply(self, client: bytes, reply: Reply) -> None:
         """Send `reply` without blocking. A client repeats its request if the reply is lost."""

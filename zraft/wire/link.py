@@ -1,10 +1,11 @@
-"""A socket for the requests to one node, which tells a broken connection, a silent node and a slow network apart.
+"""Tells a broken connection, a silent node and a slow network apart.
 
 ZeroMQ says nothing of a message until all of it has arrived, which takes many seconds on a slow network. The kernel counts
-the bytes, so a link asks it.
+the bytes, so a `ConnectionWatch` asks it.
 """
 
 import itertools
+from functools import partial
 from struct import Struct
 from typing import NamedTuple
 
@@ -23,12 +24,12 @@ _LONG_BYTES = 2_048
 """More than the handshake and the heartbeats of ZeroMQ, which go on while a node hangs."""
 _REPORT = Struct("=Hi")
 """The first frame of an event of a socket: its kind, and the descriptor (zmq_socket_monitor(3))."""
-_TCP_INFO = Struct("=24xI24xII60xQQ")
-"""The fields of `_Traffic` in ``struct tcp_info`` (linux/tcp.h)."""
+_TCP_INFO = Struct("=24xI24xII60xQQ8xI")
+"""The fields of `Traffic` in ``struct tcp_info`` (linux/tcp.h)."""
 _numbers = itertools.count()
 
 
-class _Traffic(NamedTuple):
+class Traffic(NamedTuple):
     """What the kernel knows about a TCP connection."""
 
     packets_under_way: int = 0
@@ -36,35 +37,29 @@ class _Traffic(NamedTuple):
     since_acknowledgement_ms: int = 1 << 32
     bytes_delivered: int = 0
     bytes_received: int = 0
+    bytes_unsent: int = 0
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether anything is not delivered yet."""
+        return bool(self.packets_under_way or self.bytes_unsent)
 
 
-class Link:
-    """The sockets for one node; the parameters are those of `dealer`."""
+class ConnectionWatch:
+    """Follows the connections of a socket, which must not have begun to connect to its `endpoint` yet."""
 
-    def __init__(
-        self, context: Context, endpoint: str, *, wait_for_connection: bool = True, linger_ms: int = LINGER_MS
-    ) -> None:
+    def __init__(self, socket: Socket, endpoint: str) -> None:
+        self.socket = socket
         self._descriptor: int | None = None
         """Of the present TCP connection; it belongs to ZeroMQ."""
-        self._before = _Traffic()
+        self._before = Traffic()
         self._was_sending = False
-        self.monitor: Socket = context.socket(zmq.PAIR)
+        self.monitor: Socket = socket.context.socket(zmq.PAIR)
         """Readable when `take_reports` has something to do."""
         self.monitor.set(zmq.RCVHWM, 0)  # An idle client reads no reports, and a full queue would stop ZeroMQ's thread.
-        kinds = zmq.EVENT_DISCONNECTED | (zmq.EVENT_CONNECTED if frames.is_tcp(endpoint) else 0)
-
-        def observe(socket: Socket) -> None:
-            address = f"inproc://link-{next(_numbers)}"
-            socket.monitor(address, kinds)
-            self.monitor.connect(address)
-
-        try:
-            self.socket = dealer(
-                context, endpoint, wait_for_connection=wait_for_connection, linger_ms=linger_ms, prepare=observe
-            )
-        except zmq.ZMQError:
-            self.monitor.close(linger=0)
-            raise
+        address = f"inproc://link-{next(_numbers)}"
+        socket.monitor(address, zmq.EVENT_DISCONNECTED | (zmq.EVENT_CONNECTED if frames.is_tcp(endpoint) else 0))
+        self.monitor.connect(address)
 
     def take_reports(self) -> bool:
         """Return whether a connection has broken since the last call: answers to earlier requests will not arrive then."""
@@ -73,19 +68,19 @@ class Link:
             kind, descriptor = _REPORT.unpack(frames.receive(self.monitor)[0])
             has_broken |= kind == zmq.EVENT_DISCONNECTED
             self._descriptor = descriptor if kind == zmq.EVENT_CONNECTED else None
-            self._before = _Traffic()
+            self._before = Traffic()
         return has_broken
 
     def until_silent_s(self) -> float:
         """Return in how many seconds the connection counts as silent if nothing more arrives; 0 if it does now."""
         self.take_reports()
-        return max(0.0, ROUND_TRIP_MAX_S - self._traffic().since_data_ms / 1_000)
+        return max(0.0, ROUND_TRIP_MAX_S - self.traffic().since_data_ms / 1_000)
 
     def is_transferring(self) -> bool:
         """Return whether a long message has advanced since the last call, in either direction, and may still be under way."""
         if self.take_reports():
             return False
-        before, now = self._before, self._traffic()
+        before, now = self._before, self.traffic()
         recent_ms = ROUND_TRIP_MAX_S * 1_000
         receives = now.bytes_received - before.bytes_received > _LONG_BYTES and now.since_data_ms < recent_ms
         has_sent = now.bytes_delivered - before.bytes_delivered > _LONG_BYTES
@@ -94,20 +89,35 @@ class Link:
         self._before, self._was_sending = now, sends
         return receives or sends or has_just_finished
 
-    def _traffic(self) -> _Traffic:
+    def traffic(self) -> Traffic:
+        """Return what the kernel knows about the connection of the last `take_reports`; no traffic if there is none."""
         if self._descriptor is None:
-            return _Traffic()
-        import socket  # noqa: PLC0415 - only needed for a late answer, and commands start faster without it
+            return Traffic()
+        import socket  # noqa: PLC0415 - commands need it only for a late answer, and start faster without it
 
         try:
             with socket.fromfd(self._descriptor, socket.AF_INET, socket.SOCK_STREAM) as connection:
                 found = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
         except OSError:  # ZeroMQ has closed it just now.
-            return _Traffic()
-        return _Traffic(*_TCP_INFO.unpack(found)) if len(found) == _TCP_INFO.size else _Traffic()
+            return Traffic()
+        return Traffic(*_TCP_INFO.unpack(found)) if len(found) == _TCP_INFO.size else Traffic()
+
+    def close(self) -> None:
+        """Stop watching."""
+        self.socket.disable_monitor()
+        self.monitor.close(linger=0)
+
+
+class Link(ConnectionWatch):
+    """A socket for the requests to one node, with its watch; the parameters are those of `dealer`."""
+
+    def __init__(
+        self, context: Context, endpoint: str, *, wait_for_connection: bool = True, linger_ms: int = LINGER_MS
+    ) -> None:
+        watch = partial(super().__init__, endpoint=endpoint)
+        dealer(context, endpoint, wait_for_connection=wait_for_connection, linger_ms=linger_ms, prepare=watch)
 
     def close(self) -> None:
         """Close the sockets."""
-        self.socket.disable_monitor()
-        self.monitor.close(linger=0)
+        super().close()
         self.socket.close()

@@ -1,0 +1,73 @@
+"""A second connection to a peer, on which heartbeats overtake long messages.
+
+On a slow network, one long entry takes longer than an election timeout, and heartbeats behind it would cost the leadership.
+But a leader whose entries do not get through at all must lose it. So heartbeats overtake only while the first connection
+advances.
+"""
+
+import time
+
+import zmq
+
+from zraft.wire import names, sockets
+from zraft.wire.link import ConnectionWatch
+from zraft.wire.sockets import Socket
+
+LOOK_EVERY_S = 0.05
+"""How often to ask the kernel at most. Under load, there is a heartbeat for each round of reads."""
+
+
+class HeartbeatLane:
+    """The second connection to one peer.
+
+    Parameters
+    ----------
+    socket
+        That of the second connection.
+    first
+        Watches the first one.
+    patience_s
+        How long the first one may deliver nothing of what it has sent.
+    """
+
+    def __init__(self, socket: Socket, first: ConnectionWatch, patience_s: float) -> None:
+        self._socket, self._first, self._patience_s = socket, first, patience_s
+        self._looked_at = self._advanced_at = 0.0
+        self._delivered = 0
+        self._is_open = self._has_broken = False
+
+    def send(self, frames: list[bytes]) -> bool:
+        """Send a heartbeat; return False if it must take the first connection instead."""
+        self._look()
+        try:
+            if self._is_open:
+                sockets.send(self._socket, frames)
+        except zmq.Again:
+            return False
+        return self._is_open
+
+    def take_break(self) -> bool:
+        """Return whether the first connection has broken since the last call, so that messages may be lost."""
+        has_broken, self._has_broken = self._has_broken, False
+        return has_broken
+
+    def renew(self) -> None:
+        """Follow the peer to a new address; called about once a second, also while there are no heartbeats."""
+        names.renew(self._socket)
+        self._look()
+
+    def close(self) -> None:
+        """Close the second connection. Must come before the first one is closed."""
+        self._first.close()
+        self._socket.close(0)
+
+    def _look(self) -> None:
+        now = time.monotonic()
+        if now < self._looked_at + LOOK_EVERY_S:
+            return
+        self._has_broken |= self._first.take_reports()
+        traffic = self._first.traffic()
+        if traffic.bytes_delivered != self._delivered or not traffic.is_waiting:
+            self._advanced_at = now
+        self._looked_at, self._delivered = now, traffic.bytes_delivered
+        self._is_open = traffic.bytes_delivered > 0 and now < self._advanced_at + self._patience_s
