@@ -61,10 +61,10 @@ class History:
         self.first = 1
         self._changes.append(())
 
-    def add(self, changes: Sequence[Change]) -> None:
-        """Record the changes of the next revision, and forget what is too old."""
+    def add(self, changes: Sequence[Change], size: int) -> None:
+        """Record the changes of the next revision with their `size_of`, and forget what is too old."""
         self._changes.append(changes)
-        self.bytes += _size(changes)
+        self.bytes += size
         if self.bytes > self.bytes_max or self.first < self.compacted:
             self.sweep()
 
@@ -109,10 +109,10 @@ class History:
         changes, first, size, removed = self._changes, self.first, self.bytes, 0
         size_max = self.bytes_max * SWEEP_TO if size > self.bytes_max else self.bytes_max
         while changes and removed < SWEPT_MAX and (size > size_max or first < self.compacted):
-            gone = changes.popleft()
             first += 1
-            size -= _size(gone)
-            removed += len(gone)
+            for _, before, _after in changes.popleft():  # As `size_of`, without a call for each put.
+                size -= len(before) + CHANGE_BYTES if before else CHANGE_BYTES
+                removed += 1
         if first != self.first:
             self.first, self.bytes = first, size
             self.compacted = max(self.compacted, first if changes else first - 1)
@@ -142,7 +142,7 @@ class History:
             self._changes.appendleft(tuple(found))
         if self.first == 1:
             self._changes.appendleft(())
-        self.bytes += sum(map(_size, self._changes))
+        self.bytes += sum(map(size_of, self._changes))
 
 
 class Past:
@@ -229,10 +229,8 @@ class HistoryPart(msgspec.Struct, frozen=True, omit_defaults=True):
     changes: list[_SavedChange] = []
 
 
-def _size(changes: Sequence[Change]) -> int:
-    if len(changes) == 1:  # As with every put, so it should take little time.
-        before = changes[0][1]
-        return CHANGE_BYTES if before is None else CHANGE_BYTES + len(before)
+def size_of(changes: Sequence[Change]) -> int:
+    """Return how much the changes of a revision count for the limit."""
     size = CHANGE_BYTES * len(changes)
     for _, before, _after in changes:
         if before is not None:

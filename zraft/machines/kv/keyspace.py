@@ -11,7 +11,7 @@ import msgspec
 
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import KeyValue
-from zraft.machines.kv.history import Change, History, Past, within
+from zraft.machines.kv.history import CHANGE_BYTES, Change, History, Past, size_of, within
 from zraft.machines.kv.sortedkeys import SortedKeys
 from zraft.machines.machine import Lease
 
@@ -69,8 +69,8 @@ class KeySpace:
 
     # -- changes -----------------------------------------------------------------------------------------------------------
 
-    def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
-        """Set a key in the next revision."""
+    def put(self, key: bytes, value: bytes, lease: int = 0, is_alone: bool = False) -> None:
+        """Set a key in the next revision. If it `is_alone` in that, this also does the work of `finish`, in less time."""
         revision = self.revision + 1
         old = self.entries.get(key)
         if old is None:
@@ -87,7 +87,11 @@ class KeySpace:
         else:
             entry = _encode(_Unleased(key, value, created, revision, version))
         self.entries[key] = entry
-        if self.history is not None:
+        if is_alone:
+            self.revision = revision
+            if self.history is not None:
+                self.history.add(((key, old, entry),), len(old) + CHANGE_BYTES if old else CHANGE_BYTES)
+        elif self.history is not None:
             self._changed.append((key, old, entry))
 
     def remove(self, key: bytes) -> bytes | None:
@@ -106,7 +110,7 @@ class KeySpace:
         """End a revision that has changed something."""
         self.revision += 1
         if self.history is not None:
-            self.history.add(tuple(self._changed))
+            self.history.add(tuple(self._changed), size_of(self._changed))
             self._changed.clear()
 
     def keep_history(self) -> None:

@@ -203,11 +203,7 @@ class KeyValueStore:
         if not 0 < len(key) <= limits.key_bytes_max or len(value) > limits.value_bytes_max:
             raise InvalidRequest(commands.why_invalid(key, value, limits.key_bytes_max, limits.value_bytes_max))
         space = self.space
-        space.put(key, value)
-        if space.history is None:
-            space.revision += 1
-        else:
-            space.finish()
+        space.put(key, value, 0, True)
         return _encode(space.revision)
 
     def _delete(self, key: bytes) -> bytes:
