@@ -102,12 +102,18 @@ class Host:
         return {row["node"]: row for row in json.loads(asking.communicate(timeout=60)[0] or '{"nodes": []}')["nodes"]}
 
     def leader(self, nodes: int = 3, within_s: float = PATIENCE_S) -> dict[str, Any]:
-        """Wait until so many nodes agree on a leader; return its status."""
+        """Wait until so many nodes follow a leader and have its entries; return its status.
+
+        Only then may it fail: a node that started late cannot vote until the leader has registered it.
+        """
+
+        def follows(row: dict[str, Any], leader: dict[str, Any]) -> bool:
+            return row.get("leader") == leader["node"] and row["last_applied"] >= leader["commit_index"] > 0
 
         def agreed() -> dict[str, Any] | None:
             rows = self.statuses().values()
             leaders = (row for row in rows if row.get("role") == "leader")
-            return next((x for x in leaders if sum(row.get("leader") == x["node"] for row in rows) == nodes), None)
+            return next((x for x in leaders if sum(follows(row, x) for row in rows) == nodes), None)
 
         return wait_for(f"{nodes} nodes agree on a leader", agreed, within_s)
 

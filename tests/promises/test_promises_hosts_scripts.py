@@ -33,6 +33,7 @@ def test_address_is_given_back_before_it_is_taken(here: Host, place: Place, harm
     hooks = {"leader": leader, "follower": follower, "grace_ms": 500, "yield_after_ms": 3_000}
     configure(place, [each | {"priority": 9 if each["id"] == "n1" else 1} for each in local_nodes(3)], hooks=hooks)
     first, *_ = map(here.node, ("n1", "n2", "n3"))
+    here.leader()
     wait_for("n1 has the address", lambda: "take n1" in noted(place))
     guard, before = linux.descendants(first.pid)[0], len(noted(place))
     with ExitStack() as meanwhile:
