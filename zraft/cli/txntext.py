@@ -116,6 +116,7 @@ def _arguments(line: str) -> tuple[list[bytes], dict[str, str]]:
     """Return the words of a line without their quotes, and the options. A quoted word is never an option."""
     words: list[bytes] = []
     options: dict[str, str] = {}
+    dashed: list[str] = []
     typed = iter(_WORD.findall(line))
     for word in typed:
         name, equals, value = word.partition("=")
@@ -123,10 +124,13 @@ def _arguments(line: str) -> tuple[list[bytes], dict[str, str]]:
             words += map(_word, typed)
         elif name in _WITH_VALUE:
             options[name] = os.fsdecode(_word(value if equals else next(typed, "")))
-        elif not word.startswith("--" if len(words) < 2 or words[0] == b"put" else "-"):  # noqa: PLR2004 - -p is no END
+        elif not word.startswith("--"):
             words.append(_word(word))
+            dashed += [word] if word.startswith("-") else []
         elif value != "false" or not any(name in known for known in _OPTIONS.values()):
             options[word.removesuffix("=true")] = ""
+    if dashed and words[2:] and words[0] != b"put":  # As a range, `del -p app/` would delete the keys before app/.
+        raise ValueError(f"no such option: {dashed[0]} (if it is a key, put it in quotes)")
     return words, options
 
 
