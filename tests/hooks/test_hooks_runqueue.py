@@ -302,6 +302,16 @@ def test_cleanup_without_a_free_process_is_tried_again(turns: Any, lacks: str, e
     assert [lease.seq for lease in turns.over(linux.boot_ms())] == [2]
 
 
+def test_each_cleanup_may_lose_as_many_keepers(turns: Any) -> None:
+    for seq, event in enumerate(("candidate", "follower", "follower"), 1):
+        turns.take(run_order(seq, event, "/x"))
+        while not turns.idle:
+            turns._run.lost_keeper_early = True
+            finish(turns)
+            turns.next(linux.boot_ms() + CLEANUP_RETRY_MS + 1)
+    assert [HAPPENED.count(f"run {seq}") for seq in (1, 2, 3)] == [1, module.KEEPERS_MAX, module.KEEPERS_MAX]
+
+
 def kill_cleaner(turns: Any) -> None:
     """Let what cleans up after leader script 2 begin, and be killed."""
     turns.take(run_order(4, "follower", "/f", follows=2))

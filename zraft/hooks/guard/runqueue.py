@@ -72,6 +72,7 @@ class RunQueue:
         self._owed_at = 0.0
         """When to try it next."""
         self._keepers_lost = 0
+        """How many keepers have ended early during the attempts at one cleanup."""
         self._retry_at: float | None = None
         """When to try to take the lock again."""
         self._lock_missed = False
@@ -308,12 +309,14 @@ class RunQueue:
         self._reporter.put({"kind": "waiting", "what": f"another attempt to start the cleanup: {why}"})
 
     def _finish(self, run: ActiveRun) -> None:
-        self._keepers_lost = self._keepers_lost + 1 if run.lost_keeper_early else 0
-        why = "its keeper has ended" if 0 < self._keepers_lost < KEEPERS_MAX else run.lacked_process
+        self._keepers_lost += run.lost_keeper_early
+        has_lost_keeper = run.lost_keeper_early and self._keepers_lost < KEEPERS_MAX
+        why = "its keeper has ended" if has_lost_keeper else run.lacked_process
         if why is not None and run.event in CLEANERS:
             self._run = self._notification_until = None
             self._put_off(run.order, why)
             return
+        self._keepers_lost = 0
         run.finish()
         self._run = self._notification_until = None
         if run.event in CLEANERS and run.started:
