@@ -19,6 +19,7 @@ import resource
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import ExitStack
 from functools import lru_cache
 from math import inf
 from typing import Any, Protocol
@@ -395,12 +396,17 @@ class Transport:
         self._limits.append(ConnectionLimit(socket, files_max, self._warn_of_connections))
 
     def _connected(self, endpoint: str) -> tuple[Socket, HeartbeatLane | None]:
-        socket, lane = self._socket(zmq.DEALER, PEER_OUT | {zmq.ROUTING_ID: self._identity}, endpoint), None
-        if sockets.is_tcp(endpoint):
-            second = self._socket(zmq.DEALER, PEER_OUT | {zmq.ROUTING_ID: self._lane_identity}, endpoint)
-            names.connect(second, endpoint)
-            lane = HeartbeatLane(second, ConnectionWatch(socket, endpoint), self._patience_s)
-        names.connect(socket, endpoint)
+        with ExitStack() as on_error:
+            socket, lane = self._socket(zmq.DEALER, PEER_OUT | {zmq.ROUTING_ID: self._identity}, endpoint), None
+            on_error.callback(socket.close, 0)
+            if sockets.is_tcp(endpoint):
+                second = self._socket(zmq.DEALER, PEER_OUT | {zmq.ROUTING_ID: self._lane_identity}, endpoint)
+                on_error.callback(second.close, 0)
+                names.connect(second, endpoint)
+                lane = HeartbeatLane(second, ConnectionWatch(socket, endpoint), self._patience_s)
+                on_error.callback(lane.close)
+            names.connect(socket, endpoint)
+            on_error.pop_all()
         return socket, lane
 
 

@@ -5,7 +5,7 @@ the bytes, so a `ConnectionWatch` asks it.
 """
 
 import itertools
-from functools import partial
+from contextlib import ExitStack
 from struct import Struct
 from typing import NamedTuple
 
@@ -114,8 +114,14 @@ class Link(ConnectionWatch):
     def __init__(
         self, context: Context, endpoint: str, *, wait_for_connection: bool = True, linger_ms: int = LINGER_MS
     ) -> None:
-        watch = partial(super().__init__, endpoint=endpoint)
-        dealer(context, endpoint, wait_for_connection=wait_for_connection, linger_ms=linger_ms, prepare=watch)
+        with ExitStack() as on_error:
+
+            def watch(socket: Socket) -> None:
+                ConnectionWatch.__init__(self, socket, endpoint)
+                on_error.callback(self.monitor.close, 0)
+
+            dealer(context, endpoint, wait_for_connection=wait_for_connection, linger_ms=linger_ms, prepare=watch)
+            on_error.pop_all()
 
     def close(self) -> None:
         """Close the sockets."""
