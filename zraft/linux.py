@@ -1,6 +1,6 @@
 """Linux system calls that Python 3.11 lacks; uses only the standard library.
 
-The guard imports this module, so every function returns at once. Reading from ``/proc`` does not wait for a disk.
+The guard imports this module, so functions return at once unless they say otherwise. Reading from ``/proc`` does not wait for a disk.
 """
 
 import ctypes
@@ -13,6 +13,7 @@ import struct
 import time
 from collections import defaultdict
 from contextlib import suppress
+from io import FileIO
 from pathlib import Path
 
 _PR_SET_PDEATHSIG = 1
@@ -79,9 +80,19 @@ def restore_file_limit(pid: int) -> None:
             resource.prlimit(pid, resource.RLIMIT_NOFILE, _open_files_before)
 
 
+_own_children: FileIO | None = None
+"""The kernel's list of the children of this process, opened while files can be."""
+_SEARCH_AGAIN_S = 0.01
+
+
 def become_subreaper() -> None:
     """Make orphaned descendants children of this process instead of init, so that it can find and end them."""
+    global _own_children  # noqa: PLW0603 - children belong to the process
     _prctl(_PR_SET_CHILD_SUBREAPER, 1)
+    with suppress(OSError):  # A kernel can be built without these lists; `own_descendants` can do without.
+        _own_children = _own_children or FileIO(
+            os.open(f"/proc/self/task/{os.getpid()}/children", os.O_RDONLY), closefd=False
+        )
 
 
 def die_with_parent(parent: int) -> None:
@@ -178,6 +189,22 @@ def descendants(root: int) -> list[int]:
         if hides:
             found += {*listed_children(pid)} - {*found}
     return found[1:]
+
+
+def own_descendants() -> list[int]:
+    """Return the descendants of this process, which is a subreaper. This never fails, since scripts must be ended in any case.
+
+    While no file can be opened, only children are found. That is enough: once they are killed, their children take their place.
+    If not even that works, it waits until it does.
+    """
+    while True:
+        with suppress(OSError, MemoryError):
+            return descendants(os.getpid())
+        if _own_children is not None:
+            with suppress(OSError, MemoryError):
+                _own_children.seek(0)
+                return [int(pid) for pid in _own_children.readall().split()]
+        time.sleep(_SEARCH_AGAIN_S)  # Nothing tells when a shortage is over.
 
 
 def listed_children(pid: int, threads_max: int | None = None) -> list[int]:

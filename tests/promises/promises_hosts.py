@@ -54,10 +54,12 @@ class Host:
         traced = f"{injection.partition(':')[0]},{also}".rstrip(",")
         return self.under("strace", "-f", "--seccomp-bpf", "-ocalls", f"--trace={traced}", f"--inject={injection}")
 
-    def inject(self, pid: int, injection: str, *more: str | Path) -> None:
-        """Do the same to a process that runs already."""
+    def inject(self, pid: int, injection: str, *more: str | Path, threads: bool = True) -> None:
+        """Do the same to a process that runs already; with `threads`, also to its other threads and new children."""
         calls = (f"--trace={injection.partition(':')[0]}", f"--inject={injection}")
-        tracer = self.start("strace", "-f", "-ocalls", f"--attach={pid}", *calls, *more, stderr=subprocess.PIPE)
+        tracer = self.start(
+            "strace", *["-f"] * threads, "-ocalls", f"--attach={pid}", *calls, *more, stderr=subprocess.PIPE
+        )
         assert "attached" in tracer.stderr.readline()
 
     def start(self, *command: str | Path, **options: Any) -> subprocess.Popen[str]:

@@ -84,12 +84,14 @@ STARTING = ("clone", "clone3", "vfork", "execve")
 """If the first of these fails, it does so in each new process. Then a guard can never run the script that it owes, and the next node rightly
 waits for it until it is gone."""
 # With another exit code for a lock that is taken, a failure of `flock` itself is no overlap.
+# The script has a child, since the kernel itself ends a script whose keeper dies, but not its children.
 LEADER = """#!/bin/sh
 exec 9>>{place}/lock
 flock -n -E 42 9
 [ $? = 42 ] && echo overlap >>{place}/told && flock 9
+sleep 1000 &
 echo leader >>{place}/told
-exec sleep 1000
+wait
 """
 FOLLOWER = "#!/bin/sh\nexit 0\n"
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from awaiting import alive
 from promises_hosts import Host, configure, local_nodes, needs_namespaces, needs_strace
-from promises_rig import LIMIT_S, Place, size, wait_for
+from promises_rig import LIMIT_S, ZRAFT, Place, size, wait_for
 
 from zraft import linux
 
@@ -73,6 +73,45 @@ def test_interrupted_cleanup_runs_again(here: Host, place: Place, victim: str):
     os.kill(keeper if victim == "keeper" else linux.descendants(node.pid)[0], signal.SIGKILL)
     place.gone(20)
     assert noted(place)[-1] == "give"
+
+
+@needs_strace
+@pytest.mark.parametrize("failure", ["poll,?ppoll:error=ENOMEM", "timerfd_settime:error=EINVAL", "read:error=EIO"])
+def test_cleanup_survives_an_error_of_a_guard_without_a_node(here: Host, place: Place, failure: str):
+    """The cleanup prints, which keeps the guard busy, until a moment after the error."""
+    take = place.script("take", f"touch {place.path}/taken")
+    waits = "until grep -s INJECTED calls; do echo waits; sleep 0.05; done; sleep 0.3"
+    give = place.script("give", f"cd {place.path}; [ -e taken ] || exit 0; echo begins >> notes; {waits}; rm taken")
+    configure(place, local_nodes(1), hooks={"leader": {"run": str(take), "mode": "oneshot"}, "follower": str(give)})
+    node = here.node("n1")
+    wait_for("it has the address", (place.path / "taken").exists)
+    guard = linux.descendants(node.pid)[0]
+    node.kill()
+    wait_for("the cleanup runs", lambda: noted(place))
+    here.inject(guard, f"?{failure}:when=1", threads=False)
+    place.gone(20)
+    assert not (place.path / "taken").exists()
+
+
+@pytest.mark.parametrize("command", ["node", "lock"])
+@pytest.mark.parametrize("limit", ["process", pytest.param("machine", marks=needs_strace)])
+def test_job_ends_while_no_file_can_be_opened(here: Host, place: Place, command: str, limit: str):
+    """It is a grandchild in a session of its own, and ignores SIGTERM."""
+    inner = place.script("job", f"echo $$ >> {place.path}/notes; exec sleep 1000")
+    script = place.script("lead", f"trap '' TERM; (setsid {inner} & wait) & wait")
+    configure(place, local_nodes(1), hooks={"leader": str(script), "grace_ms": 200} if command == "node" else {})
+    owner = here.node("n1")
+    if command == "lock":
+        here.leader(1)
+        owner = here.start(*ZRAFT, "lock", "job", "--grace", "0.2", "--", script)
+    job = int(wait_for("the job runs", lambda: noted(place))[0])
+    for pid in [each for each in linux.descendants(owner.pid) if job in linux.descendants(each)]:
+        if limit == "process":
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, 3))  # Then poll(2) refuses more descriptors, too.
+        else:
+            here.inject(pid, "openat:error=ENFILE", threads=False)
+    owner.kill()
+    wait_for("the job has ended", lambda: not alive(job))
 
 
 def spare_keeper(guard: int) -> int:

@@ -135,7 +135,7 @@ class LockGuard:
         if self._asked_ms == inf:
             self._why = "" if self._result else why
             self._asked_ms = linux.boot_ms()
-            for pid in linux.descendants(os.getpid()):
+            for pid in linux.own_descendants():
                 linux.send(pid, signal.SIGTERM)
                 linux.send(pid, signal.SIGCONT)  # A stopped process gets no other signal.
 

@@ -446,7 +446,7 @@ class Shutdown:
         """When the remaining processes are killed; set once all nodes have exited."""
         self._give_up_at_ms = math.inf
         """When to go on without the processes that cannot be ended; set once all nodes have exited."""
-        self._foreign = [pid for pid in linux.descendants(os.getpid()) if not linux.may_signal(pid)]
+        self._foreign = [pid for pid in linux.own_descendants() if not linux.may_signal(pid)]
         """Processes of other users, which a script has started with sudo or the like."""
         self.complete = False
         """Whether no process of the cluster is left, apart from `survivors`."""
@@ -507,11 +507,11 @@ class Shutdown:
             self._give_up_at_ms = min(self._give_up_at_ms, now_ms + UNKILLABLE_MS)
         if now_ms >= self._give_up_at_ms:
             # Guard and keeper stay, if they have not been killed. They keep the lock of the node until the process has ended.
-            left = foreign or linux.descendants(os.getpid())
+            left = foreign or linux.own_descendants()
             self.complete, self.survivors = True, [describe_process(pid) for pid in left] or ["a hidden process"]
             self._log(f"cannot end {', '.join(self.survivors)}")
         elif now_ms >= self._kill_at_ms:
             self._kill_at_ms = now_ms + 100  # A process that was just being forked is killed in the next round.
             self._give_up_at_ms = min(self._give_up_at_ms, now_ms + UNKILLABLE_MS)
-            for pid in linux.descendants(os.getpid()):
+            for pid in linux.own_descendants():
                 linux.send(pid, signal.SIGKILL)

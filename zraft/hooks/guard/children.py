@@ -85,6 +85,8 @@ class KillRounds:
         """The first round has been carried out."""
         self._pause_ms = 0.0
         """Pause before the next round; 0 before the first."""
+        self._seen: set[int] = set()
+        """The processes of the last round."""
         self._stuck_at: float | None = None
         """When to report the remaining processes."""
 
@@ -99,6 +101,9 @@ class KillRounds:
             return []
         self.began = True
         seen = kill_descendants(spared)
+        if self._stuck_at is not None and now_ms < self._stuck_at and {*seen} - self._seen:
+            self._pause_ms = 0.0  # A round may reach only one generation: see `linux.own_descendants`.
+        self._seen = {*seen}
         self._pause_ms = min(KILL_PAUSE_UPPER_MS, max(KILL_PAUSE_LOWER_MS, 2 * self._pause_ms))
         self.due_ms = now_ms + self._pause_ms
         if self._stuck_at is None:
@@ -113,7 +118,7 @@ def kill_descendants(spared: Container[int] = ()) -> list[int]:
     """Send SIGKILL to all descendants except `spared`; return those found, even if they may not be killed."""
     seen: list[int] = []
     for _ in range(KILL_WALKS_MAX):
-        new = [pid for pid in linux.descendants(os.getpid()) if pid not in seen and pid not in spared]
+        new = [pid for pid in linux.own_descendants() if pid not in seen and pid not in spared]
         if not new:
             break
         for pid in new:

@@ -19,16 +19,20 @@ advance.
   cleanup script that runs already may finish. No other waiting run is started. Then the guard exits.
 - When the guard dies first, its node starts another one for that cleanup alone: ``guard.py LOCKFILE BOOT_ID``. Its standard
   input is then a file with the order.
+- When the guard fails after its node has died, it kills all scripts, and starts again for that cleanup alone.
 
 The loop never blocks. Pipes are non-blocking, a fork does not wait for exec, and a timer on CLOCK_BOOTTIME gives the
 time. While there is a lease, the guard reads no files but those of ``/proc``, which are in memory.
 """
 
+import errno
 import json
 import os
 import select
 import sys
+import time
 import types
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 if __name__ == "__main__":
@@ -57,6 +61,9 @@ REPORT_BACKLOG_BYTES_MAX = 1 << 18
 NODE_END_MS = 100.0
 """How long the node process may take to exit after its pipe has closed. It closes its files first."""
 NICE = -10
+POLL_AGAIN_S = 0.01
+RESTARTS_MAX, RESTART_PAUSE_S = 40, 0.25
+"""How often a guard without a node starts again after an error, and the pause between two attempts."""
 JOURNAL = "hooks.orphan"
 """File beside the lock, for reports written without the node."""
 
@@ -79,6 +86,7 @@ class Guard:
         self._reports = reports
         self._lock = lock
         self._node = node
+        self._parent = os.getppid()
         self._decoder = Decoder(ORDERS)
         self._writer = Writer(reports, REPORT_BACKLOG_BYTES_MAX)
         self._reporter = Reporter(self._writer, os.path.join(os.path.dirname(lock.path), JOURNAL))
@@ -121,6 +129,21 @@ class Guard:
         self._orphan()
         self._queue.inherit(order)
 
+    def clean_up_after_error(self) -> None:
+        """Run the cleanup that is owed, unless the node lives and sees to it. No process of a script may be left."""
+        is_alone = self._orphaned or os.getppid() != self._parent
+        order = self._queue.abandon() if is_alone else None
+        if order is None:
+            return
+        for _ in range(RESTARTS_MAX):
+            with suppress(OSError, MemoryError):  # The caller reports the first error.
+                fresh = Guard(self._orders, self._reports, self._lock, None)
+                fresh.inherit(order, self._reporter.life)
+                fresh.serve()
+                return
+            children.kill_all_descendants()
+            time.sleep(RESTART_PAUSE_S)  # Nothing tells when a shortage is over.
+
     def _wait(self) -> None:
         """Wait for the next event and handle it.
 
@@ -133,13 +156,23 @@ class Guard:
         if not self._orphaned:
             self._poll.modify(self._reports, select.POLLOUT if self._writer.backlog_bytes else 0)
         self._queue.prepare_poll()
-        found = self._poll.poll()
+        found = self._ready()
         now_ms = linux.boot_ms()
         if due_ms is not None:
             self._late_ms = max(self._late_ms, int(now_ms - due_ms))
         self._queue.expire(now_ms)
         for descriptor, events in found:
             self._handle(descriptor, events)
+
+    def _ready(self) -> list[tuple[int, int]]:
+        """Wait for descriptors. While the kernel lacks the memory for that, return none soon, so that deadlines are kept."""
+        try:
+            return self._poll.poll()
+        except OSError as error:
+            if error.errno != errno.ENOMEM:
+                raise
+        time.sleep(POLL_AGAIN_S)
+        return []
 
     def _handle(self, descriptor: int, events: int) -> None:
         if descriptor == self._wakeup:
@@ -291,13 +324,14 @@ def main(arguments: list[str]) -> int:
     except OSError as error:
         print(f"the guard cannot open its lock file {arguments[0]}: {error.strerror}", file=sys.stderr)
         return 2
+    guard = Guard(orders, reports, lock, linux.parent_pidfd())
     try:
-        guard = Guard(orders, reports, lock, linux.parent_pidfd())
         if inherited is not None:
             guard.inherit(inherited, arguments[1])
         guard.serve()
     except BaseException:
         children.kill_all_descendants()
+        guard.clean_up_after_error()
         raise
     return 0
 

@@ -181,7 +181,7 @@ class ActiveRun:
         """
         if not self._keeper_gone:
             return False
-        return self._final is not None or not set(linux.descendants(os.getpid())) - {*spared}
+        return self._final is not None or not set(linux.own_descendants()) - {*spared}
 
     @property
     def is_done(self) -> bool:

@@ -146,7 +146,7 @@ class Run:
             self._writer.put({"kind": "killing"})
         if self._left_at is not None and now_ms >= self._left_at:
             self._left_at = None
-            left = linux.descendants(os.getpid())
+            left = linux.own_descendants()
             self._writer.put({"kind": "exited", "seq": self.seq, **self._result(), "left": left})
         if self._dropped and now_ms >= self._tell_dropped_at:
             self._tell_dropped_at = now_ms + TELL_DROPPED_MS
@@ -250,7 +250,7 @@ class Run:
     def _terminate(self) -> None:
         """Send SIGTERM to every process of the script, and SIGCONT, so that stopped processes can handle it."""
         for number in (signal.SIGTERM, signal.SIGCONT):
-            family = linux.descendants(os.getpid())
+            family = linux.own_descendants()
             outside = [pid for pid in family if _group(pid) != self.pid]
             # While a descendant is in the group, the group belongs to the script. One signal to the group reaches all
             # members at once.

@@ -71,6 +71,8 @@ class RunQueue:
         """A cleanup that could not start, for a reason that passes, such as a lack of memory. It is tried until it can."""
         self._owed_at = 0.0
         """When to try it next."""
+        self._unfinished: dict[str, Any] | None = None
+        """The cleanup that is being started, or runs."""
         self._keepers_lost = 0
         """How many keepers have ended early during the attempts at one cleanup."""
         self._retry_at: float | None = None
@@ -221,6 +223,11 @@ class RunQueue:
         self.leases.orphan()
         self._end_run("node_died", ORPHAN_GRACE_MS_MAX)
 
+    def abandon(self) -> dict[str, Any] | None:
+        """Return the cleanup that is owed after all scripts were killed, if any is. The queue is of no use afterwards."""
+        self.leases.orphan()
+        return self.leases.take_afterwards() if self.leases.cleanup_is_due else self._owed or self._unfinished
+
     def inherit(self, order: dict[str, Any]) -> None:
         """Take over the cleanup that a dead guard has owed."""
         self._owed = order
@@ -283,6 +290,7 @@ class RunQueue:
                 self._next_keeper_at = now_ms + KEEPER_RETRY_MS
 
     def _start(self, order: dict[str, Any]) -> None:
+        self._unfinished = order if order["event"] in CLEANERS else None
         self._reporter.begin(order)
         self._reap()  # Finds out whether the prepared keeper has been killed; the run would be lost with it.
         keeper, self._next_keeper = self._next_keeper, None
@@ -309,6 +317,7 @@ class RunQueue:
         self._reporter.put({"kind": "waiting", "what": f"another attempt to start the cleanup: {why}"})
 
     def _finish(self, run: ActiveRun) -> None:
+        self._unfinished = None
         self._keepers_lost += run.lost_keeper_early
         has_lost_keeper = run.lost_keeper_early and self._keepers_lost < KEEPERS_MAX
         why = "its keeper has ended" if has_lost_keeper else run.lacked_process
