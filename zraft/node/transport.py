@@ -459,7 +459,7 @@ class PeerLinks:
         self._endpoints: dict[NodeId, str] = {}
         """Where the peers should be, according to the membership or the configuration."""
         self._moved: dict[NodeId, str] = {}
-        """Where peers were found instead, for those that were logged."""
+        """Where peers were found instead."""
         self._try_at: dict[NodeId, float] = {}
         """When to try another endpoint of a peer."""
 
@@ -494,7 +494,9 @@ class PeerLinks:
             known = self._endpoints.get(node, endpoint)
             own = self.heard.pop(node, b"").decode(errors="replace").partition(":")[2].partition(":")[2]
             if sockets.is_connected(socket):
-                if endpoint != known and self._moved.get(node) != endpoint:
+                if endpoint == known:
+                    self._moved.pop(node, None)
+                elif self._moved.get(node) != endpoint:
                     self._moved[node] = endpoint
                     text = "{} has moved from {} to {}; correct its endpoints in the configuration of this node"
                     logger.warning(text, node, known, endpoint)
@@ -512,8 +514,14 @@ class PeerLinks:
         names.prepare(endpoints.values())
         for node, endpoint in endpoints.items():
             self._guests.pop(node, None)
-            self._endpoints[node] = endpoint
-            self._open(node, endpoint)
+            if self._endpoints.get(node) != endpoint:
+                self._endpoints[node] = endpoint
+                self._moved.pop(node, None)
+            self._open(node, self.endpoint(node))
+
+    def endpoint(self, node: NodeId) -> str:
+        """Return where a peer was found last, or else where it should be."""
+        return self._moved.get(node, self._endpoints[node])
 
     def disconnect_others(self, kept: Collection[NodeId]) -> None:
         """Disconnect all peers except `kept`, and guests that have been silent for `GUEST_ROUNDS` calls."""
@@ -619,8 +627,9 @@ class PeerMembership:
 
     def renew_addresses(self) -> None:
         """Connect to peers whose address has changed, and tell `on_change`. Called about once a second."""
-        self._transport.links.renew()
-        found = {node: address for node, endpoint in self._peers.items() if (address := names.numeric(endpoint, 0))}
+        links = self._transport.links
+        links.renew()
+        found = {node: address for node in self._peers if (address := names.numeric(links.endpoint(node), 0))}
         if found != self._addresses:
             self._addresses = found
             self._on_change(found)
