@@ -216,3 +216,8 @@ def test_learner_has_no_vote() -> None:
 def test_cluster_of_one_is_ok() -> None:
     alone = status("n2", members={"n2": Endpoints("", "", "")})
     assert judge({"n2": alone}).text == "n2 leads, for 12 min.  1 of 1 node up: none may fail."
+
+
+def test_leader_that_only_the_nodes_reach_is_named() -> None:
+    assert verdict("n2")[2].startswith("the others follow n2, which does not answer here")
+    assert verdict("n2", leader=None)[2].startswith("an election takes")

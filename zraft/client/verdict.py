@@ -214,7 +214,14 @@ def _without_leader(nodes: _Nodes, leaderless_s: float | None) -> Verdict:
         advice = "an election takes about a second; if this lasts: zraft events"
         if len(nodes.up) < nodes.majority:
             advice = _to_start(nodes)
+        elif not nodes.processes and (unseen := _unseen_leader(nodes)):
+            advice = f"the others follow {unseen}, which does not answer here; if this lasts, check its client endpoint and firewall"
     return Verdict(Level.NO_LEADER, f"{since}Nothing can be written.  {text}", advice)
+
+
+def _unseen_leader(nodes: _Nodes) -> NodeId | None:
+    """Return the node that all others follow, if it does not answer."""
+    return next((name for name in nodes.down if all(nodes.known[each].leader == name for each in nodes.up)), None)
 
 
 def _to_start(nodes: _Nodes) -> str:
