@@ -50,6 +50,12 @@ def test_closed_standard_input(here: Host, place: Place):
         assert "standard input is closed" in here.under("sh", "-c", 'exec "$@" <&-', "sh").zraft(*words.split(), code=2)
 
 
+def test_files_in_the_current_directory_replace_no_module(here: Host, place: Place):
+    for name in ("secrets", "yaml", "queue"):
+        (place.path / f"{name}.py").write_text("raise SystemExit('not for zraft')")
+    here.up(nodes=1)
+
+
 def test_hangup_is_an_orderly_stop(here: Host, place: Place):
     configure(place, local_nodes(1))
     node = here.under("env", "--default-signal=HUP").node("n1")
