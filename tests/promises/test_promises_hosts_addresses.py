@@ -12,6 +12,20 @@ pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_namespa
 NAMES = "10.0.0.1 one two three\n"
 NAMED = [entry(1, "one"), entry(2, "two"), entry(3, "three")]
 SILENT = "import socket, signal; s = socket.socket(type=socket.SOCK_DGRAM); s.bind(('', 53)); print(flush=True); signal.pause()"
+SLOW = """
+import socket, struct, threading
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind(("", 53))
+print(flush=True)
+while True:
+    query, client = server.recvfrom(512)
+    question = query[12 : query.index(0, 12) + 5]
+    count = int(question[-3] == 1)
+    record = struct.pack("!3HIH4B", 0xC00C, 1, 1, 1, 4, 10, 0, 0, 1)
+    answer = query[:2] + struct.pack("!5H", 0x8180, 1, count, 0, 0) + question + record * count
+    threading.Timer(1, server.sendto, (answer, client)).start()
+"""
+"""A name server that answers after a second that any name is 10.0.0.1 (RFC 1035, section 4.1)."""
 
 
 @pytest.fixture
@@ -33,6 +47,19 @@ def test_silent_name_server_stops_no_majority(host: Host, place: Place):
     for _ in range(3):
         host.zraft("kv", "put", "a", "1", "--timeout", "8")
     assert "started" in host.zraft("events", code=None)
+
+
+def test_commands_wait_for_a_slow_name_server(host: Host, place: Place):
+    configure(place, NAMED)
+    for name in ("n1", "n2", "n3"):
+        host.node(name)
+    host.leader()
+    host.replace_file("/etc/hosts", "10.0.0.1 one\n")
+    assert "the name two cannot be looked up" in host.zraft("status", "--check", code=None)
+    host.replace_file("/etc/hosts", "")
+    host.start(sys.executable, "-c", SLOW, stdout=subprocess.PIPE).stdout.readline()
+    for words in ("status", "leader", "events", "monitor --once", "log show n1"):
+        host.zraft(*words.split())
 
 
 def test_start_waits_for_the_name_server(host: Host, place: Place):
@@ -65,6 +92,12 @@ def test_ipv6(host: Host, place: Place, name: str):
     host.node("n2")
     host.leader(2)
     host.zraft("kv", "put", "a", "1")
+
+
+def test_ipv4_listener_for_an_ipv6_endpoint_is_pointed_out(host: Host, place: Place):
+    configure(place, [entry(1, "[::1]", listen="0.0.0.0")])
+    host.node("n1")
+    wait_for("it names the cure", lambda: 'set listen: "[::]"' in host.output)
 
 
 def test_own_name_on_loopback_is_explained(host: Host, place: Place):

@@ -99,6 +99,7 @@ def read_past(
     context: Context = zmq.Context()
     codec = Codec(cluster_id, f"events-{os.getpid()}", new_boot_id())
     try:
+        names.wait_for_most(endpoints.values())
         readers = [_PastReader(context, codec, name, endpoint, timeout_s) for name, endpoint in endpoints.items()]
         for reader in readers:
             reader.start(readings(reader.node, kinds, since_ms))

@@ -158,7 +158,8 @@ def survey(
     nodes
         The nodes to ask; all nodes of `config` by default. A name that `config` does not have raises KeyError.
     timeout_s
-        How long to wait for a silent node. A distant one that is still answering gets up to 2.5 s more.
+        How long to wait for a silent node. A distant one that is still answering gets up to 2.5 s more, and the first
+        look-up of host names up to 6 s before.
 
     Returns
     -------
@@ -173,6 +174,7 @@ def ask(
     cluster_id: int, endpoints: Mapping[NodeId, str], request: Callable[[int], requests.Request], timeout_s: float
 ) -> dict[NodeId, requests.Reply | None]:
     """Like `survey`, but take client endpoints instead of a configuration."""
+    names.wait_for_most(endpoints.values())
     deadline = time.monotonic() + timeout_s
     codec = Codec(cluster_id, f"survey-{os.getpid()}", new_boot_id())
     frames = codec.encode(request(_REQUEST_ID))
@@ -180,7 +182,6 @@ def ask(
     context: Context = zmq.Context()
     links: dict[NodeId, Link] = {}
     try:
-        names.prepare(endpoints.values())
         for name, endpoint in endpoints.items():
             # The request may wait inside the socket for a connection. Closing the context discards it.
             links[name] = Link(context, endpoint, wait_for_connection=False, linger_ms=0)

@@ -81,8 +81,10 @@ class Sources:
         """The source of each socket."""
         self.poller = zmq.Poller()
         """Polls all sockets. The user may register others."""
-        for name in nodes:
-            self.meet(config.node(name))
+        wanted = [config.node(name) for name in nodes]
+        names.wait_for_most([node.events for node in wanted])
+        for node in wanted:
+            self.meet(node)
 
     def close(self) -> None:
         """Close all sockets."""

@@ -147,6 +147,17 @@ def wait_for_name_server(listening: Node) -> None:
             return
 
 
+def check_address_family(given: Node, listening: Node) -> None:
+    """Warn if others are given an IPv6 address, while the node listens on IPv4. Only a proxy would make that work."""
+    if (
+        given.peer.startswith("tcp://[")
+        and not listening.peer.startswith("tcp://[")
+        and not names.host_name(listening.peer)
+    ):
+        text = 'others connect to {}, but {} accepts only IPv4; unless a proxy is in between, set listen: "[::]"'
+        logger.warning(text, given.peer, listening.peer)
+
+
 def check_reachable(config: Config, listening: Node) -> None:
     """Raise ConfigError if other machines cannot reach this node, because its host name means a loopback address here."""
     name = names.host_name(listening.peer)

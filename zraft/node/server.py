@@ -84,8 +84,10 @@ def run(
     StorageError
         The lock file was removed, or storage has failed.
     """
-    bootstrap.wait_for_name_server(listening or config.node(node_id))
-    bootstrap.check_reachable(config, listening or config.node(node_id))
+    listening = listening or config.node(node_id)
+    bootstrap.wait_for_name_server(listening)
+    bootstrap.check_address_family(config.node(node_id), listening)
+    bootstrap.check_reachable(config, listening)
     node = Node(config, node_id, listening)
     watch = LockWatch(config.data_directory(node_id) / LOCK_NAME, logger.error) if watches_lock else None
     try:

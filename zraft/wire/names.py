@@ -17,6 +17,10 @@ import zmq
 
 FIRST_WAIT_S = 0.05
 """How long `connect` waits for a name that was never looked up. Most answers come from a file, or from near by."""
+SLOW_ANSWER_S = 6.0
+"""How long `wait_for_most` waits. The resolver asks the second name server after 5 s (resolv.conf(5))."""
+LAST_ANSWERS_S = 0.3
+"""How long it waits for the other names, once most are known."""
 AGAIN_S = 1.0
 """Time between two look-ups of a name while there is no connection to its host, and between two checks of a connection."""
 _HEAD_START_MS, _LAST_PROBE_MS = 100, 1_000
@@ -36,13 +40,20 @@ class _Host:
         """Why no address is known."""
         self.is_new = True
         """Whether no look-up has ended yet."""
+        self.was_awaited = False
+        """Whether `wait_for_most` has waited for it."""
         self._thread: threading.Thread | None = None
         self._began_at = self._again_at = 0.0
+
+    @property
+    def complaint(self) -> str:
+        """What to tell the user while no address is known."""
+        return f"the name {self.name} cannot be looked up: {self.failure}"
 
     def look_up(self, port: str, wait_s: float = 0.0) -> None:
         """Start a look-up, unless one runs or has just ended; wait for its end until `wait_s` after its start."""
         now = time.monotonic()
-        with _starting:
+        with _changed:
             if self._thread is None and now >= self._again_at:
                 self._began_at = now
                 self._thread = threading.Thread(target=self._run, args=(port,), name=f"lookup-{self.name}", daemon=True)
@@ -66,8 +77,10 @@ class _Host:
             self._ended()
 
     def _ended(self) -> None:
-        self._again_at, self.is_new = time.monotonic() + AGAIN_S, False
-        self._thread = None
+        with _changed:
+            self._again_at, self.is_new = time.monotonic() + AGAIN_S, False
+            self._thread = None
+            _changed.notify_all()
 
 
 def _preferring(preferred: Collection[str], addresses: Iterable[str]) -> tuple[str, ...]:
@@ -118,7 +131,8 @@ class _Connection:
         """Those of the host at the last check. If they change, the next one is due at once."""
 
 
-_starting = threading.Lock()
+_changed = threading.Condition()
+"""Held while a look-up starts or ends, and notified of each end."""
 _hosts: dict[str, _Host] = {}
 _connections: "WeakKeyDictionary[zmq.Socket[bytes], _Connection]" = WeakKeyDictionary()
 
@@ -150,6 +164,32 @@ def prepare(endpoints: Iterable[str]) -> None:
     """Start to look up all host names in `endpoints` that are not known yet."""
     for endpoint in endpoints:
         numeric(endpoint, 0)
+
+
+def wait_for_most(endpoints: Collection[str]) -> None:
+    """Wait for the addresses of a majority of `endpoints`, so that a slow name server does not look like a dead cluster.
+
+    A process waits for each name only once.
+    """
+    prepare(endpoints)
+    hosts = [_hosts[name] for name in map(host_name, endpoints) if name is not None]
+
+    def is_over() -> bool:
+        return all(host.was_awaited or not host.is_new for host in hosts)
+
+    def are_most_known() -> bool:
+        return 2 * sum(host.is_new or not host.addresses for host in hosts) < len(endpoints)
+
+    with _changed:
+        _changed.wait_for(lambda: is_over() or are_most_known(), SLOW_ANSWER_S)
+        _changed.wait_for(is_over, LAST_ANSWERS_S)
+    for host in hosts:
+        host.was_awaited = True
+
+
+def failures() -> list[str]:
+    """Return a sentence for each name that `wait_for_most` has waited for in vain."""
+    return [host.complaint for host in list(_hosts.values()) if host.was_awaited and not host.addresses]
 
 
 def numeric(endpoint: str, wait_s: float = FIRST_WAIT_S) -> str | None:
@@ -212,7 +252,7 @@ def missing_address(socket: "zmq.Socket[bytes]") -> str:
     connection = _connections.get(socket)
     if connection is None or connection.endpoint:
         return ""
-    return f"the name {connection.host.name} cannot be looked up: {connection.host.failure}"
+    return connection.host.complaint
 
 
 def _endpoints(connection: _Connection) -> list[str]:
