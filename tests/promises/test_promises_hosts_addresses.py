@@ -55,7 +55,7 @@ def test_commands_wait_for_a_slow_name_server(host: Host, place: Place):
         host.node(name)
     host.leader()
     host.replace_file("/etc/hosts", "10.0.0.1 one\n")
-    assert "the name two cannot be looked up" in host.zraft("status", "--check", code=None)
+    assert "the name two cannot be looked up" in host.zraft("status")
     host.replace_file("/etc/hosts", "")
     host.start(sys.executable, "-c", SLOW, stdout=subprocess.PIPE).stdout.readline()
     for words in ("status", "leader", "events", "monitor --once", "log show n1"):

@@ -39,7 +39,7 @@ def run() -> None:
         code = int(leaving.code or 0)
     with suppress(OSError):  # `output` keeps the error.
         sys.stdout.flush()
-    if code and (names := sys.modules.get("zraft.wire.names")):  # Not imported, since many commands need no sockets.
+    if names := sys.modules.get("zraft.wire.names"):  # Not imported, since many commands need no sockets.
         _say("\n".join(names.failures()))
     if output.failure is not None:
         code = _unheard(output.failure)

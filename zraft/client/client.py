@@ -265,7 +265,10 @@ class Client:
         return future.result()
 
     def status(self) -> dict[NodeId, requests.Status | None]:
-        """Return the status of every node, as it reports it; None for a node that does not answer within 0.8 s."""
+        """Return the status of every node, as it reports it; None for a node that does not answer within 0.8 s.
+
+        The first call also waits for a slow name server, for about 6 s at most.
+        """
         topology = self.topology()
         replies = ask(topology.cluster_id, topology.endpoints, requests.StatusRequest, min(_STATUS_S, self._timeout_s))
         return {node: None if reply is None else read_status(reply.result) for node, reply in replies.items()}
