@@ -39,7 +39,7 @@ class FakeRun:
         HAPPENED.append(f"run {order['seq']}")
         self.order, self.seq, self.event = order, order["seq"], order["event"]
         self.lacked_process: str | None = None
-        self.lost_keeper_early = False
+        self.was_interrupted = False
         self.started = self.is_over = self.failed = False
         self.is_done = True
 
@@ -302,14 +302,18 @@ def test_cleanup_without_a_free_process_is_tried_again(turns: Any, lacks: str, e
     assert [lease.seq for lease in turns.over(linux.boot_ms())] == [2]
 
 
-def test_each_cleanup_may_lose_as_many_keepers(turns: Any) -> None:
+def test_each_cleanup_may_be_interrupted_as_often(turns: Any) -> None:
     for seq, event in enumerate(("candidate", "follower", "follower"), 1):
         turns.take(run_order(seq, event, "/x"))
         while not turns.idle:
-            turns._run.lost_keeper_early = True
+            turns._run.was_interrupted = True
             finish(turns)
-            turns.next(linux.boot_ms() + CLEANUP_RETRY_MS + 1)
-    assert [HAPPENED.count(f"run {seq}") for seq in (1, 2, 3)] == [1, module.KEEPERS_MAX, module.KEEPERS_MAX]
+            turns.next(linux.boot_ms() + CLEANUP_RETRY_MS * module.INTERRUPTIONS_MAX)
+    assert [HAPPENED.count(f"run {seq}") for seq in (1, 2, 3)] == [
+        1,
+        module.INTERRUPTIONS_MAX,
+        module.INTERRUPTIONS_MAX,
+    ]
 
 
 def kill_cleaner(turns: Any) -> None:

@@ -4,6 +4,7 @@ import os
 import re
 import resource
 import signal
+import subprocess
 import sys
 import time
 from contextlib import ExitStack
@@ -58,7 +59,7 @@ def test_address_is_given_back_before_it_is_taken(here: Host, place: Place, harm
     assert "give n1" in noted(place)[before : noted(place).index(taken[0], before)]
 
 
-@pytest.mark.parametrize("victim", ["guard", "keeper"])
+@pytest.mark.parametrize("victim", ["guard", "keeper", "script"])
 def test_interrupted_cleanup_runs_again(here: Host, place: Place, victim: str):
     """The node is stopping, and the first attempt to give the address back hangs."""
     take = place.script("take", f"touch {place.path}/taken; echo take >> {place.path}/notes")
@@ -70,7 +71,8 @@ def test_interrupted_cleanup_runs_again(here: Host, place: Place, victim: str):
     wait_for("it has the address", lambda: "take" in noted(place))
     node.terminate()
     keeper = int(wait_for("the cleanup runs", lambda: next(filter(str.isdigit, noted(place)), None)))
-    os.kill(keeper if victim == "keeper" else linux.descendants(node.pid)[0], signal.SIGKILL)
+    pids = {"guard": linux.descendants(node.pid)[0], "keeper": keeper, "script": linux.descendants(keeper)[0]}
+    os.kill(pids[victim], signal.SIGKILL)
     place.gone(20)
     assert noted(place)[-1] == "give"
 
@@ -112,6 +114,43 @@ def test_job_ends_while_no_file_can_be_opened(here: Host, place: Place, command:
             here.inject(pid, "openat:error=ENFILE", threads=False)
     owner.kill()
     wait_for("the job has ended", lambda: not alive(job))
+
+
+def holder(here: Host, place: Place) -> subprocess.Popen[str]:
+    """Start a node, and wait until it has made the file ``taken``, which its script ``give`` removes."""
+    take, give = place.script("take", f"touch {place.path}/taken"), place.script("give", f"rm -f {place.path}/taken")
+    leader, follower = {"run": str(take), "mode": "oneshot"}, {"run": str(give), "timeout_ms": 2_000}
+    configure(place, local_nodes(1), hooks={"leader": leader, "follower": follower, "grace_ms": 200})
+    node = here.node("n1")
+    wait_for("it has the address", (place.path / "taken").exists)
+    return node
+
+
+def test_cleanup_that_cannot_start_yet_outlasts_a_stop(here: Host, place: Place):
+    node = holder(here, place)
+    with (place.path / "give").open("a"):
+        node.terminate()
+        node.wait(20)
+    place.gone(20)
+    assert not (place.path / "taken").exists()
+
+
+@needs_strace
+def test_node_tries_again_to_replace_its_guard(here: Host, place: Place):
+    node = holder(here, place)
+    here.inject(node.pid, "memfd_create:error=ENFILE:when=1..2", threads=False)
+    os.kill(linux.descendants(node.pid)[0], signal.SIGKILL)
+    place.gone(20)
+    assert not (place.path / "taken").exists()
+
+
+def test_signal_to_all_processes_loses_no_cleanup(here: Host, place: Place):
+    """As by pkill. It ends the node."""
+    node = holder(here, place)
+    for pid in (node.pid, *linux.descendants(node.pid)):
+        linux.send(pid, signal.SIGUSR2)
+    place.gone(20)
+    assert not (place.path / "taken").exists()
 
 
 def spare_keeper(guard: int) -> int:

@@ -7,6 +7,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -23,6 +24,8 @@ EXIT_MARGIN_S = 1.0
 """How much longer than the grace period a guard may take to exit."""
 HANGING_S = 10.0
 """A guard that does not answer for so long will not stop by itself."""
+NEW_GUARD_S, NEW_GUARD_AGAIN_S = 10.0, 0.25
+"""For how long, and how often, a node that exits tries to start a guard for the cleanup of a dead one."""
 
 
 class HurrySignal(Protocol):
@@ -193,13 +196,15 @@ class GuardProcess:
             Called with each report that arrives meanwhile.
         hurry
             Asks to stop waiting. Then this returns at once; the guard ends the scripts and exits without its node. The same
-            happens when the guard may not end a process, because that has changed its user.
+            happens when the guard may not end a process, because that has changed its user, or cannot start a cleanup yet.
         """
         if self._reports.closed:
             return
         self.tell({"kind": "stop"})
         self._stopping = True
         self._receive_until_closed(timeout_s, deliver, hurry)
+        if self._owed.is_put_off and not (hurry is not None and hurry.wanted()):
+            self.leave_alone()
         if self.closed is None:
             # The second `stop` ends all scripts: SIGTERM, grace period, SIGKILL, exit. The guard does this without the
             # node.
@@ -211,6 +216,7 @@ class GuardProcess:
         self._kill("the guard did not stop, and was killed", cleans=False)
         self._orders.close()
         self._reports.close()
+        self._owed.try_again()
 
     def _receive_until_closed(
         self, timeout_s: float, deliver: Callable[[dict[str, Any]], None], hurry: HurrySignal | None
@@ -272,7 +278,7 @@ class GuardProcess:
             try:
                 self._owed.pass_on()
             except OSError as error:
-                self.closed += f", and no other one can be started to run the follower script ({error.strerror})"
+                self.closed += f", and no other one can be started now to run the follower script ({error.strerror})"
 
 
 class _OwedCleanup:
@@ -284,6 +290,10 @@ class _OwedCleanup:
         self._order: dict[str, Any] | None = None
         self._settling: set[int] = set()
         """The runs whose end makes it needless."""
+        self.is_put_off = False
+        """The guard could not start it, and goes on trying."""
+        self._lacks_guard = False
+        """`pass_on` has failed."""
 
     def ordered(self, order: dict[str, Any]) -> None:
         if order.get("afterwards") is not None:
@@ -294,15 +304,27 @@ class _OwedCleanup:
     def reported(self, report: dict[str, Any]) -> None:
         if report["kind"] == "ended" and report["seq"] in self._settling:
             self._order = None
+        if report["kind"] in ("waiting", "started", "ended", "failed"):
+            self.is_put_off = report["kind"] == "waiting" and self._order is not None
 
     def pass_on(self) -> None:
         """Start a guard that runs it, if it is still owed. That guard outlives the node."""
         if self._order is None:
             return
+        self._lacks_guard = True
         with open(os.memfd_create("cleanup"), "w+b") as file:
             file.write(encode(self._order | {"env": self._order["env"] | {"ZRAFT_REASON": "node_died"}}))
             file.seek(0)
             _start(self._lock, f"{self.boot_id:016x}", stdin=file.fileno(), stdout=subprocess.DEVNULL)
+        self._lacks_guard = False
+
+    def try_again(self) -> None:
+        """Repeat a `pass_on` that has failed, until it works or `NEW_GUARD_S` are over."""
+        until = time.monotonic() + NEW_GUARD_S
+        while self._lacks_guard and self._order is not None and time.monotonic() < until:
+            time.sleep(NEW_GUARD_AGAIN_S)  # Nothing tells when a shortage is over.
+            with suppress(OSError):  # The first error is reported.
+                self.pass_on()
 
 
 def _start(

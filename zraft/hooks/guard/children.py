@@ -33,12 +33,14 @@ def claim_pipes(*kept: int) -> tuple[int, int]:
 
 
 def ignore_signals() -> None:
-    """Ignore SIGINT, SIGTERM and SIGHUP: guard and keeper stop only on an order, or when their pipe closes.
+    """Ignore the signals that people and tools send: guard and keeper stop only on an order, or when their pipe closes.
 
     The handlers do nothing. SIG_IGN would be inherited by scripts.
     """
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD):
+    rare = (signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM, signal.SIGXCPU, signal.SIGPWR)
+    fatal = [number for number in rare if signal.getsignal(number) is not signal.SIG_IGN]
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD, *fatal):
         signal.signal(number, lambda number, frame: None)
 
 

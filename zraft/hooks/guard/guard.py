@@ -165,12 +165,14 @@ class Guard:
             self._handle(descriptor, events)
 
     def _ready(self) -> list[tuple[int, int]]:
-        """Wait for descriptors. While the kernel lacks the memory for that, return none soon, so that deadlines are kept."""
+        """Wait for descriptors. While memory or the limit of files does not allow that, return none soon: deadlines still apply."""
         try:
             return self._poll.poll()
         except OSError as error:
-            if error.errno != errno.ENOMEM:
+            if error.errno not in (errno.ENOMEM, errno.EINVAL):
                 raise
+        if os.getppid() != self._parent:
+            self._orphan()
         time.sleep(POLL_AGAIN_S)
         return []
 

@@ -186,7 +186,7 @@ class ActiveRun:
     @property
     def is_done(self) -> bool:
         """Whether the script exited without being ended."""
-        return self._final is not None and self._final.get("reason") == "exit"
+        return self._final is not None and self._final.get("reason") == "exit" and not self.was_interrupted
 
     @property
     def lacked_process(self) -> str | None:
@@ -196,9 +196,12 @@ class ActiveRun:
         return final["reason"] if final is not None and lacked else None
 
     @property
-    def lost_keeper_early(self) -> bool:
-        """Whether the keeper ended by itself before its script had."""
-        return self._final is None and self._reason is None
+    def was_interrupted(self) -> bool:
+        """Whether the keeper ended before its script, or the script got a SIGKILL that zraft did not send, as for lack of memory."""
+        if self._reason is not None:
+            return False
+        final = self._final or {"reason": "keeper_died"}
+        return final["reason"] == "keeper_died" or (final["reason"], final.get("signal")) == ("exit", signal.SIGKILL)
 
     def finish(self) -> None:
         """Report the end of the run."""

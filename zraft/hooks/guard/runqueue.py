@@ -28,8 +28,8 @@ KEEPER_RETRY_MS = 1_000.0
 """Delay after a keeper could not be started."""
 CLEANUP_RETRY_MS = 250.0
 """Delay before another attempt to start a cleanup for which there was no process."""
-KEEPERS_MAX = 4
-"""How many keepers in a row may end before their cleanup does. Then the cause is one that stays."""
+INTERRUPTIONS_MAX = 10
+"""How often a cleanup may be interrupted; then the cause is one that stays. The delay grows each time, to 11 s in all."""
 LOCK_RETRY_MS = 20.0
 """How often to try to take a lock that another guard holds."""
 
@@ -73,8 +73,8 @@ class RunQueue:
         """When to try it next."""
         self._unfinished: dict[str, Any] | None = None
         """The cleanup that is being started, or runs."""
-        self._keepers_lost = 0
-        """How many keepers have ended early during the attempts at one cleanup."""
+        self._interruptions = 0
+        """How many attempts at the present cleanup were interrupted."""
         self._retry_at: float | None = None
         """When to try to take the lock again."""
         self._lock_missed = False
@@ -312,23 +312,23 @@ class RunQueue:
 
     def _put_off(self, order: dict[str, Any], why: str) -> None:
         """Try a cleanup again in a moment: what a ``leader`` script has done must be undone."""
-        self._owed, self._owed_at = order, linux.boot_ms() + CLEANUP_RETRY_MS
+        self._owed, self._owed_at = order, linux.boot_ms() + CLEANUP_RETRY_MS * max(1, self._interruptions)
         self.leases.failed(order["seq"])  # So the node may order it again meanwhile.
         self._reporter.put({"kind": "waiting", "what": f"another attempt to start the cleanup: {why}"})
 
     def _finish(self, run: ActiveRun) -> None:
         self._unfinished = None
-        self._keepers_lost += run.lost_keeper_early
-        has_lost_keeper = run.lost_keeper_early and self._keepers_lost < KEEPERS_MAX
-        why = "its keeper has ended" if has_lost_keeper else run.lacked_process
+        self._interruptions += run.was_interrupted
+        may_repeat = run.was_interrupted and self._interruptions < INTERRUPTIONS_MAX
+        why = "it was killed, or its keeper has ended" if may_repeat else run.lacked_process
         if why is not None and run.event in CLEANERS:
             self._run = self._notification_until = None
             self._put_off(run.order, why)
             return
-        self._keepers_lost = 0
+        self._interruptions = 0
         run.finish()
         self._run = self._notification_until = None
-        if run.event in CLEANERS and run.started:
+        if run.event in CLEANERS and run.started and not run.was_interrupted:
             self._reporter.cleaned()
         if run.failed:
             self.leases.failed(run.seq)
