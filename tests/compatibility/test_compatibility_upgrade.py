@@ -86,8 +86,8 @@ def led(cluster: Clusters) -> list[str]:
 
 def install_over(code: Path) -> None:
     """Replace the package as pip does: the old files go, and those of this checkout come."""
-    shutil.rmtree(code / "zraft")
-    shutil.copytree(ROOT / "zraft", code / "zraft", ignore=shutil.ignore_patterns("__pycache__"))
+    (code / "zraft").rename(code / "before")  # Not removed, since a keeper that starts may write compiled files there.
+    shutil.copytree(ROOT / "zraft", code / "zraft", ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True)
 
 
 @pytest.mark.processes
@@ -96,6 +96,7 @@ def test_installing_over_a_running_version() -> None:
     with old_cluster("zi") as (cluster, code):
         writer = Writer(cluster.directory / "cluster.yaml")
         writer.goes_on()
+        eventually("the leader runs its script", lambda: led(cluster))
         install_over(code)
         for _ in range(2):  # The guards of the old version start keepers from the files of the new one.
             before = cluster.leader()

@@ -122,4 +122,4 @@ def test_topic_name_is_any_printable_text(here: Host):
 def test_replacement_needs_no_endpoints(here: Host):
     here.up()
     here.zraft("member", "replace", "n3", "n4")
-    assert here.statuses()["n4"]["role"] in ("follower", "leader")
+    wait_for("n4 is promoted", lambda: here.statuses().get("n4", {}).get("role") in ("follower", "leader"))
