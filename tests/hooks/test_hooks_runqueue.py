@@ -316,6 +316,13 @@ def test_each_cleanup_may_be_interrupted_as_often(turns: Any) -> None:
     ]
 
 
+def test_interrupted_run_at_startup_is_not_repeated(turns: Any) -> None:
+    turns.take(run_order(1, "follower", "/x") | {"env": {"ZRAFT_REASON": "startup"}})
+    turns._run.was_interrupted = True
+    finish(turns)
+    assert turns.idle
+
+
 def kill_cleaner(turns: Any) -> None:
     """Let what cleans up after leader script 2 begin, and be killed."""
     turns.take(run_order(4, "follower", "/f", follows=2))

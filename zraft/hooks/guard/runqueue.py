@@ -319,7 +319,8 @@ class RunQueue:
     def _finish(self, run: ActiveRun) -> None:
         self._unfinished = None
         self._interruptions += run.was_interrupted
-        may_repeat = run.was_interrupted and self._interruptions < INTERRUPTIONS_MAX
+        undoes_something = run.order["env"].get("ZRAFT_REASON") != "startup"
+        may_repeat = undoes_something and run.was_interrupted and self._interruptions < INTERRUPTIONS_MAX
         why = "it was killed, or its keeper has ended" if may_repeat else run.lacked_process
         if why is not None and run.event in CLEANERS:
             self._run = self._notification_until = None
