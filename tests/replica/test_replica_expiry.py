@@ -8,6 +8,7 @@ from zraft.machines.kv.commands import (
     LEASE_TIMES,
     Grant,
     KeepAlive,
+    Revoke,
     Transaction,
     Write,
     decode_done,
@@ -129,6 +130,33 @@ def test_lease_that_is_granted_again_has_its_own_time(cluster: VirtualCluster) -
     began = grant(cluster, 4)
     cluster.until(lambda: not keys(cluster["n1"]), "the keys are gone again")
     assert 4_000 <= cluster.now - began <= 4_500
+
+
+@pytest.mark.parametrize("early_ms", [0.5, 1, 2, 3])
+@pytest.mark.parametrize("batches", [1, 3])
+def test_expiry_spares_a_new_lease_of_that_number(cluster: VirtualCluster, early_ms: float, batches: int) -> None:
+    """The old lease runs out while its revocation and the new grant are in the log."""
+    grant(cluster, 2)
+    leader = cluster.settled()
+    session = cluster.open_session(leader)
+    cluster.run(leader.replica.pending.expiry.deadline - early_ms - cluster.now)
+    commands = [Revoke(LEASE), Grant(LEASE, 600), Transaction([], [Write(b"new", b"1", LEASE)], [])]
+    parts = [commands] if batches == 1 else [[command] for command in commands]
+    asked = [cluster.ask(leader, Commands(0), cluster.batch(session, *part)) for part in parts]
+    assert [answer[0] for id in asked for answer in cluster.answered(id).result] == [0, 0, 0]
+    cluster.run(5_000)
+    assert keys(leader) == [b"new"]
+    assert left_ms(cluster) == 600_000
+
+
+@pytest.mark.parametrize("command", [Revoke(LEASE), Grant(LEASE, 600), b"\xc1"], ids=["revoke", "grant", "garbage"])
+def test_lease_ends_though_the_log_holds_a_void_command(cluster: VirtualCluster, command: object) -> None:
+    """The command is in the log when the lease runs out, and changes nothing: its session does not exist."""
+    grant(cluster, 2)
+    leader = cluster.settled()
+    cluster.run(leader.replica.pending.expiry.deadline - 1 - cluster.now)
+    assert cluster.call(leader, Commands(0), cluster.batch(999, command)).outcome == Outcome.SESSION_EXPIRED
+    cluster.until(lambda: not keys(leader), "the keys are gone", within_ms=200)
 
 
 def test_only_the_leader_knows_how_long_leases_last(cluster: VirtualCluster) -> None:

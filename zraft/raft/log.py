@@ -100,9 +100,13 @@ class Log:
                 return found[:count]
         return found
 
+    def unapplied(self, kind: EntryKind) -> list[Entry]:
+        """Return the entries of that kind that are here and not applied yet."""
+        return [entry for entry in self._entries[self.last_applied + 1 - self.first_index :] if entry.kind == kind]
+
     def has_unapplied(self, kind: EntryKind) -> bool:
         """Return whether an entry of that kind is here and not applied yet."""
-        return any(entry.kind == kind for entry in self._entries[self.last_applied + 1 - self.first_index :])
+        return bool(self.unapplied(kind))
 
     def append(self, entries: Sequence[Entry]) -> None:
         """Add `entries` right after the last one."""

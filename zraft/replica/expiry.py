@@ -6,23 +6,30 @@ alive. When one has run out, it proposes a command that removes its keys. From t
 A new leader does not know what its predecessor has heard. So it gives each lease its full time again: a change of leader
 can lengthen a lease, and never shortens it. A leader that was paused must not keep alive what its successor has ended.
 So a keep-alive counts only after a quorum has confirmed the leader, as for a read.
+
+The command names a lease by its number, and takes effect after all that is in the log already. If a client revokes the lease
+there, the number may belong to a new lease by then. So the leader leaves such a lease alone until that entry is applied.
 """
 
+from collections.abc import Callable, Iterable, Iterator
 from heapq import heappop, heappush
 from math import inf
+from typing import TypeVar
 
 import msgspec
 
-from zraft.machines.kv.commands import CHANGES_MAX, MACHINE, Revoke, decode_keep_alive
+from zraft.machines.kv.commands import CHANGES_MAX, MACHINE, Revoke, decode_command, decode_keep_alive
 from zraft.machines.machine import Lease
 from zraft.machines.state import OWN_SESSION, Machines, Result
 from zraft.raft.core import Raft
-from zraft.raft.types import EntryKind, Term
+from zraft.raft.types import Entry, EntryKind, Term
 from zraft.wire.requests import Answer, Batch, Outcome
 
 ENDED_MAX = 100
 """How many leases one entry of the log ends. It stops sooner once they have `CHANGES_MAX` keys."""
 _encode = msgspec.msgpack.Encoder().encode
+_decode_batch = msgspec.msgpack.Decoder(Batch).decode
+Decoded = TypeVar("Decoded")
 
 
 class _Timer(msgspec.Struct):
@@ -125,10 +132,29 @@ class Expiry:
     def _end(self, numbers: list[int], now: float) -> None:
         if not numbers:
             return
-        commands = [_encode(Revoke(number)) for number in numbers]
-        id = self._raft.propose(EntryKind.COMMAND, _encode(Batch(OWN_SESSION, 0, MACHINE, commands)), now)
+        revoked = {*_revoked_by(self._raft.log.unapplied(EntryKind.COMMAND))}
+        commands = [_encode(Revoke(number)) for number in numbers if number not in revoked]
+        batch = _encode(Batch(OWN_SESSION, 0, MACHINE, commands))
+        id = self._raft.propose(EntryKind.COMMAND, batch, now) if commands else None
         self._proposed = 0 if id is None else id.index
-        # If the entry is refused or lost, the leases are still there then.
+        # If an entry is refused, lost or not carried out, its leases are still there then.
         again = now + self._raft.settings.heartbeat_interval_ms
         for number in numbers:
             heappush(self._due, (again, number))
+
+
+def _revoked_by(entries: Iterable[Entry]) -> Iterator[int]:
+    """Yield the numbers of the leases that these entries ask to revoke."""
+    batches = (_decoded(_decode_batch, entry.data) for entry in entries)
+    commands = (each for batch in batches if batch and batch.machine == MACHINE for each in batch.commands)
+    for command in commands:
+        if isinstance(decoded := _decoded(decode_command, command), Revoke):
+            yield decoded.lease
+
+
+def _decoded(decode: Callable[[bytes], Decoded], data: bytes) -> Decoded | None:
+    """Return what the data means; None if it is invalid, and will be refused when it is applied."""
+    try:
+        return decode(data)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return None
