@@ -5,11 +5,15 @@ import socket as sockets
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 import zmq
 
+from zraft import config
 from zraft.cluster.commands import Answer, Steps, Task, Wait
 from zraft.cluster.control import ControlClient, ControlServer, ReceivedRequest, Request, decode_request, listens
 from zraft.errors import (
@@ -283,3 +287,29 @@ def test_task_ends_with_error():
     waiting.advance(0)
     assert waiting.ended
     assert isinstance(waiting.error, Unavailable)
+
+
+def test_supervisor_obeys_only_its_own_cluster(tmp_path: Path) -> None:
+    """Two files in one directory name the same socket. A copy of the file, and the file with another name in it, still work."""
+    nodes = "nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]"
+
+    def cluster(file: str, name: str) -> config.Config:
+        (tmp_path / file).write_text(f"cluster: {{name: {name}}}\nsupervisor: {{control: '{endpoint}'}}\n{nodes}\n")
+        return config.load(tmp_path / file, env={})
+
+    with TemporaryDirectory(dir="/tmp") as place, zmq.Context() as context, ThreadPoolExecutor(1) as pool:
+        endpoint = f"ipc://{place}/control"
+        server = ControlServer(context, endpoint, cluster("a.yaml", "a"))
+
+        def ask(settings: config.Config) -> str:
+            with ControlClient.of(settings) as client:
+                asked = pool.submit(client.ask, "down", timeout_s=20)
+                while not asked.done():
+                    if server.socket.poll(10) and (received := server.receive()):
+                        server.reply(received, message="done")
+                return asked.result().message
+
+        with closing(server):
+            assert ask(cluster("copy.yaml", "a")) == ask(cluster("a.yaml", "renamed")) == "done"
+            with pytest.raises(InvalidRequest, match=r"is the supervisor of another cluster, a \(.*a.yaml\)"):
+                ask(cluster("b.yaml", "b"))

@@ -11,6 +11,7 @@ import zmq
 from hooks_rig import DIED, PATIENCE_S, RELEASED, await_gone, lease, run_order
 
 from zraft.hooks.guard.notices import PATIENCE_MS, REPEATS_MS, Notices
+from zraft.wire.addressing import boot_id_towards
 from zraft.wire.codec import PEER_KINDS, Codec, Received
 from zraft.wire.scriptlease import Notice
 
@@ -64,7 +65,7 @@ def test_guard_notifies_peers_of_ended_lease(guard: Any, peer: Peer) -> None:
     assert peer.hear(0.2) is None
     guard.end()
     received = peer.hear()
-    assert received == ("n1", BOOT_ID, Notice(7, bytes.fromhex(RELEASED), ("n3", "n2")), None)
+    assert received == ("n1", boot_id_towards("n2", BOOT_ID), Notice(7, bytes.fromhex(RELEASED), ("n3", "n2")), None)
     guard.until("released", term=7)
 
 

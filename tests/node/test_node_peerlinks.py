@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from zraft.node.transport import PeerLinks, routing_id
+from zraft.node.peers import PeerLinks, routing_id
 from zraft.wire import sockets
 
 OLD, NEW, THIRD = (f"tcp://127.0.0.1:{port}" for port in (7001, 7002, 7003))
@@ -12,7 +12,8 @@ OLD, NEW, THIRD = (f"tcp://127.0.0.1:{port}" for port in (7001, 7002, 7003))
 
 def test_moved_peer_stays_connected_when_members_change(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sockets, "is_connected", lambda socket: socket.endpoint == NEW)
-    links = PeerLinks(lambda endpoint: (Mock(endpoint=endpoint), None))
+    monkeypatch.setattr(sockets, "waits", lambda socket: False)
+    links = PeerLinks(lambda node, endpoint: (Mock(endpoint=endpoint), None))
     links.connect({"n2": OLD})
     for _ in range(2):
         links.heard["n2"] = routing_id("n2", 1, NEW)

@@ -6,7 +6,8 @@ import pytest
 import zmq
 from wires import CLUSTER_ID, Ends, Station, address, eventually, heartbeat, rounds
 
-from zraft.node.transport import GUEST_ROUNDS, GUESTS_MAX, PEER_OUT, routing_id
+from zraft.node.peers import GUEST_ROUNDS, GUESTS_MAX, routing_id
+from zraft.node.transport import PEER_OUT
 from zraft.wire.codec import Codec
 
 

@@ -4,6 +4,8 @@ import pytest
 import zmq
 from wires import Ends, Station
 
+from zraft.wire.addressing import boot_id_towards
+
 MIB = 1 << 20
 TABLE = {
     "peers_in": (
@@ -66,7 +68,7 @@ def test_paused_peer_on_ipc_stays_connected(ends: Ends) -> None:
 
 def test_dealer_is_named_after_node_and_boot_id(ends: Ends) -> None:
     station = ends.one()
-    identity = f"n1:{station.boot_id:016x}:{station.me.peer}".encode()
+    identity = f"n1:{boot_id_towards('n2', station.boot_id):016x}:{station.me.peer}".encode()
     assert socket_of(station, "peer_out").get(zmq.ROUTING_ID) == identity
 
 

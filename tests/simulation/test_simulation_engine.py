@@ -187,7 +187,7 @@ def sent_through(faults: dict[str, float], count: int = 400) -> tuple[list[tuple
     """Send messages over one link, a millisecond apart, and return what arrives."""
     timeline, hits, arrived = Timeline(), Counter[str](), []
     network = Network(timeline, small(1, faults=faults), Random(5), hits)
-    network.attach("n2", lambda source, frames, bad: arrived.append((frames, bad)))
+    network.attach("n2", lambda source, frames, bad, addressee: arrived.append((frames, bad)))
     for number in range(count):
         timeline.at(number, lambda number=number: network.send("n1", "n2", said(number)))
     while timeline.next_at < float("inf"):
@@ -225,7 +225,7 @@ def test_message_faults_are_counted_correctly(kind: str) -> None:
 def test_full_link_drops_newest_or_oldest_message(kind: str) -> None:
     timeline, hits, arrived = Timeline(), Counter[str](), []
     network = Network(timeline, small(1, faults={kind: 3.0}), Random(5), hits)
-    network.attach("n2", lambda source, frames, bad: arrived.append(int(frames[0])))
+    network.attach("n2", lambda source, frames, bad, addressee: arrived.append(int(frames[0])))
     taken = [network.send("n1", "n2", [b"%d" % number]) for number in range(5)]
     while timeline.next_at < float("inf"):
         timeline.step()
@@ -238,7 +238,7 @@ def test_full_link_drops_newest_or_oldest_message(kind: str) -> None:
 def test_link_cut_twice_works_after_both_cuts_end() -> None:
     timeline = Timeline()
     network = Network(timeline, quiet(), Random(5), Counter())
-    network.attach("n2", lambda source, frames, bad: None)
+    network.attach("n2", lambda source, frames, bad, addressee: None)
     link = network.link("n1", "n2")
     first, second = network.cut([("n1", "n2")]), network.cut([("n1", "n2")])
     first()

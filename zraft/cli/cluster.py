@@ -140,7 +140,7 @@ def down(directory: Directory = None, config_file: ConfigFile = None) -> None:
 def status(*, directory: Directory = None, config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     """Show the process of each node."""
     settings = _load_running(directory, config_file)
-    with ControlClient(settings.supervisor.control) as control:
+    with ControlClient.of(settings) as control:
         reply = control.ask("status", timeout_s=5)
     rows = reply.result["nodes"]
     if as_json:
@@ -249,7 +249,7 @@ def resume(node: NodeName, directory: Directory = None, config_file: ConfigFile 
 def _request(verb: str, node: str, directory: Path | None, config_file: Path | None) -> None:
     """Send a request to the supervisor, and print its answer."""
     settings = _load_running(directory, config_file)
-    with ControlClient(settings.supervisor.control) as control:
+    with ControlClient.of(settings) as control:
         print(control.ask(verb, node, timeout_s=launch.patience_s(settings)).message)
 
 
@@ -291,7 +291,7 @@ def heal(directory: Directory = None, config_file: ConfigFile = None) -> None:
 
 
 def _rows(settings: Config) -> dict[str, dict[str, Any]]:
-    with ControlClient(settings.supervisor.control) as control:
+    with ControlClient.of(settings) as control:
         return {row["node"]: row for row in control.ask("status", timeout_s=5).result["nodes"]}
 
 

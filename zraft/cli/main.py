@@ -39,8 +39,9 @@ def run() -> None:
         code = int(leaving.code or 0)
     with suppress(OSError):  # `output` keeps the error.
         sys.stdout.flush()
-    if names := sys.modules.get("zraft.wire.names"):  # Not imported, since many commands need no sockets.
-        _say("\n".join(names.failures()))
+    for name in ("zraft.wire.names", "zraft.wire.addressing"):  # Not imported, since many commands need no sockets.
+        if module := sys.modules.get(name):
+            _say("\n".join(module.failures()))
     if output.failure is not None:
         code = _unheard(output.failure)
     if code in (_BROKEN_PIPE, _UNWRITABLE):

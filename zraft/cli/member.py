@@ -11,6 +11,7 @@ from typing import Annotated, Any
 
 import msgspec
 import typer
+import zmq
 
 from zraft import config as configuration
 from zraft.cli.events import print_note
@@ -18,7 +19,8 @@ from zraft.cli.options import AsJson, ConfigFile, Timeout, Yes, confirm_removal
 from zraft.cli.target import find_config
 from zraft.cli.terminal import Line, grid, text_or_dash
 from zraft.client.client import Client
-from zraft.client.status import ask_all, newest
+from zraft.client.members import absolute
+from zraft.client.status import ask_all, newest, other_node_at
 from zraft.cluster import resize
 from zraft.cluster.control import listens
 from zraft.config import Config
@@ -118,6 +120,7 @@ def add(
     """
     config = find_config(config_file)
     endpoints = endpoints_of(config, node, peer, for_clients, for_monitors)
+    _check_address(config, node, endpoints)
     with _client(config, timeout) as client:
         known = client.members.add(
             node, endpoints, manual=_is_manual(config, manual), http=http or _listed_url(config, node)
@@ -196,6 +199,7 @@ def replace(
                 print(f"zraft: note: {started}", file=sys.stderr)
             known = client.members.renew(old)
         else:
+            _check_address(config, new, endpoints)
             url = http or _listed_url(configuration.load(config.path), new)
             known = client.members.add(new, endpoints, manual=_is_manual(config, manual), replaces=old, http=url)
     show(known, as_json=as_json)
@@ -213,6 +217,16 @@ def _check_members(client: Client, nodes: Sequence[NodeId], replaced_by: NodeId 
     if unknown and roles.get(replaced_by or "") != "voter":
         raise InvalidRequest(f"{', '.join(unknown)}: no such member; there are {', '.join(members)}")
     return known
+
+
+def _check_address(config: Config, node: NodeId, endpoints: Endpoints) -> None:
+    """Raise InvalidRequest if another node runs where a new member is said to be: the member would never answer."""
+    try:
+        other = other_node_at(config.cluster_id, node, absolute(endpoints).client)
+    except zmq.ZMQError as error:
+        raise InvalidRequest(f"{node}: invalid endpoint {endpoints.client!r}: {error.strerror}") from error
+    if other is not None:
+        raise InvalidRequest(f"{node}: {endpoints.client} is already used by {other}; give the addresses of {node}")
 
 
 def endpoints_of(

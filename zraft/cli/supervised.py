@@ -22,7 +22,7 @@ def processes(config: Config) -> Mapping[NodeId, Process]:
     if not listens(endpoint):
         return {}
     try:
-        with ControlClient(endpoint) as control:
+        with ControlClient.of(config) as control:
             rows = control.ask("status", timeout_s=ANSWER_S).result["nodes"]
     except ZraftError:
         return {}

@@ -71,7 +71,7 @@ def _pieces(client: LeaderClient, source: From, timeout_s: float) -> Iterator[Ba
     backup = secrets.randbits(63)
     digest = hashlib.sha256()
     piece = _fetch_piece(client, backup, 0, source, timeout_s)
-    client.keep_only(piece.node)
+    client.stay()
     while True:
         digest.update(piece.data)
         if piece.sha256 is not None:

@@ -26,7 +26,8 @@ from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
 from zraft.wire import names, requests
 from zraft.wire import sockets as frames
-from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.addressing import receive_outcome
+from zraft.wire.codec import Codec, new_boot_id
 from zraft.wire.link import LINGER_MS, Link
 from zraft.wire.sockets import Context, Socket
 
@@ -425,12 +426,11 @@ class EventLoop:
 
     def _receive(self, name: str, link: Link, now: float) -> bool:
         """Process one message of a node; return True if it changed the links."""
-        parts = frames.receive(link.socket)
         try:
             if self._codec is None:
-                self._set_cluster(self._discovery.read(name, parts))
+                self._set_cluster(self._discovery.read(name, frames.receive(link.socket)))
                 return True
-            reply: requests.Reply = self._codec.decode(parts, REPLY_KINDS).message
+            reply = receive_outcome(link.socket, self._codec, link.addressee)
         except (ProtocolError, zmq.ZMQError) as error:
             self._session.route.answered_invalid(name, str(error))
         else:
@@ -477,7 +477,7 @@ class EventLoop:
 
     def _set_cluster(self, topology: Topology) -> None:
         """Replace the links to the seeds by links to the nodes of the cluster."""
-        links = self._connect(topology.endpoints)
+        links = self._connect(topology.endpoints, topology.addressee)
         for link in self._links.values():
             link.close()
         self._topology = topology
@@ -486,13 +486,13 @@ class EventLoop:
         self._session.set_nodes(list(topology.endpoints), topology.name)
         self._on_topology(topology)
 
-    def _connect(self, endpoints: dict[str, str]) -> dict[str, Link]:
+    def _connect(self, endpoints: dict[str, str], addressee: NodeId | None = None) -> dict[str, Link]:
         """Open a link to each endpoint. If one is invalid, close them all and raise `zmq.ZMQError`."""
         links: dict[str, Link] = {}
         names.prepare(endpoints.values())
         try:
             for name, endpoint in endpoints.items():
-                links[name] = Link(self._context, endpoint)
+                links[name] = Link(self._context, endpoint, addressee=addressee)
         except zmq.ZMQError:
             for link in links.values():
                 link.close()

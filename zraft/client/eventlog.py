@@ -17,13 +17,14 @@ from typing import NamedTuple, Protocol
 import msgspec
 import zmq
 
-from zraft.client.subscriptions import RECONNECT_MS, subscription
+from zraft.client.subscriptions import RECONNECT_MS, receive_answer, subscription
 from zraft.config import Config, Node
 from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
 from zraft.wire import events, names
 from zraft.wire import sockets as frames
-from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.addressing import Misdirected, receive_reply
+from zraft.wire.codec import Codec, new_boot_id
 from zraft.wire.events import Event
 from zraft.wire.requests import EventsPage, Outcome, PastEvents, Reply
 from zraft.wire.sockets import Context, Socket, dealer
@@ -265,7 +266,7 @@ class _PastReader:
         self.node = node
         self._codec = codec
         self._timeout_s = timeout_s
-        self.socket = dealer(context, endpoint, wait_for_connection=False, linger_ms=0)
+        self.socket = dealer(context, endpoint, wait_for_connection=False, linger_ms=0, addressee=node)
         self.connections: Socket = self.socket.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED)
         self.readings: list[Reading] = []
         self.streams: list[list[Event]] = []
@@ -298,7 +299,10 @@ class _PastReader:
     def answered(self, now: float) -> None:
         """Process an answer, and send the next question."""
         try:
-            reply = self._codec.decode(self.socket.recv_multipart(zmq.NOBLOCK), REPLY_KINDS).message
+            reply = receive_reply(self.socket, self._codec, self.node)
+        except Misdirected:
+            self.is_silent = True
+            return
         except ProtocolError:
             return  # Not a node of this cluster.
         if reply.id != self._id or self.is_done:
@@ -412,12 +416,15 @@ class FollowedNode:
 
     def __init__(self, context: Context, codec: Codec, node: Node, readings: list[Reading]) -> None:
         self.files = [FollowedFile(reading) for reading in readings]
+        self._node = node.id
         self._codec = codec
         self._id = 0
         topics = [f"{node.id}/{kind}".encode() for kind in ("status", *sorted(events.RECORDED))]
         self._subscription = subscription(context, node.events, topics)
         # Questions do not queue in this socket. Otherwise a node that was down would get thousands of them.
-        self._questions = dealer(context, node.client, wait_for_connection=True, linger_ms=0, reconnect_ms=RECONNECT_MS)
+        self._questions = dealer(
+            context, node.client, wait_for_connection=True, linger_ms=0, reconnect_ms=RECONNECT_MS, addressee=node.id
+        )
         connections = [
             each.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED) for each in (self._subscription, self._questions)
         ]
@@ -465,7 +472,7 @@ class FollowedNode:
         found: list[Event] = []
         while self._questions.poll(0):
             try:
-                reply = self._codec.decode(self._questions.recv_multipart(zmq.NOBLOCK), REPLY_KINDS).message
+                reply = receive_answer(self._questions, self._codec, self._node, self._subscription)
             except ProtocolError:
                 continue
             for file in self.files:

@@ -15,13 +15,13 @@ import msgspec
 import zmq
 
 from zraft.client.status import ask_all, elected, newcomers, survey
-from zraft.client.subscriptions import RECONNECT_MS, subscription
+from zraft.client.subscriptions import RECONNECT_MS, receive_answer, subscription
 from zraft.config import Config, Node
 from zraft.errors import ConfigError, ProtocolError, Unavailable, ZraftError
 from zraft.raft.types import Endpoints, NodeId
 from zraft.wire import events, names
 from zraft.wire import sockets as frames
-from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.codec import Codec, new_boot_id
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
 from zraft.wire.sockets import Context, dealer
 
@@ -86,7 +86,7 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
         The leader refused because `target` does not answer or lacks entries, or another node leads afterwards.
     """
     until = time.monotonic() + within_s
-    config, _ = ask_all(config)
+    config, _ = ask_all(config)  # It also finds nodes that have swapped their addresses.
     known = [node.id for node in config.nodes]
     if target not in known:
         raise ConfigError(f"{config.path}: there is no node {target!r} in it; its nodes are {', '.join(known)}")
@@ -221,7 +221,9 @@ class _WatchedNode:
         topics = [f"{node.id}/{kind}".encode() for kind in ("role", "status")]
         self._subscription = subscription(context, node.events, topics)
         # Questions do not queue in this socket. Otherwise a node that was down would get thousands of them.
-        self._questions = dealer(context, node.client, wait_for_connection=True, linger_ms=0, reconnect_ms=RECONNECT_MS)
+        self._questions = dealer(
+            context, node.client, wait_for_connection=True, linger_ms=0, reconnect_ms=RECONNECT_MS, addressee=node.id
+        )
         connections = [
             each.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED) for each in (self._subscription, self._questions)
         ]
@@ -272,7 +274,7 @@ class _WatchedNode:
         found: list[tuple[int, NodeId | None]] = []
         while self._questions.poll(0):
             with suppress(ProtocolError, msgspec.ValidationError):
-                reply = self._codec.decode(self._questions.recv_multipart(zmq.NOBLOCK), REPLY_KINDS).message
+                reply = receive_answer(self._questions, self._codec, self._node, self._subscription)
                 status = msgspec.convert(reply.result, Status)
                 self.members = status.members
                 found.append((status.term, status.leader))

@@ -17,7 +17,8 @@ from zraft.client.topology import Topology, read_endpoints
 from zraft.errors import OutcomeUnknown, ProtocolError, Unavailable
 from zraft.raft.types import NodeId
 from zraft.wire import names, requests
-from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.addressing import receive_outcome
+from zraft.wire.codec import Codec, new_boot_id
 from zraft.wire.link import Link
 from zraft.wire.requests import Outcome, Reply
 from zraft.wire.sockets import Context
@@ -30,8 +31,8 @@ PAUSE_S = 0.05
 class _Link(Link):
     """The connection to one node, and the requests sent over it."""
 
-    def __init__(self, context: Context, endpoint: str) -> None:
-        super().__init__(context, endpoint, linger_ms=0)
+    def __init__(self, context: Context, endpoint: str, addressee: NodeId | None) -> None:
+        super().__init__(context, endpoint, linger_ms=0, addressee=addressee)
         self.unresolved: set[int] = set()
         """Ids of requests that were handed to ZeroMQ and whose outcome is unknown."""
         self.due_at = 0.0
@@ -60,6 +61,9 @@ class LeaderClient:
         self._hello_ids: set[int] = set()
         """Ids of unanswered questions for the list of nodes."""
         self._next_id = 1
+        self._addressee = topology.addressee
+        self._answered: NodeId = ""
+        """The link on which the last answer has arrived. It need not lead to the node of its name."""
         self._connect(topology.endpoints)
 
     def close(self) -> None:
@@ -68,14 +72,14 @@ class LeaderClient:
             link.close()
         self._context.destroy(linger=0)
 
-    def keep_only(self, node: NodeId) -> None:
-        """Close all connections but the one to `node`; raise KeyError if there is none."""
-        kept = self._links[node]
+    def stay(self) -> None:
+        """Close all connections but the one on which the last answer has arrived."""
+        kept = self._links[self._answered]
         for link in self._links.values():
             if link is not kept:
                 self._poller.unregister(link.socket)
                 link.close()
-        self._links = {node: kept}
+        self._links = {self._answered: kept}
 
     def ask(
         self,
@@ -114,16 +118,17 @@ class LeaderClient:
                     self._send(link, make_request, now)
             wakes_at = min([until, *(link.due_at for link in self._links.values())])
             ready = dict(self._poller.poll(max(1, math.ceil((wakes_at - now) * 1_000))))
-            for link in [link for link in self._links.values() if link.socket in ready]:
-                reply = self._receive(link)
+            for name in [name for name, link in self._links.items() if link.socket in ready]:
+                reply = self._receive(self._links[name])
                 if reply is not None:
+                    self._answered = name
                     return reply
         raise self._timeout_error(changes, check_with)
 
     def _connect(self, endpoints: Mapping[NodeId, str]) -> None:
         for node, endpoint in endpoints.items():
-            if node not in self._links:
-                self._links[node] = _Link(self._context, endpoint)
+            if node not in self._links and self._addressee in (None, node):
+                self._links[node] = _Link(self._context, endpoint, self._addressee)
                 self._poller.register(self._links[node].socket, zmq.POLLIN)
 
     def _send(self, link: _Link, make_request: Callable[[int], requests.Request], now: float) -> None:
@@ -144,7 +149,7 @@ class LeaderClient:
     def _receive(self, link: _Link) -> Reply | None:
         """Process one message; return it if it is the leader's answer."""
         try:
-            reply: Reply = self._codec.decode(link.socket.recv_multipart(zmq.NOBLOCK), REPLY_KINDS).message
+            reply = receive_outcome(link.socket, self._codec, link.addressee)
         except ProtocolError as error:
             link.reason = f"sent an invalid answer ({error})"
             return None

@@ -18,7 +18,8 @@ from zraft.config import Config, Node
 from zraft.errors import ProtocolError
 from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.wire import names, requests
-from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.addressing import Misdirected, receive_reply
+from zraft.wire.codec import Codec, new_boot_id
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Link
 from zraft.wire.requests import Status, StatusRequest
 from zraft.wire.sockets import Context, Socket
@@ -26,26 +27,56 @@ from zraft.wire.sockets import Context, Socket
 TIMEOUT_S = 0.5
 """How long to wait for a status. With the start of Python, ``zraft status`` then takes less than a second."""
 _REQUEST_ID = 1
+_Answer = requests.Reply | Misdirected | None
 
 
 def ask_statuses(config: Config, nodes: Iterable[NodeId], log: int = 0) -> dict[NodeId, Status | None]:
     """Return the status of each node, with its newest `log` log entries; None for a node that does not answer."""
-    replies = survey(config, functools.partial(StatusRequest, log=log), nodes=nodes, timeout_s=TIMEOUT_S)
-    return {name: None if reply is None else read_status(reply.result) for name, reply in replies.items()}
+    return _statuses(_ask_for_statuses(config, nodes, log))
+
+
+def _ask_for_statuses(config: Config, nodes: Iterable[NodeId], log: int) -> dict[NodeId, _Answer]:
+    endpoints = {name: config.node(name).client for name in nodes}
+    return _answers(config.cluster_id, endpoints, functools.partial(StatusRequest, log=log), TIMEOUT_S)
+
+
+def _statuses(answers: Mapping[NodeId, _Answer]) -> dict[NodeId, Status | None]:
+    return {
+        name: read_status(each.result) if isinstance(each, requests.Reply) else None for name, each in answers.items()
+    }
 
 
 def ask_all(config: Config, log: int = 0) -> tuple[Config, dict[NodeId, Status | None]]:
     """Ask all nodes for their status, including nodes that joined later and are missing in the configuration.
 
+    A node that has answered at the address of another one is asked again there.
+
     Returns
     -------
     tuple
-        The configuration with these nodes added, and what `ask_statuses` returns.
+        The configuration with these nodes added and these addresses exchanged, and what `ask_statuses` returns.
     """
-    answers = ask_statuses(config, [node.id for node in config.nodes], log)
+    first = _ask_for_statuses(config, [node.id for node in config.nodes], log)
+    answers = _statuses(first)
+    met = {each.reached: name for name, each in first.items() if isinstance(each, Misdirected)}
+    if moved := {node: other for node, other in met.items() if node in answers and answers[node] is None}:
+        config = _exchanged(config, moved)
+        answers |= ask_statuses(config, moved, log)
     whole = grown(config, answers.values())
     new = [node.id for node in whole.nodes if node.id not in answers]
     return whole, answers | (ask_statuses(whole, new, log) if new else {})
+
+
+def _exchanged(config: Config, moved: Mapping[NodeId, NodeId]) -> Config:
+    """Return the configuration in which each key of `moved` has the addresses of its value. The displaced get those left."""
+    left = iter([node for node in moved if node not in moved.values()])
+    places = {**{node: next(left) for node in moved.values() if node not in moved}, **moved}
+    nodes = [
+        msgspec.structs.replace(node, client=there.client, events=there.events)
+        for node in config.nodes
+        for there in [config.node(places.get(node.id, node.id))]
+    ]
+    return msgspec.structs.replace(config, nodes=tuple(nodes))
 
 
 def read_status(result: object) -> Status | None:
@@ -164,7 +195,8 @@ def survey(
     Returns
     -------
     dict
-        The reply of each node, in the order of `nodes`; None for a node that did not answer in time.
+        The reply of each node, in the order of `nodes`; None for a node that did not answer in time, or at whose address
+        another one has answered.
     """
     asked = [node.id for node in config.nodes] if nodes is None else list(nodes)
     return ask(config.cluster_id, {name: config.node(name).client for name in asked}, request, timeout_s)
@@ -174,17 +206,30 @@ def ask(
     cluster_id: int, endpoints: Mapping[NodeId, str], request: Callable[[int], requests.Request], timeout_s: float
 ) -> dict[NodeId, requests.Reply | None]:
     """Like `survey`, but take client endpoints instead of a configuration."""
+    answers = _answers(cluster_id, endpoints, request, timeout_s)
+    return {name: each if isinstance(each, requests.Reply) else None for name, each in answers.items()}
+
+
+def other_node_at(cluster_id: int, node: NodeId, endpoint: str) -> NodeId | None:
+    """Return the node that answers at a client endpoint in place of `node`; None if `node` does, or none."""
+    answer = _answers(cluster_id, {node: endpoint}, requests.Hello, TIMEOUT_S)[node]
+    return answer.reached if isinstance(answer, Misdirected) else None
+
+
+def _answers(
+    cluster_id: int, endpoints: Mapping[NodeId, str], request: Callable[[int], requests.Request], timeout_s: float
+) -> dict[NodeId, _Answer]:
     names.wait_for_most(endpoints.values())
     deadline = time.monotonic() + timeout_s
     codec = Codec(cluster_id, f"survey-{os.getpid()}", new_boot_id())
     frames = codec.encode(request(_REQUEST_ID))
-    answers: dict[NodeId, requests.Reply | None] = dict.fromkeys(endpoints)
+    answers: dict[NodeId, _Answer] = dict.fromkeys(endpoints)
     context: Context = zmq.Context()
     links: dict[NodeId, Link] = {}
     try:
         for name, endpoint in endpoints.items():
             # The request may wait inside the socket for a connection. Closing the context discards it.
-            links[name] = Link(context, endpoint, wait_for_connection=False, linger_ms=0)
+            links[name] = Link(context, endpoint, wait_for_connection=False, linger_ms=0, addressee=name)
             with suppress(zmq.Again):  # The name of its host cannot be looked up.
                 links[name].socket.send_multipart(frames, zmq.NOBLOCK)
         answers.update(_replies(links, codec, deadline))
@@ -195,7 +240,7 @@ def ask(
     return answers
 
 
-def _replies(links: dict[NodeId, Link], codec: Codec, deadline: float) -> Iterator[tuple[NodeId, requests.Reply]]:
+def _replies(links: dict[NodeId, Link], codec: Codec, deadline: float) -> Iterator[tuple[NodeId, _Answer]]:
     """Yield the replies that arrive until the deadline, and then those of connections that are not silent."""
     waiting = {link.socket: name for name, link in links.items()}
     poller = zmq.Poller()
@@ -206,15 +251,17 @@ def _replies(links: dict[NodeId, Link], codec: Codec, deadline: float) -> Iterat
         if not left_s:
             return
         for socket, _ in poller.poll(math.ceil(left_s * 1_000)):
-            if (reply := _receive(socket, codec)) is not None:
+            if (answer := _receive(socket, codec, waiting[socket])) is not None:
                 poller.unregister(socket)
-                yield waiting.pop(socket), reply
+                yield waiting.pop(socket), answer
 
 
-def _receive(socket: Socket, codec: Codec) -> requests.Reply | None:
+def _receive(socket: Socket, codec: Codec, node: NodeId) -> _Answer:
     """Read one message; return None if it does not answer the request, as from a node of another cluster."""
     try:
-        reply = codec.decode(socket.recv_multipart(zmq.NOBLOCK), REPLY_KINDS).message
+        reply = receive_reply(socket, codec, node)
+    except Misdirected as mistake:
+        return mistake
     except ProtocolError:
         return None
     return reply if reply.id == _REQUEST_ID else None

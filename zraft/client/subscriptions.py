@@ -19,7 +19,8 @@ from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
 from zraft.wire import events, names, requests
 from zraft.wire import sockets as frames
-from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.addressing import Misdirected, receive_reply
+from zraft.wire.codec import Codec, new_boot_id
 from zraft.wire.events import Event
 from zraft.wire.sockets import BOUNDED, CONNECTING, Context, Socket, SocketOptions, address_options, dealer, put
 
@@ -100,6 +101,11 @@ class Sources:
         """The nodes to which there is a connection now."""
         return {source.node for source in self._sources if source.is_connected}
 
+    @property
+    def misdirected(self) -> dict[NodeId, NodeId]:
+        """For each node at whose address another one answers: that other one."""
+        return {source.node: source.reached for source in self._sources if source.reached}
+
     def meet(self, node: Node) -> None:
         """Subscribe to one more node."""
         source = Source(self._context, self._codec, node, self._feed(), self._kinds)
@@ -167,12 +173,16 @@ class Source:
         self._request_id = 0
         self.is_connected = False
         """Whether `subscription` has a connection."""
+        self.reached: NodeId = ""
+        """The other node that has answered last at the address of this one; empty if there is none."""
         self.subscription = subscription(
             context, node.events, [f"{node.id}/{kind}".encode() for kind in kinds] or [b""]
         )
         self.connections = self.subscription.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED)
         """Reports each new connection of `subscription`, and the end of each."""
-        self.questions = dealer(context, node.client, wait_for_connection=False, linger_ms=0, reconnect_ms=RECONNECT_MS)
+        self.questions = dealer(
+            context, node.client, wait_for_connection=False, linger_ms=0, reconnect_ms=RECONNECT_MS, addressee=node.id
+        )
         names.connect(self.subscription, node.events)
 
     def take(self, socket: Any, now_ms: float) -> list[Delivery]:
@@ -224,11 +234,15 @@ class Source:
         deliveries: list[Delivery] = []
         while self.questions.poll(0):
             try:
-                reply = self._codec.decode(self.questions.recv_multipart(zmq.NOBLOCK), REPLY_KINDS).message
+                reply = receive_answer(self.questions, self._codec, self.node, self.subscription)
                 recent = msgspec.convert(reply.result or [], list[Event])
+            except Misdirected as mistake:
+                self.reached = mistake.reached
+                continue
             except (ProtocolError, msgspec.ValidationError):
                 self.invalid_count += 1
                 continue
+            self.reached = ""
             deliveries += self.feed.recent(event for event in recent if event.node == self.node)
         return deliveries
 
@@ -385,3 +399,12 @@ def subscription(context: Context, endpoint: str, topics: Iterable[bytes]) -> So
     for topic in topics:
         socket.setsockopt(zmq.SUBSCRIBE, topic)
     return socket
+
+
+def receive_answer(questions: Socket, codec: Codec, node: NodeId, subscribed: Socket) -> requests.Reply:
+    """Do the same as `receive_reply`. If another node answers, the subscription has reached it too, and is made again."""
+    try:
+        return receive_reply(questions, codec, node)
+    except Misdirected:
+        names.connect_again(subscribed)
+        raise

@@ -27,6 +27,11 @@ class Topology(msgspec.Struct, frozen=True):
     name: str = ""
     """The cluster's name and configuration file, for error messages; empty when only endpoints are known."""
 
+    @property
+    def addressee(self) -> NodeId | None:
+        """The node that must get all requests; None if any will do, so that it does not matter who has which address."""
+        return next(iter(self.endpoints)) if self.single_node else None
+
     @classmethod
     def of(cls, config: Config) -> "Topology":
         """Return the topology that a configuration describes."""

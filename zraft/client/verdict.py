@@ -118,10 +118,10 @@ def judge(
     nodes = _Nodes(voters, known, processes or {})
     leader = elected(known, len(voters))
     if leader is None or len({*voters} - {*known[leader.leader].cut_off_from}) < nodes.majority:
-        return _without_leader(nodes, leaderless_s)
+        return _with_addresses(_without_leader(nodes, leaderless_s), nodes)
     told = known[leader.leader]
     who = f"{leader.leader} leads{_for(told.role_s)}{f' ({before} before)' if before else ''}."
-    return _paused(told, who) or _failing(nodes, told) or _serving(nodes, told, who)
+    return _paused(told, who) or _failing(nodes, told) or _with_addresses(_serving(nodes, told, who), nodes)
 
 
 def _serving(nodes: _Nodes, leader: Status, who: str) -> Verdict:
@@ -141,6 +141,14 @@ def _serving(nodes: _Nodes, leader: Status, who: str) -> Verdict:
     waits = leader.office.waits_for if leader.office is not None else ""
     about = f"the leader script waits for {without_term(waits)}" if waits else _script(leader)
     return Verdict(Level.OK, text, _failed_before(nodes, leader) or about)
+
+
+def _with_addresses(verdict: Verdict, nodes: _Nodes) -> Verdict:
+    """Return the verdict with other advice if something is wrong, and nodes get each other's messages: that is the cause."""
+    mistakes = [f"{other} leads to {name}" for name, status in nodes.known.items() for other in status.mistaken_for]
+    if not mistakes or verdict.level is Level.OK:
+        return verdict
+    return verdict._replace(advice=f"the address of {', that of '.join(sorted(mistakes))}: correct the addresses")
 
 
 def _failed_before(nodes: _Nodes, leader: Status) -> str:

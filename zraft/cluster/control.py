@@ -9,9 +9,10 @@ from typing import Any, NamedTuple, Self
 import msgspec
 import zmq
 
+from zraft.config import Config
 from zraft.errors import InvalidRequest, NotFound, OutcomeUnknown, ProtocolError, StorageError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
-from zraft.wire.sockets import Context, Socket, bind, dealer
+from zraft.wire.sockets import Context, Socket, bind, dealer, receive_addressed
 
 REQUEST_BYTES_MAX = 1 << 16
 MESSAGES_MAX = 256
@@ -80,6 +81,8 @@ class ControlServer:
         That of the supervisor's loop.
     endpoint
         Where to listen.
+    config
+        That of the supervisor's cluster. Requests that are meant for another cluster are refused.
 
     Raises
     ------
@@ -87,7 +90,9 @@ class ControlServer:
         The endpoint is in use or cannot be bound.
     """
 
-    def __init__(self, context: Context, endpoint: str) -> None:
+    def __init__(self, context: Context, endpoint: str, config: Config | None = None) -> None:
+        self._endpoint = endpoint
+        self._config = config
         self.rejected = 0
         """Number of invalid messages received."""
         self.socket: Socket = context.socket(zmq.ROUTER)
@@ -102,13 +107,21 @@ class ControlServer:
         """Return the next request, or None; count and drop invalid messages."""
         while True:
             try:
-                frames = self.socket.recv_multipart(zmq.NOBLOCK)
+                frames, addressee = receive_addressed(self.socket)
+                received = ReceivedRequest(frames[0], decode_request(frames[1:]))
             except zmq.Again:
                 return None
-            try:
-                return ReceivedRequest(frames[0], decode_request(frames[1:]))
             except ProtocolError:
                 self.rejected += 1
+                continue
+            config = self._config
+            if config is None or addressee is None or {*addressee.split()} & {*_name_of(config).split()}:
+                return received
+            why = (
+                f"{self._endpoint} is the supervisor of another cluster, {config.cluster.name} ({config.path}); give each"
+                " cluster a supervisor.control of its own"
+            )
+            self.reply(received, exit_code=InvalidRequest.exit_code, message=why)
 
     def reply(self, received: ReceivedRequest, *, exit_code: int = 0, message: str = "", result: object = None) -> None:
         """Send a reply, unless the client has disconnected."""
@@ -124,6 +137,11 @@ class ControlServer:
         self.socket.close()
         if self._lock is not None:
             self._lock.release()
+
+
+def _name_of(config: Config) -> str:
+    """Return two words, of which each identifies a cluster: its file may be copied, and its id edited while it runs."""
+    return f"{config.cluster_id:016x} {os.fsencode(os.path.realpath(config.path)).hex()}"
 
 
 def decode_request(frames: list[bytes]) -> Request:
@@ -143,15 +161,27 @@ class ControlClient:
     ----------
     endpoint
         The control endpoint of the supervisor.
+    addressee
+        Which cluster is meant; None for any.
     """
 
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, endpoint: str, addressee: str | None = None) -> None:
         self._endpoint = endpoint
         self._context: Context = zmq.Context()
         self._socket = dealer(
-            self._context, endpoint, wait_for_connection=False, linger_ms=0, reconnect_ms=_RECONNECT_MS
+            self._context,
+            endpoint,
+            wait_for_connection=False,
+            linger_ms=0,
+            reconnect_ms=_RECONNECT_MS,
+            addressee=addressee,
         )
         self._next_id = 0
+
+    @classmethod
+    def of(cls, config: Config) -> Self:
+        """Return a client that only the supervisor of this cluster obeys. Two files in one directory name the same socket."""
+        return cls(config.supervisor.control, _name_of(config))
 
     def __enter__(self) -> Self:
         return self

@@ -214,7 +214,7 @@ def detach(launch: Launch, *, timeout_s: float, process_start_ms: float) -> str:
     deadline = time.monotonic() + timeout_s
     exited = os.pidfd_open(child.pid)
     try:
-        with ControlClient(settings.supervisor.control) as client:
+        with ControlClient.of(settings) as client:
             reply = client.ask("wait", timeout_s=timeout_s, starting=exited)
     except Unavailable as error:
         if time.monotonic() < deadline and is_readable(exited, patience_s(settings)):
@@ -239,14 +239,14 @@ def _elected(reply: Reply) -> Elected:
 
 def _leader_now(settings: Config) -> Elected | None:
     """Return the present leader; None if there is none at this moment."""
-    with ControlClient(settings.supervisor.control) as client, suppress(ZraftError):
+    with ControlClient.of(settings) as client, suppress(ZraftError):
         return _elected(client.ask("wait", timeout_s=_ANSWER_S))
     return None
 
 
 def stop(settings: Config) -> str:
     """Stop a running cluster; return once all its processes have exited, including the supervisor."""
-    with ControlClient(settings.supervisor.control) as client:
+    with ControlClient.of(settings) as client:
         pid = client.ask("status", timeout_s=_ANSWER_S).pid
         try:
             exited = os.pidfd_open(pid)
@@ -277,7 +277,7 @@ def _telling_what_runs(settings: Config, timeout_s: float) -> Iterator[None]:
 
 
 def _tell_what_runs(settings: Config, left_s: float) -> None:
-    with suppress(ZraftError), ControlClient(settings.supervisor.control) as client:  # `stop` itself reports errors.
+    with suppress(ZraftError), ControlClient.of(settings) as client:  # `stop` itself reports errors.
         nodes = client.ask("status", timeout_s=_ANSWER_S).result["nodes"]
         names = [node["node"] for node in nodes if node["pid"] is not None or node["guard_pid"] is not None]
         if names:

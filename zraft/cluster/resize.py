@@ -79,7 +79,7 @@ class Started(NamedTuple):
 
 def start(settings: Config, name: NodeId | None, timeout_s: float) -> Started:
     """Let the supervisor of a running cluster add a node to the configuration, with endpoints like the others, and start it."""
-    with ControlClient(settings.supervisor.control) as supervisor:
+    with ControlClient.of(settings) as supervisor:
         reply = supervisor.ask("add", name, timeout_s=timeout_s)
     return Started(str(reply.result["node"]), Endpoints(*reply.result["endpoints"]), reply.message)
 
@@ -98,7 +98,7 @@ def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[str
     confirm
         Called with the text of `failures_after_removal`, if there is one; raises an error if nothing may be removed.
     """
-    with ControlClient(settings.supervisor.control) as supervisor:
+    with ControlClient.of(settings) as supervisor:
         name = str(supervisor.ask("which", node, timeout_s=timeout_s).result["node"])
         with Client(settings, timeout_s=timeout_s) as client:
             warning = failures_after_removal(client.members.list(), [name])
@@ -116,7 +116,7 @@ def start_without_data(settings: Config, node: NodeId, timeout_s: float) -> str:
     """
     if not listens(settings.supervisor.control):
         return ""
-    with ControlClient(settings.supervisor.control) as supervisor:
+    with ControlClient.of(settings) as supervisor:
         rows = {row["node"]: row for row in supervisor.ask("status", timeout_s=timeout_s).result["nodes"]}
         row = rows.get(node)
         if row is None or row["state"] != State.FAILED or replace_command(node) not in row["reason"]:

@@ -13,7 +13,8 @@ from zraft.config.endpoints import on_this_machine
 from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
 from zraft.wire import names
-from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.addressing import receive_reply
+from zraft.wire.codec import Codec, new_boot_id
 from zraft.wire.requests import Outcome, Status, StatusRequest
 from zraft.wire.sockets import Context, Socket, dealer
 
@@ -60,7 +61,14 @@ class StatusPoller:
         """Connect to a process that has just been started."""
         self.disconnect(node_id)
         endpoint = on_this_machine(listening(self.config, node_id, env=self._environment).client)
-        socket = dealer(self._context, endpoint, wait_for_connection=True, linger_ms=0, reconnect_ms=_RECONNECT_MS)
+        socket = dealer(
+            self._context,
+            endpoint,
+            wait_for_connection=True,
+            linger_ms=0,
+            reconnect_ms=_RECONNECT_MS,
+            addressee=node_id,
+        )
         self._poller.register(socket, zmq.POLLIN)
         connection = self._connections[node_id] = _Connection(socket)
         connection.due_ms = now_ms
@@ -100,21 +108,19 @@ class StatusPoller:
     def read(self) -> Iterator[tuple[NodeId, Status]]:
         """Yield all answers that have arrived."""
         for node_id, connection in list(self._connections.items()):
-            while (status := self._receive(connection)) is not None:
+            while (status := self._receive(node_id, connection)) is not None:
                 yield node_id, status
 
-    def _receive(self, connection: "_Connection") -> Status | None:
+    def _receive(self, node_id: NodeId, connection: "_Connection") -> Status | None:
         """Return the next answer; None when there is none."""
         while True:
             try:
-                frames = connection.socket.recv_multipart(zmq.NOBLOCK)
+                reply = receive_reply(connection.socket, self._codec, node_id)
+                status = msgspec.convert(reply.result, Status)
             except zmq.Again:
                 return None
-            try:
-                reply = self._codec.decode(frames, REPLY_KINDS).message
-                status = msgspec.convert(reply.result, Status)
             except (ProtocolError, msgspec.ValidationError):
-                continue  # From a node of another cluster or version: counts as no answer.
+                continue  # From another node, cluster or version: counts as no answer.
             if reply.outcome == Outcome.DONE:
                 if reply.id == connection.request_id and connection.sent_ms is not None:
                     connection.answered_ms, connection.sent_ms = connection.sent_ms, None

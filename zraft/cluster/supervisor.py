@@ -124,7 +124,7 @@ class Supervisor:
         with Wakeup((*_STOP_SIGNALS, signal.SIGCHLD)) as wakeup:
             self._poller.register(wakeup.fd, zmq.POLLIN)
             try:
-                self._control = ControlServer(self._context, self.config.supervisor.control)
+                self._control = ControlServer(self._context, self.config.supervisor.control, self.config)
                 self._poller.register(self._control.socket, zmq.POLLIN)
                 for node in self.nodes.values():
                     node.start(self._now_ms)

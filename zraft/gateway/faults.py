@@ -70,7 +70,7 @@ async def command(request: Request, verb: Literal["kill", "pause", "resume"], bo
 def tell_supervisor(path: str, verb: str, node: NodeId) -> str:
     """Have the supervisor carry out a command; return its line."""
     settings = load(path)
-    with ControlClient(settings.supervisor.control) as control:
+    with ControlClient.of(settings) as control:
         return control.ask(verb, node, timeout_s=patience_s(settings)).message
 
 
@@ -96,5 +96,5 @@ def load(path: str) -> Config:
 
 def processes(settings: Config) -> dict[NodeId, dict[str, Any]]:
     """Return what the supervisor says of the process of each node."""
-    with ControlClient(settings.supervisor.control) as control:
+    with ControlClient.of(settings) as control:
         return {row["node"]: row for row in control.ask("status", timeout_s=_STATUS_S).result["nodes"]}

@@ -115,6 +115,7 @@ class LiveFeed:
         self.is_outdated = False
         """Whether another cluster has taken the place of this one."""
         self._connected: set[NodeId] = set()
+        self._reached: dict[NodeId, NodeId] = {}
         self._has_supervisor: bool | None = None
         """Whether a supervisor listened when last asked; None before."""
         self._probe_at = 0.0
@@ -141,7 +142,7 @@ class LiveFeed:
         """Return the events that have arrived."""
         now_ms, wall_ms = self.now()
         found = [event for news in self._sources.take(ready, now_ms) for event in news.delivery.events]
-        found += [*self._gone(wall_ms), *self._supervisor(now_ms, wall_ms)]
+        found += [*self._gone(wall_ms), *self._misdirected(wall_ms), *self._supervisor(now_ms, wall_ms)]
         past: list[Event] = []
         if now_ms >= self._look_at:
             self._look_at = now_ms + LOOK_EVERY_MS
@@ -172,6 +173,13 @@ class LiveFeed:
         before, self._connected = self._connected, self._sources.connected
         name = self._config.cluster.name
         return [Event(1, name, node, "", 0, wall_ms, 0, None, "gone", {}) for node in sorted(before - self._connected)]
+
+    def _misdirected(self, wall_ms: int) -> list[Event]:
+        """Return an event for each node at whose address another one has begun to answer."""
+        before, self._reached = self._reached, self._sources.misdirected
+        name = self._config.cluster.name
+        news = sorted(self._reached.items() - before.items())
+        return [Event(1, name, node, "", 0, wall_ms, 0, None, "gone", {"reached": other}) for node, other in news]
 
     def _supervisor(self, now_ms: float, wall_ms: int) -> list[Event]:
         """Return an event if the supervisor has begun or ended: without it, no node is started again."""

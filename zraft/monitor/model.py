@@ -101,8 +101,8 @@ class MonitorModel:
         self._processes: dict[NodeId, Process] = {}
         self._processes_at: dict[NodeId, int] = {}
         """When the supervisor has recorded that, in milliseconds since 1970."""
-        self._gone: set[NodeId] = set()
-        """Nodes whose connection has broken, until they say something."""
+        self._gone: dict[NodeId, NodeId] = {}
+        """Nodes whose connection has broken, until they say something; each with the node that has its address, if any."""
         self._events = _Kept()
         self._votes = _Kept()
         self._happened: list[Happening] | None = None
@@ -140,7 +140,7 @@ class MonitorModel:
         if event.kind == "supervisor":
             self._is_supervised = event.data.get("runs") is True
         elif event.kind == "gone":
-            self._gone.add(event.node)
+            self._gone[event.node] = str(event.data.get("reached", self._gone.get(event.node, "")))
         elif is_past:
             pass  # It says nothing of the present.
         elif event.kind == "process":
@@ -151,7 +151,7 @@ class MonitorModel:
             if not self._counts_silence:
                 self._follow_recorded_process(event.node, what, reason)
         else:
-            self._gone.discard(event.node)
+            self._gone.pop(event.node, None)
             if event.wall_ms > self._processes_at.get(event.node, event.wall_ms):
                 self._processes.pop(event.node, None)  # It was started without the supervisor.
             self._view.update(event, now_ms)
@@ -209,7 +209,9 @@ class MonitorModel:
 
     def _seen(self, name: NodeId, row: Row) -> Seen:
         age_s = None if row.age_ms is None else row.age_ms / 1_000
-        return Seen(self._behind(name), age_s, self._statuses.get(name), row.state == "stopped")
+        return Seen(
+            self._behind(name), age_s, self._statuses.get(name), row.state == "stopped", self._gone.get(name, "")
+        )
 
     def _follow_recorded_process(self, node: NodeId, what: str, reason: str) -> None:
         """Note what else follows from a recorded process: what a node said before its end no longer holds."""

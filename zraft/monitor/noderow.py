@@ -54,6 +54,8 @@ class Seen(NamedTuple):
     status: Status | None
     has_stopped: bool
     """Whether it has said that it stops."""
+    reached: NodeId = ""
+    """The node that answers at its address; empty if none does."""
 
 
 def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
@@ -73,6 +75,8 @@ def _down(seen: Seen, process: Process | None) -> tuple[str, str]:
     if process is not None and process.state != "running":
         state = {"backoff": "DOWN", "failed": "FAILED"}.get(process.state, process.state)
         return state, brief(process.reason)
+    if seen.reached:
+        return "DOWN", f"its address leads to {seen.reached}"
     if seen.has_stopped:
         return "stopped", "has stopped by itself, or by a signal"
     if process is not None:

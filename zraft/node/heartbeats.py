@@ -9,7 +9,7 @@ import time
 
 import zmq
 
-from zraft.wire import names, sockets
+from zraft.wire import addressing, sockets
 from zraft.wire.link import ConnectionWatch
 from zraft.wire.sockets import Socket
 
@@ -51,10 +51,13 @@ class HeartbeatLane:
         has_broken, self._has_broken = self._has_broken, False
         return has_broken
 
-    def renew(self) -> None:
-        """Follow the peer to a new address; called about once a second, also while there are no heartbeats."""
-        names.renew(self._socket)
+    def renew(self) -> bool:
+        """Follow the peer to a new address, and return whether heartbeats have reached another node.
+
+        Called about once a second, also while there are no heartbeats.
+        """
         self._look()
+        return addressing.renew_peer(self._socket)
 
     def close(self) -> None:
         """Close the second connection. Must come before the first one is closed."""

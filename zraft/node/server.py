@@ -34,9 +34,11 @@ from zraft.machines.registry import mount
 from zraft.node import bootstrap, debuglog, logsinks
 from zraft.node.counters import NodeCounters, drops, to_peers
 from zraft.node.diskthread import DiskThread
-from zraft.node.transport import FaultyLinks, PeerMembership, Rejections, Transport
+from zraft.node.peers import PeerMembership
+from zraft.node.transport import FaultyLinks, Rejections, Transport
 from zraft.raft.types import FEATURE_LEVEL, Membership, NodeId
 from zraft.replica import logtext
+from zraft.replica.addressee import Addressee
 from zraft.replica.environment import Clock, Environment
 from zraft.replica.replica import Replica
 from zraft.signals import StopSignals
@@ -145,8 +147,11 @@ class Node:
         self._foreign_processes = ForeignProcessWatch(self._guard.pid, logger.error)
         self._event_file = bootstrap.event_file(config, node_id)
         self._counters = NodeCounters(node_id, SILENT_INTERVALS * config.heartbeat.interval_ms / 1_000)
+        self._addressee = Addressee(node_id, self._clock.now_ms, logger.warning)
         self._transport = self._new_transport(listening or self._me)
-        self._peer_membership = PeerMembership(config, node_id, self._transport, logger.log, self._send_peers_to_guard)
+        self._peer_membership = PeerMembership(
+            config, node_id, self._transport.links, logger.log, self._send_peers_to_guard
+        )
         self._publisher = self._new_publisher()
         self._rejected.publisher = self._publisher
         self._faulty_links = FaultyLinks(config.cluster.faults, self._transport, self._publisher, logger.warning)
@@ -178,6 +183,7 @@ class Node:
             advertised=self._me.peer,
             counters=self._counters,
             patience_s=self._config.election.timeout_upper_ms / 1_000,
+            addressee=self._addressee,
         )
 
     def _new_publisher(self) -> Publisher:
@@ -369,7 +375,7 @@ class Node:
     def warnings(self) -> list[str]:
         """Return the problems that the replica does not know of."""
         others = (self.unfit(), self._foreign_processes.warning)
-        return self._faulty_links.warnings + [warning for warning in others if warning]
+        return self._faulty_links.warnings + self._addressee.warnings() + [warning for warning in others if warning]
 
     def unfit(self) -> str:
         """Return why this node should not lead; empty if it may."""
@@ -392,6 +398,7 @@ class Node:
             "pid": os.getpid(),
             "guard_pid": self._guard.pid,
             "cut_off_from": self._faulty_links.cut_off_from,
+            "mistaken_for": self._addressee.mistaken_for(),
         }
 
     def _send_peers_to_guard(self, peers: dict[NodeId, str]) -> None:

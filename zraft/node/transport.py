@@ -2,25 +2,23 @@
 
 A node has
 
-- one ROUTER that only receives from peers,
-- one DEALER per peer, which sends everything to that peer, answers included (`PeerLinks`),
+- one ROUTER that receives from peers, and sends only to say that a connection has reached the wrong node,
+- one DEALER per peer, which sends everything to that peer, answers included (`peers.PeerLinks`),
 - on tcp, a second DEALER per peer for heartbeats (`HeartbeatLane`),
 - one ROUTER for clients, separate so that many clients cannot delay heartbeats,
 - one XPUB for events.
 
 No send blocks. A message that a socket refuses is counted and reported; Raft tolerates lost messages. Every received
-message is validated first. An invalid one is counted, reported at a limited rate, and dropped (`Rejections`).
+message is validated first. An invalid one is counted, reported at a limited rate, and dropped (`Rejections`). One that
+is meant for another node is refused (`wire.addressing`).
 
-`PeerMembership` keeps the connections in step with the cluster's membership. `FaultyLinks` drops messages on purpose,
-to test partitions.
+`FaultyLinks` drops messages on purpose, to test partitions.
 """
 
 import resource
-import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import ExitStack
-from functools import lru_cache
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
 from math import inf
 from typing import Any, Protocol
 
@@ -28,26 +26,25 @@ import msgspec
 import zmq
 from loguru import logger
 
-from zraft.config import Config, Node
-from zraft.config.endpoints import is_canonical
+from zraft.config import Node
 from zraft.errors import ProtocolError
 from zraft.files import Lock
+from zraft.linux import boot_ms
 from zraft.node.connectionlimit import ConnectionLimit, RareWarning
 from zraft.node.counters import NodeCounters
 from zraft.node.heartbeats import HeartbeatLane
-from zraft.raft.core import Raft
-from zraft.raft.leader import Leader
+from zraft.node.peers import HEARTBEATS, PeerLinks, routing_id
 from zraft.raft.messages import Heartbeat, flaw
-from zraft.raft.types import Endpoints, Membership, NodeId
-from zraft.replica.members import Addresses
-from zraft.wire import codec, events, names, sockets
+from zraft.raft.types import NodeId
+from zraft.replica.addressee import Addressee
+from zraft.wire import addressing, codec, events, names, sockets
 from zraft.wire.codec import Codec, Received
 from zraft.wire.events import Publisher
 from zraft.wire.link import ConnectionWatch
 from zraft.wire.poller import Poller
 from zraft.wire.requests import LinkFaults, Outcome, Reply
 from zraft.wire.scriptlease import PeerMessage
-from zraft.wire.sockets import BOUNDED, CONNECTING, SocketOptions, address_options, bind, bind_held, put
+from zraft.wire.sockets import BOUNDED, CONNECTING, SocketOptions, address_options, addressed_to, bind, bind_held, put
 
 Socket = zmq.Socket[bytes]
 
@@ -67,6 +64,8 @@ subscriber needs 25 bytes, so it always fits.
 """
 _UNBIND_MS_MAX = 1_000
 """How long to wait until the I/O thread has released an endpoint; it takes a few milliseconds."""
+
+_HEARTBEATS_END = f":{HEARTBEATS}".encode()
 
 ON_IPC: SocketOptions = {zmq.RECONNECT_IVL_MAX: 250}
 """Additional options on ipc endpoints. Reconnecting costs nothing there, and a node that returns is reached at once."""
@@ -123,6 +122,8 @@ class Transport:
         Counts the messages.
     patience_s
         See `HeartbeatLane`.
+    addressee
+        Decides which messages are meant for this node.
     """
 
     def __init__(
@@ -136,10 +137,15 @@ class Transport:
         advertised: str | None = None,
         counters: NodeCounters | None = None,
         patience_s: float = 1.0,
+        addressee: Addressee | None = None,
     ) -> None:
         self._me = me
         self._moved_to = ""
         self._codec = Codec(cluster_id, me.id, boot_id)
+        self._boot_id, self._advertised = boot_id, advertised or me.peer
+        self._peer_codecs: dict[NodeId, Codec] = {}
+        """Each peer gets another boot id; see `addressing.boot_id_towards`."""
+        self._addressee = addressee or Addressee(me.id, boot_ms, logger.warning)
         self._rejected = rejected
         counters = counters or NodeCounters(me.id)
         self._peer_counters, self._client_counters = counters.peers, counters.clients
@@ -155,8 +161,8 @@ class Transport:
         self._warn_of_connections = RareWarning(logger.warning)
         self.poller = Poller()
         """Waits for messages at these sockets; the node's loop adds its descriptors."""
-        self._encoded: tuple[PeerMessage, list[bytes], int] | None = None
-        """The last message to a peer, its frames, and their size."""
+        self._encoded: tuple[PeerMessage, bytes] | None = None
+        """The last message to a peer, and its body."""
         self._topics: set[bytes] = set()
         """All subscribed topics. The XPUB reports the first subscription and the last cancellation of each."""
         self._wanted: dict[str, bool] = {}
@@ -170,8 +176,6 @@ class Transport:
         except BaseException:
             self.close()
             raise
-        self._identity = routing_id(me.id, boot_id, advertised or me.peer)
-        self._lane_identity = routing_id(me.id, boot_id, _HEARTBEATS)
         self._patience_s = patience_s
         self.links = PeerLinks(self._connected)
         """The sockets that send to peers."""
@@ -211,20 +215,20 @@ class Transport:
         if socket is None:
             return False
         if self._encoded is None or self._encoded[0] is not message:
-            frames = self._codec.encode(message)
-            self._encoded = (message, frames, sum(map(len, frames)))  # Followers in step get the same message.
+            self._encoded = (message, codec.encode_body(message))  # Followers in step get the same message.
             if type(message) is Heartbeat:
                 self._peer_counters.heartbeat_sent(message)
+        frames = self._peer_codecs[target].frame(type(message), self._encoded[1])
         is_unbroken = True
         try:
             if type(message) is Heartbeat:
-                is_unbroken = self.links.send_heartbeat(target, self._encoded[1])
+                is_unbroken = self.links.send_heartbeat(target, frames)
             else:
-                sockets.send(socket, self._encoded[1])
+                sockets.send(socket, frames)
         except zmq.Again:
             self.dropped[target] += 1
             return False
-        self._peer_counters.sent(target, self._encoded[2])
+        self._peer_counters.sent(target, len(frames[0]) + len(frames[1]))
         return is_unbroken
 
     def receive_peers(self, count_max: int) -> Iterator[tuple[NodeId, PeerMessage]]:
@@ -363,16 +367,28 @@ class Transport:
             if taken and not sockets.waits(socket):
                 return
             try:
-                connection, *found = sockets.receive(socket)
+                (connection, *found), addressee = sockets.receive_addressed(socket)
             except zmq.Again:
                 return
             try:
                 received = self._codec.decode(found, kinds)
             except ProtocolError as error:
                 self._rejected(name, str(error))
-            else:
+                if addressee is not None and codec.cluster_of(found) != self._codec.cluster_id:
+                    self._send_back(socket, connection, 0)
+                continue
+            if self._addressee.accepts(addressee, received.source, is_client=socket is not self.peers_in):
                 yield connection, received, sum(map(len, found))
+            else:
+                self._send_back(socket, connection, getattr(received.message, "id", 0))
         self.poller.touched(socket)
+
+    def _send_back(self, socket: Socket, connection: bytes, request: int) -> None:
+        """Tell a sender that it has reached the wrong node. It would otherwise keep that connection for ever."""
+        refusal = Reply(request, Outcome.REFUSED, message=f"this is {self._me.id}")
+        self.poller.touched(socket)
+        with suppress(zmq.ZMQError):  # The sender has gone, or has not read the last refusal yet.
+            sockets.send(socket, [connection, *self._codec.encode(refusal)])
 
     def _socket(self, kind: int, options: SocketOptions, endpoint: str) -> Socket:
         socket = self._context.socket(kind)
@@ -395,12 +411,22 @@ class Transport:
         files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         self._limits.append(ConnectionLimit(socket, files_max, self._warn_of_connections))
 
-    def _connected(self, endpoint: str) -> tuple[Socket, HeartbeatLane | None]:
+    def _connected(self, peer: NodeId, endpoint: str) -> tuple[Socket, HeartbeatLane | None]:
+        boot_id = addressing.boot_id_towards(peer, self._boot_id)
+        self._peer_codecs = {
+            node: each for node, each in self._peer_codecs.items() if self.links.socket(node) is not None
+        }
+        self._peer_codecs[peer] = Codec(self._codec.cluster_id, self._me.id, boot_id)
+
+        def dealer(purpose: str) -> Socket:
+            named: SocketOptions = {zmq.ROUTING_ID: routing_id(self._me.id, boot_id, purpose)}
+            return self._socket(zmq.DEALER, PEER_OUT | named | addressed_to(peer), endpoint)
+
         with ExitStack() as on_error:
-            socket, lane = self._socket(zmq.DEALER, PEER_OUT | {zmq.ROUTING_ID: self._identity}, endpoint), None
+            socket, lane = dealer(self._advertised), None
             on_error.callback(socket.close, 0)
             if sockets.is_tcp(endpoint):
-                second = self._socket(zmq.DEALER, PEER_OUT | {zmq.ROUTING_ID: self._lane_identity}, endpoint)
+                second = dealer(HEARTBEATS)
                 on_error.callback(second.close, 0)
                 names.connect(second, endpoint)
                 lane = HeartbeatLane(second, ConnectionWatch(socket, endpoint), self._patience_s)
@@ -408,248 +434,6 @@ class Transport:
             names.connect(socket, endpoint)
             on_error.pop_all()
         return socket, lane
-
-
-# -- peers -------------------------------------------------------------------------------------------------------------
-
-TRY_S = 3.0
-"""How long a peer is tried at one of its endpoints."""
-GUESTS_MAX = 16
-"""How many guests a node has at a time; messages from others are rejected."""
-GUEST_ROUNDS = 10
-"""After how many calls of `disconnect_others` without a message a guest is disconnected."""
-_ROUTING_ID_BYTES_MAX = 255
-_HEARTBEATS = "heartbeats"
-"""Stands in place of the endpoint in the name of a connection for heartbeats."""
-_HEARTBEATS_END = f":{_HEARTBEATS}".encode()
-
-
-@lru_cache(maxsize=256)
-def routing_id(node: NodeId, boot_id: int, endpoint: str = "") -> bytes:
-    """Return the name of a connection: the node, its boot id, and its endpoint if that fits."""
-    short = f"{node}:{boot_id:016x}"
-    whole = f"{short}:{endpoint}".encode()
-    return whole if endpoint and len(whole) <= _ROUTING_ID_BYTES_MAX else short.encode()
-
-
-class PeerLinks:
-    """The sockets that send to peers: one for each, and on tcp another for heartbeats.
-
-    There are also guests: nodes that send messages, but are not in this node's log yet, such as a leader that joined
-    while this node was down. A node must process their messages (thesis §4.1). It can answer, since the routing id
-    contains their endpoint.
-
-    Parameters
-    ----------
-    connect
-        Opens the sockets for an endpoint.
-    """
-
-    def __init__(self, connect: Callable[[str], tuple[Socket, HeartbeatLane | None]]) -> None:
-        self._connect = connect
-        self._lanes: dict[NodeId, HeartbeatLane] = {}
-        self._heard_before: set[NodeId] = set()
-        """The nodes in `heard` at the last call of `renew`."""
-        self._links: dict[NodeId, tuple[str, Socket]] = {}
-        """Endpoint and socket."""
-        self._guests: dict[NodeId, int] = {}
-        """The guests among them, and for how many more rounds each may be silent."""
-        self.heard: dict[NodeId, bytes] = {}
-        """The connections that brought messages since the last call of `renew`, by node."""
-        self._endpoints: dict[NodeId, str] = {}
-        """Where the peers should be, according to the membership or the configuration."""
-        self._moved: dict[NodeId, str] = {}
-        """Where peers were found instead."""
-        self._try_at: dict[NodeId, float] = {}
-        """When to try another endpoint of a peer."""
-
-    def __contains__(self, node: object) -> bool:
-        return node in self._links and node not in self._guests
-
-    def socket(self, node: NodeId) -> Socket | None:
-        """Return the socket to a peer; None if the peer is unknown."""
-        link = self._links.get(node)
-        return None if link is None else link[1]
-
-    def send_heartbeat(self, node: NodeId, frames: list[bytes]) -> bool:
-        """Send a heartbeat, or raise `zmq.Again`; return False if a connection has broken, with what was on its way.
-
-        A silent peer gets it on both connections: only the name of the first tells where to answer a leader that has moved.
-        """
-        lane = self._lanes.get(node)
-        if lane is None or not lane.send(frames) or not (node in self.heard or node in self._heard_before):
-            sockets.send(self._links[node][1], frames)
-        return lane is None or not lane.take_break()
-
-    def renew(self) -> None:
-        """Connect to the present addresses of peers; called about once a second.
-
-        A peer that cannot be reached, but sends messages, is also tried at the endpoint that it gives itself: its address has changed.
-        """
-        self._heard_before = {*self.heard}
-        for lane in self._lanes.values():
-            lane.renew()
-        for node, (endpoint, socket) in list(self._links.items()):
-            names.renew(socket)
-            known = self._endpoints.get(node, endpoint)
-            own = self.heard.pop(node, b"").decode(errors="replace").partition(":")[2].partition(":")[2]
-            if sockets.is_connected(socket):
-                if endpoint == known:
-                    self._moved.pop(node, None)
-                elif self._moved.get(node) != endpoint:
-                    self._moved[node] = endpoint
-                    text = "{} has moved from {} to {}; correct its endpoints in the configuration of this node"
-                    logger.warning(text, node, known, endpoint)
-            elif (
-                own
-                and is_canonical(own)
-                and node not in self._guests
-                and time.monotonic() >= self._try_at.get(node, 0.0)
-            ):
-                self._try_at[node] = time.monotonic() + TRY_S
-                self._open(node, own if endpoint == known else known)
-
-    def connect(self, endpoints: Mapping[NodeId, str]) -> None:
-        """Connect to these peers, unless they are connected already."""
-        names.prepare(endpoints.values())
-        for node, endpoint in endpoints.items():
-            self._guests.pop(node, None)
-            if self._endpoints.get(node) != endpoint:
-                self._endpoints[node] = endpoint
-                self._moved.pop(node, None)
-            self._open(node, self.endpoint(node))
-
-    def endpoint(self, node: NodeId) -> str:
-        """Return where a peer was found last, or else where it should be."""
-        return self._moved.get(node, self._endpoints[node])
-
-    def disconnect_others(self, kept: Collection[NodeId]) -> None:
-        """Disconnect all peers except `kept`, and guests that have been silent for `GUEST_ROUNDS` calls."""
-        for node in list(self._guests):
-            self._guests[node] -= 1
-            if self._guests[node] <= 0:
-                del self._guests[node]
-                self._close(node)
-        for node in self._links.keys() - self._guests.keys() - {*kept}:
-            self._close(node)
-            self._endpoints.pop(node, None)
-            self._moved.pop(node, None)
-
-    def admit(self, node: NodeId, endpoint: str) -> bool:
-        """Accept an unknown node that sends messages as a guest; return False if it cannot be answered."""
-        if node not in self._guests and (len(self._guests) >= GUESTS_MAX or not is_canonical(endpoint)):
-            return False
-        if node not in self._links and not self._open(node, endpoint):
-            return False
-        self._guests[node] = GUEST_ROUNDS
-        return True
-
-    def _open(self, node: NodeId, endpoint: str) -> bool:
-        known = self._links.get(node)
-        if known is not None and known[0] == endpoint:
-            return True
-        try:
-            socket, lane = self._connect(endpoint)
-        except zmq.ZMQError as error:
-            logger.error("cannot connect to {} at {}: {}", node, endpoint, error.strerror)
-            return False
-        self._close(node)
-        self._links[node] = (endpoint, socket)
-        if lane is not None:
-            self._lanes[node] = lane
-        return True
-
-    def _close(self, node: NodeId) -> None:
-        if (lane := self._lanes.pop(node, None)) is not None:
-            lane.close()
-        known = self._links.pop(node, None)
-        if known is not None:
-            known[1].close(0)
-
-
-class PeerMembership:
-    """Keeps the connections to peers in step with the current membership.
-
-    Parameters
-    ----------
-    config
-        The cluster's configuration: the endpoints of nodes until the membership has others.
-    node_id
-        Which node this is.
-    transport
-        Has the connections.
-    log
-        Called with level and text of a log line.
-    on_change
-        Called with the endpoint of every peer whenever one has changed. Host names are replaced by addresses.
-    """
-
-    def __init__(
-        self,
-        config: Config,
-        node_id: NodeId,
-        transport: Transport,
-        log: Callable[[str, str], None],
-        on_change: Callable[[dict[NodeId, str]], None],
-    ) -> None:
-        listed = {node.id: Endpoints(node.peer, node.client, node.events) for node in config.nodes}
-        urls = {node.id: node.http for node in config.nodes if node.http is not None}
-        self.addresses = Addresses(listed, [node.id for node in config.nodes if node.join], urls)
-        self.clients: dict[NodeId, str] = {}
-        """The client endpoint of every member; changed in place."""
-        self._id = node_id
-        self._transport = transport
-        self._log = log
-        self._on_change = on_change
-        self._peers: dict[NodeId, str] = {}
-        """The endpoints of the other members."""
-        self._addresses: dict[NodeId, str] | None = None
-        """The same as `on_change` was told them."""
-        self._seen: Membership | None = None
-        """The membership that the connections match."""
-        self._is_member: bool | None = None
-        """Whether this node is a member, as last logged."""
-
-    def connect_new(self, raft: Raft) -> None:
-        """Connect to new members; called in every turn of the event loop."""
-        current = raft.memberships.current
-        if current is self._seen:
-            return
-        self._seen = current
-        endpoints = self.addresses.of(current)
-        self.clients.clear()
-        self.clients.update({node: at.client for node, at in endpoints.items()})
-        peers = {node: at.peer for node, at in endpoints.items() if node != self._id}
-        self._transport.links.connect(peers)
-        self._peers, self._addresses = peers, None
-        self.renew_addresses()
-        self._log_membership(current)
-
-    def renew_addresses(self) -> None:
-        """Connect to peers whose address has changed, and tell `on_change`. Called about once a second."""
-        links = self._transport.links
-        links.renew()
-        found = {node: address for node in self._peers if (address := names.numeric(links.endpoint(node), 0))}
-        if found != self._addresses:
-            self._addresses = found
-            self._on_change(found)
-
-    def disconnect_removed(self, raft: Raft) -> None:
-        """Disconnect removed members. Called now and then, since a leader goes on sending to them for a while."""
-        leaving = raft.role.progress if isinstance(raft.role, Leader) else ()
-        self._transport.links.disconnect_others({*self.clients, *leaving})
-
-    def _log_membership(self, current: Membership) -> None:
-        is_member = self._id in current.members
-        if is_member is self._is_member:
-            return
-        if not current.voters:
-            self._log("INFO", f"not a member of a cluster yet; add this node with zraft member add {self._id}")
-        elif not is_member:
-            self._log("WARNING", "removed from the cluster; this node can be stopped")
-        elif self._is_member is not None:
-            self._log("INFO", "joined the cluster")
-        self._is_member = is_member
 
 
 # -- faults ------------------------------------------------------------------------------------------------------------

@@ -84,7 +84,7 @@ class Context:
     def add_client(self, name: bytes, deliver: Callable[[list[bytes]], None]) -> None:
         """Call `deliver` with each message to the client `name`, damaged ones included."""
 
-        def receive(source: Name, frames: list[bytes], bad: bool) -> None:
+        def receive(source: Name, frames: list[bytes], bad: bool, addressee: Name) -> None:
             deliver(frames)
 
         self.clients.append(name)

@@ -12,6 +12,7 @@ from zraft.simulation.cluster import Simulation
 from zraft.simulation.network import Name
 from zraft.simulation.node import Process, SimulatedNode
 from zraft.simulation.plan import (
+    ADDRESS_FAULTS,
     CAPACITY_FAULTS,
     CLIENT_FAULTS,
     COMMAND_FAULTS,
@@ -20,7 +21,7 @@ from zraft.simulation.plan import (
     MESSAGE_FAULTS,
     POWER_FAULTS,
 )
-from zraft.simulation.timeline import STALE, log_uniform
+from zraft.simulation.timeline import STALE, chance, log_uniform
 from zraft.wire.scriptlease import SECRET_BYTES, Notice
 
 PARTITIONS = ("isolate", "split", "one_way", "bridge", "ring", "chain", "single_link")
@@ -111,6 +112,7 @@ class Nemesis:
             "blackout": lambda: self._end_all("blackout"),
         }
         faults |= {kind: partial(self._partition, kind) for kind in PARTITIONS}
+        faults |= {kind: partial(self._misdirect, kind) for kind in ADDRESS_FAULTS}
         faults |= {kind: partial(self.operator.change, kind) for kind in COMMAND_FAULTS if kind not in faults}
         faults |= {kind: partial(self._restrict_disk, kind) for kind in ("full", "read_only")}
         faults |= {kind: partial(self._disturb_recovery, kind) for kind in ("kill_in_recovery", "read_error")}
@@ -128,6 +130,18 @@ class Nemesis:
         reachable = self._random.sample(ids, (len(ids) - 1) // 2)
         hidden = [id for id in ids if id not in reachable]
         return self._undo_later(self._context.network.cut(network.between(self._context.clients, hidden)))
+
+    def _misdirect(self, kind: str) -> bool:
+        """Let addresses lead to other nodes, for nodes, their guards and clients."""
+        context, random = self._context, self._random
+        if len(context.ids) == 1:
+            return False
+        senders: list[Name] = [*context.ids, *context.clients]
+        if kind == "stale_address":
+            senders = [sender for sender in senders if chance(random, 0.5)]
+        if chance(random, 0.5):
+            self._end_all("kill")
+        return self._undo_later(context.network.misdirect(senders, network.wrong_addresses(kind, context.ids, random)))
 
     def _filter_kind(self) -> bool:
         links = self._context.network

@@ -2,11 +2,11 @@
 
 A link may delay, lose, duplicate, reorder and damage messages. Without a fault it keeps their order, as TCP under
 ZeroMQ does. When a link is cut, the messages on it are lost. Messages are frames, as on the wire, so each one passes
-the codec on both ends.
+the codec on both ends. An address may lead to another node than the one that its sender means.
 """
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import permutations
 from random import Random
 
@@ -18,8 +18,8 @@ Name = str | bytes
 """The name of a node (str) or a client (bytes)."""
 Pair = tuple[Name, Name]
 """Source and target of a link."""
-Deliver = Callable[[Name, list[bytes], bool], None]
-"""Receives a message: its source, its frames, and whether a fault has damaged them."""
+Deliver = Callable[[Name, list[bytes], bool, Name], None]
+"""Receives a message: its source, its frames, whether a fault has damaged them, and for whom it is meant."""
 _KIND_AT = 3
 """Offset of the message kind in the first frame."""
 
@@ -50,9 +50,10 @@ class Link:
 class Packet:
     """A message on a link. Calling it delivers the message."""
 
-    __slots__ = ("damaged", "done", "frames", "link", "network")
+    __slots__ = ("addressee", "damaged", "done", "frames", "link", "network")
 
-    def __init__(self, network: "Network", link: Link, frames: list[bytes], damaged: bool) -> None:
+    def __init__(self, network: "Network", link: Link, addressee: Name, frames: list[bytes], damaged: bool) -> None:
+        self.addressee = addressee
         self.network, self.link, self.frames, self.damaged = network, link, frames, damaged
         self.done = False
         """The message was delivered or dropped."""
@@ -71,7 +72,7 @@ class Packet:
         if link.cuts or (network.filtered and not self.damaged and self.frames[0][_KIND_AT] in network.filtered):
             return None
         timeline.note(b"".join(self.frames[:1]))
-        link.deliver(link.source, self.frames, self.damaged)
+        link.deliver(link.source, self.frames, self.damaged, self.addressee)
         return None
 
 
@@ -95,6 +96,8 @@ class Network:
         Message kinds that are lost, as numbered by the codec.
     absent : set
         Nodes without a running process. Sending to them fails, as there is no connection.
+    misdirected : dict
+        By source and addressee: the other node at which the messages arrive.
     """
 
     def __init__(self, timeline: Timeline, plan: Plan, random: Random, hits: Counter[str]) -> None:
@@ -102,6 +105,7 @@ class Network:
         self.hits = hits
         self.filtered: frozenset[int] = frozenset()
         self.absent: set[Name] = set()
+        self.misdirected: dict[Pair, Name] = {}
         self._plan = plan
         self._random = random
         self._draw = random.random
@@ -134,8 +138,9 @@ class Network:
         pairs = ((links.get((name, other)), links.get((other, name)), other) for other in others)
         return [other for there, back, other in pairs if there and back and there.cuts and back.cuts]
 
-    def send(self, source: Name, target: Name, frames: list[bytes]) -> bool:
+    def send(self, source: Name, addressee: Name, frames: list[bytes]) -> bool:
         """Send a message. Return False if the link refuses it; a lost message returns True."""
+        target = self.misdirected.get((source, addressee), addressee) if self.misdirected else addressee
         link = self._links.get((source, target)) or self.link(source, target)
         if target in self.absent:
             return False
@@ -144,12 +149,14 @@ class Network:
         if link.in_transit >= self._capacity and not self._drop_one(link):
             return False
         if self._draw() < self._fault_rate:
-            self._apply_fault(link, frames)
+            self._apply_fault(link, addressee, frames)
         else:
-            self._put(link, frames)
+            self._put(link, addressee, frames)
         return True
 
-    def _put(self, link: Link, frames: list[bytes], *, damaged: bool = False, late_ms: float | None = None) -> None:
+    def _put(
+        self, link: Link, addressee: Name, frames: list[bytes], *, damaged: bool = False, late_ms: float | None = None
+    ) -> None:
         now = self.timeline.now
         due = now + self._delay_min_ms + self._delay(self._delay_rate) * link.slowness
         if late_ms is not None:
@@ -158,7 +165,7 @@ class Network:
             due = link.last_due
         else:
             link.last_due = due
-        packet = Packet(self, link, frames, damaged)
+        packet = Packet(self, link, addressee, frames, damaged)
         link.in_transit += 1
         if self._drops_oldest:
             link.queue.append(packet)
@@ -177,22 +184,22 @@ class Network:
             self.hits["drop_oldest"] += 1
         return True
 
-    def _apply_fault(self, link: Link, frames: list[bytes]) -> None:
+    def _apply_fault(self, link: Link, addressee: Name, frames: list[bytes]) -> None:
         (kind,) = self._random.choices(list(self._rates), list(self._rates.values()))
         self.hits[kind] += 1
         match kind:
             case "loss":
                 return
             case "duplicate":
-                self._put(link, frames)
-                self._put(link, frames)
+                self._put(link, addressee, frames)
+                self._put(link, addressee, frames)
             case "late_duplicate":
-                self._put(link, frames)
-                self._put(link, frames, late_ms=self._random.uniform(1, 10) * self._plan.election_upper_ms)
+                self._put(link, addressee, frames)
+                self._put(link, addressee, frames, late_ms=self._random.uniform(1, 10) * self._plan.election_upper_ms)
             case "reorder":
-                self._put(link, frames, late_ms=self._delay(self._delay_rate / 10))
+                self._put(link, addressee, frames, late_ms=self._delay(self._delay_rate / 10))
             case "corrupt":
-                self._put(link, _damaged(frames, self._random), damaged=True)
+                self._put(link, addressee, _damaged(frames, self._random), damaged=True)
 
     def cut(self, pairs: Iterable[Pair]) -> Callable[[], None]:
         """Cut these links. Return a function that undoes it; a link works again when all its cuts are undone."""
@@ -206,11 +213,17 @@ class Network:
 
         return restore
 
+    def misdirect(self, sources: Iterable[Name], reached: Mapping[str, str]) -> Callable[[], None]:
+        """Let the messages of `sources` for each key of `reached` arrive at its value. Return a function that undoes it."""
+        self.misdirected = {(source, node): other for source in sources for node, other in reached.items()}
+        return self.misdirected.clear
+
     def end_faults(self) -> None:
         """End all faults on all links. Messages in transit arrive."""
         self._fault_rate = 0.0
         self._capacity = float("inf")
         self.filtered = frozenset()
+        self.misdirected = {}
         for link in self._links.values():
             link.cuts, link.clogged_until, link.slowness = 0, 0.0, 1.0
 
@@ -268,6 +281,13 @@ def partition(kind: str, names: Sequence[str], random: Random) -> list[Pair]:
             apart = [(a, b) for a, b in permutations(range(count), 2) if abs(a - b) not in distances]
             pairs = [(order[a], order[b]) for a, b in apart]
     return pairs
+
+
+def wrong_addresses(kind: str, names: Sequence[str], random: Random) -> dict[str, str]:
+    """Return for some nodes the other one to which their address leads; there must be two nodes at least."""
+    order = random.sample(names, len(names) if kind == "rotated_addresses" else 2)
+    reached = dict(zip(order, [*order[1:], order[0]], strict=True))
+    return {order[0]: order[1]} if kind == "stale_address" else reached
 
 
 def random_message_kind(random: Random) -> int:

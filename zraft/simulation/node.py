@@ -8,6 +8,7 @@ and a loop can hang while scripts run.
 
 from collections import deque
 from collections.abc import Callable, Iterable
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -18,6 +19,7 @@ from zraft.machines.state import OWN_SESSION, Machines, Result
 from zraft.raft.ready import Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Entry, Membership, NodeId
+from zraft.replica.addressee import Addressee
 from zraft.replica.environment import Environment
 from zraft.replica.replica import Replica
 from zraft.simulation.context import Context
@@ -92,9 +94,9 @@ class SimulatedNode:
         context.network.attach(id, self._receive)
         context.network.absent.add(id)
 
-    def _receive(self, source: Name, frames: list[bytes], damaged: bool) -> None:
+    def _receive(self, source: Name, frames: list[bytes], damaged: bool, addressee: Name) -> None:
         if self.process is not None:
-            self.process.receive(source, frames, damaged)
+            self.process.receive(source, frames, damaged, addressee)
 
     # -- start ---------------------------------------------------------------------------------------------------------
 
@@ -311,8 +313,9 @@ class Process:
         self.ended = False
         self.rejected = 0
         self.log_lines: deque[tuple[float, str]] = deque(maxlen=LOG_LINES_KEPT)
-        self._from_peers: deque[tuple[Name, list[bytes], bool]] = deque()
-        self._from_clients: deque[tuple[Name, list[bytes], bool]] = deque()
+        self._from_peers: deque[tuple[Name, list[bytes], bool, Name]] = deque()
+        self._from_clients: deque[tuple[Name, list[bytes], bool, Name]] = deque()
+        self._addressee = Addressee(self.id, self.clock.now_ms, partial(self._log, "WARNING"))
         self._reports: deque[dict[str, Any]] = deque()
         self._calls: deque[Callable[[], object]] = deque()
         self._turn_at = NEVER
@@ -381,8 +384,11 @@ class Process:
             publisher=self._create_publisher(),
             host=self,
             snapshot_bytes=plan.snapshot_bytes,
-            log=lambda level, line: self.log_lines.append((context.timeline.now, f"{level} {line}")),
+            log=self._log,
         )
+
+    def _log(self, level: str, line: str) -> None:
+        self.log_lines.append((self.context.timeline.now, f"{level} {line}"))
 
     def publish_status(self) -> None:
         """Publish the status, as a real node does every second."""
@@ -408,8 +414,8 @@ class Process:
         return {"cluster": "simulated", "cluster_id": self.context.cluster_id, "nodes": {}, "limits": {}}
 
     def warnings(self) -> list[str]:
-        """Return no warnings."""
-        return []
+        """Return the warnings about messages for other nodes."""
+        return self._addressee.warnings()
 
     def unfit(self) -> str:
         """Return no reason against leadership: every simulated node is fit to lead."""
@@ -423,10 +429,10 @@ class Process:
 
     # -- input ---------------------------------------------------------------------------------------------------------
 
-    def receive(self, source: Name, frames: list[bytes], damaged: bool) -> None:
+    def receive(self, source: Name, frames: list[bytes], damaged: bool, addressee: Name) -> None:
         """Queue a message for the next turn."""
         queue = self._from_clients if isinstance(source, bytes) else self._from_peers
-        queue.append((source, frames, damaged))
+        queue.append((source, frames, damaged, addressee))
         self.wake()
 
     def _receive_report(self, report: dict[str, Any]) -> None:
@@ -506,9 +512,9 @@ class Process:
     def _handle_peers(self) -> int:
         count = min(len(self._from_peers), MESSAGES_PER_TURN_MAX)
         for _ in range(count):
-            source, frames, damaged = self._from_peers.popleft()
+            source, frames, damaged, addressee = self._from_peers.popleft()
             received = self._decode(frames, damaged, PEER_KINDS)
-            if received is not None:
+            if received is not None and self._addressee.accepts(str(addressee), str(source)):
                 self.replica.receive(str(source), received.message)
                 self._check_commit()
         return count
@@ -516,7 +522,7 @@ class Process:
     def _handle_clients(self) -> int:
         count = min(len(self._from_clients), MESSAGES_PER_TURN_MAX)
         for _ in range(count):
-            source, frames, damaged = self._from_clients.popleft()
+            source, frames, damaged, _ = self._from_clients.popleft()  # Any node will do for these clients.
             received = self._decode(frames, damaged, REQUEST_KINDS)
             if received is None or isinstance(received.message, PastEvents):
                 continue

@@ -41,6 +41,12 @@ LINK_FAULTS: Final = {
     "client_side": "clients reach only a minority of the nodes",
     "swizzle": "the links of all nodes clog one after another and recover in another order",
 }
+ADDRESS_FAULTS: Final = {
+    "swapped_addresses": "two nodes have each other's addresses",
+    "rotated_addresses": "each node has the address of the next one",
+    "stale_address": "some senders have an address for one node that leads to another",
+}
+"""Each of these may begin with a restart of all nodes, as when containers come back."""
 PROCESS_FAULTS: Final = {
     "kill": "a process is killed; its disk keeps everything written, synced or not",
     "kill_all": "all processes are killed at once",
@@ -90,7 +96,14 @@ NOTICE_FAULTS: Final = {
     "old_notice": "a notice is sent again, at any later time",
 }
 FAULTS: Final = (
-    MESSAGE_FAULTS | LINK_FAULTS | PROCESS_FAULTS | DISK_FAULTS | CLOCK_FAULTS | COMMAND_FAULTS | NOTICE_FAULTS
+    MESSAGE_FAULTS
+    | LINK_FAULTS
+    | PROCESS_FAULTS
+    | DISK_FAULTS
+    | CLOCK_FAULTS
+    | COMMAND_FAULTS
+    | NOTICE_FAULTS
+    | ADDRESS_FAULTS
 )
 CAPACITY_FAULTS: Final = {
     "drop_newest": "a link holds a few messages and refuses more, like a socket at its high-water mark",

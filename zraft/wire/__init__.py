@@ -13,6 +13,7 @@ Reading order:
 6. `sockets`: options of ZeroMQ sockets, binding, connecting, and sending without blocking.
 7. `poller`: waits for several sockets at once.
 8. `names` and `link`: the addresses of a host, and what moves on a connection.
+9. `addressing`: whether a connection has reached the node that it is meant for.
 
 Field names and the order of fields are part of the protocol. Nodes, clients and guards of different versions can talk
 to each other, so new fields are only appended, with defaults.

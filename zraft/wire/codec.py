@@ -73,7 +73,7 @@ _HELLO = 32
 _ANY_CLUSTER = 0
 _CODES = {struct: code for kinds in (PEER_KINDS, REQUEST_KINDS, REPLY_KINDS) for code, struct in kinds.items()}
 _DECODERS = {code: msgspec.msgpack.Decoder(struct) for struct, code in _CODES.items()}
-_encode_body = msgspec.msgpack.Encoder().encode
+encode_body = msgspec.msgpack.Encoder().encode
 
 
 class Received(NamedTuple):
@@ -140,8 +140,11 @@ class Codec:
 
     def encode(self, message: msgspec.Struct, batch: bytes | None = None) -> list[bytes]:
         """Return the frames of `message`; `batch` is the encoded third frame of `Commands`."""
-        head, crc = self._heads[_CODES[type(message)]]
-        body = _encode_body(message)
+        return self.frame(type(message), encode_body(message), batch)
+
+    def frame(self, kind: type[msgspec.Struct], body: bytes, batch: bytes | None = None) -> list[bytes]:
+        """Return the frames of a message that `encode_body` has encoded already."""
+        head, crc = self._heads[_CODES[kind]]
         crc = zlib.crc32(body, crc)
         if batch is None:
             return [head + _CRC.pack(crc) + self._source, body]

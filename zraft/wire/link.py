@@ -112,15 +112,29 @@ class Link(ConnectionWatch):
     """A socket for the requests to one node, with its watch; the parameters are those of `dealer`."""
 
     def __init__(
-        self, context: Context, endpoint: str, *, wait_for_connection: bool = True, linger_ms: int = LINGER_MS
+        self,
+        context: Context,
+        endpoint: str,
+        *,
+        wait_for_connection: bool = True,
+        linger_ms: int = LINGER_MS,
+        addressee: str | None = None,
     ) -> None:
+        self.addressee = addressee
         with ExitStack() as on_error:
 
             def watch(socket: Socket) -> None:
                 ConnectionWatch.__init__(self, socket, endpoint)
                 on_error.callback(self.monitor.close, 0)
 
-            dealer(context, endpoint, wait_for_connection=wait_for_connection, linger_ms=linger_ms, prepare=watch)
+            dealer(
+                context,
+                endpoint,
+                wait_for_connection=wait_for_connection,
+                linger_ms=linger_ms,
+                prepare=watch,
+                addressee=addressee,
+            )
             on_error.pop_all()
 
     def close(self) -> None:

@@ -23,6 +23,8 @@ LAST_ANSWERS_S = 0.3
 """How long it waits for the other names, once most are known."""
 AGAIN_S = 1.0
 """Time between two look-ups of a name while there is no connection to its host, and between two checks of a connection."""
+MISTAKEN_S = 0.5
+"""How long a connection to the wrong node is kept: time for a look-up, and a limit to the rate of attempts."""
 _HEAD_START_MS, _LAST_PROBE_MS = 100, 1_000
 """Of a host with several addresses: how long one is tried before the next is too, and how long the last one is."""
 _NAMED = re.compile(r"tcp://(?P<host>[^\[\]]*[^\[\]0-9.:][^\[\]]*):(?P<port>[0-9]+)")
@@ -135,6 +137,8 @@ _changed = threading.Condition()
 """Held while a look-up starts or ends, and notified of each end."""
 _hosts: dict[str, _Host] = {}
 _connections: "WeakKeyDictionary[zmq.Socket[bytes], _Connection]" = WeakKeyDictionary()
+_mistaken: "WeakKeyDictionary[zmq.Socket[bytes], float]" = WeakKeyDictionary()
+"""Sockets that have reached the wrong node, and when to connect each again."""
 
 
 def look_up(name: str) -> tuple[str, ...]:
@@ -214,9 +218,29 @@ def connect(socket: "zmq.Socket[bytes]", endpoint: str, wait_s: float = FIRST_WA
     renew(socket)
 
 
+def connect_again(socket: "zmq.Socket[bytes]") -> None:
+    """Have `renew` replace a connection that has reached the wrong node, once its host has been looked up again.
+
+    An address without a name may lead elsewhere next time too, through a proxy or a published port.
+    """
+    connection = _connections.get(socket)
+    if connection is not None and socket not in _mistaken:
+        host = connection.host
+        wrong = [
+            address for address in host.addresses if with_address(f":{connection.port}", address) == connection.endpoint
+        ]
+        host.addresses = _preferring({*host.addresses} - {*wrong}, host.addresses)
+        host.look_up(connection.port)
+    _mistaken.setdefault(socket, time.monotonic() + MISTAKEN_S)
+    renew(socket)  # The time of an earlier call may be over.
+
+
 def renew(socket: "zmq.Socket[bytes]") -> None:
     """Connect a socket to the present address of its host, if that has a name. To be called often; it seldom has to do anything."""
     connection = _connections.get(socket)
+    if socket in _mistaken and time.monotonic() >= _mistaken[socket]:
+        del _mistaken[socket]
+        _move(socket, socket.get_string(zmq.LAST_ENDPOINT) if connection is None else _endpoints(connection)[0])
     if connection is None:
         return
     host, before = connection.host, connection.endpoint
@@ -229,11 +253,17 @@ def renew(socket: "zmq.Socket[bytes]") -> None:
     endpoints = _endpoints(connection)
     if not endpoints or before in (endpoints if is_connected else endpoints[:1]):
         return
-    connection.endpoint = endpoints[0]
-    if before is not None:
+    _move(socket, endpoints[0])
+
+
+def _move(socket: "zmq.Socket[bytes]", endpoint: str) -> None:
+    """End the connection of a socket, if it has one, and connect it to an endpoint with an address."""
+    if before := socket.get_string(zmq.LAST_ENDPOINT):
         socket.disconnect(before)
-    socket.set(zmq.IPV6, int("[" in connection.endpoint))
-    socket.connect(connection.endpoint)
+    if socket in _connections:
+        _connections[socket].endpoint = endpoint
+    socket.set(zmq.IPV6, int("[" in endpoint))
+    socket.connect(endpoint)
 
 
 def moved_to(endpoint: str, bound: str) -> str:

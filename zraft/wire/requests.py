@@ -341,6 +341,8 @@ class Status(msgspec.Struct, frozen=True):
     """The newest run of the leader script here; None if there was none."""
     http: str | None = None
     """Where its gateway can be reached, according to its configuration."""
+    mistaken_for: list[NodeId] = []
+    """Nodes whose messages have arrived here lately, from other nodes."""
 
 
 class Member(msgspec.Struct, frozen=True):

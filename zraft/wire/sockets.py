@@ -47,6 +47,13 @@ RECONNECT_LOWER_MS, RECONNECT_UPPER_MS = 50, 100
 
 ANSWER_S = 0.3
 """How long a command waits for a name server before it asks a node."""
+_ADDRESSEE = "X-To"
+"""The property of a connection that names its addressee. ZeroMQ sends it in the handshake (zmq_setsockopt(3), ZMQ_METADATA)."""
+
+
+def addressed_to(addressee: str | None) -> SocketOptions:
+    """Return the options of a socket whose messages are meant for `addressee` alone; for None, for any receiver."""
+    return {} if addressee is None else {zmq.METADATA: f"{_ADDRESSEE}:{addressee}".encode()}
 
 
 def address_options(endpoint: str, on_ipc: SocketOptions | None = None) -> SocketOptions:
@@ -75,6 +82,7 @@ def dealer(
     linger_ms: int,
     reconnect_ms: tuple[int, int] = (RECONNECT_LOWER_MS, RECONNECT_UPPER_MS),
     prepare: Callable[[Socket], None] = lambda socket: None,
+    addressee: str | None = None,
 ) -> Socket:
     """Open a DEALER socket for requests to a node; it tries to connect as long as it is open.
 
@@ -94,9 +102,11 @@ def dealer(
         The first and the longest pause between two attempts to connect.
     prepare
         Called with the socket before it connects.
+    addressee
+        The node that must get the requests; None if any node of the cluster may.
     """
     socket: Socket = context.socket(zmq.DEALER)
-    options = BOUNDED | CONNECTING | address_options(endpoint)
+    options = BOUNDED | CONNECTING | address_options(endpoint) | addressed_to(addressee)
     chosen: SocketOptions = {
         zmq.IMMEDIATE: int(wait_for_connection),
         zmq.LINGER: linger_ms,
@@ -271,6 +281,21 @@ def receive(socket: zmq.Socket[bytes]) -> list[bytes]:
         frame = _recv(socket, _NOBLOCK, False)
         found.append(frame.bytes)
     return found
+
+
+def receive_addressed(socket: zmq.Socket[bytes]) -> tuple[list[bytes], str | None]:
+    """Do the same as `receive`, and also return for whom the message is meant; None if its sender does not say."""
+    frame = _recv(socket, _NOBLOCK, False)
+    found = [frame.bytes]
+    while frame.more:
+        frame = _recv(socket, _NOBLOCK, False)
+        found.append(frame.bytes)
+    try:
+        return found, str(frame.get(_ADDRESSEE))
+    except zmq.ZMQError:
+        return found, None
+    except UnicodeDecodeError:
+        return found, "?"
 
 
 def is_connected(socket: zmq.Socket[bytes]) -> bool:

@@ -5,14 +5,15 @@ reached. Each notice is sent several times, since it may be lost, and receiving 
 """
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, NamedTuple
 
 import zmq
 
 from zraft.wire import sockets
+from zraft.wire.addressing import boot_id_towards, was_sent_back
 from zraft.wire.codec import SOURCE_BYTES_MAX, Codec
 from zraft.wire.scriptlease import Notice
-from zraft.wire.sockets import BOUNDED, CONNECTING, SocketOptions, address_options, put
+from zraft.wire.sockets import BOUNDED, CONNECTING, SocketOptions, address_options, addressed_to, put
 
 REPEATS_MS = (0.0, 20.0, 50.0, 100.0, 200.0, 400.0, 800.0, 1_600.0)
 """When a notice is sent, counted from the end of the lease."""
@@ -37,8 +38,8 @@ _ON_IPC: SocketOptions = {zmq.RECONNECT_IVL_MAX: 250}
 class _Announcement:
     """A notice that is being sent."""
 
-    def __init__(self, message: list[bytes], peers: Iterable[str], now_ms: float) -> None:
-        self.message = message
+    def __init__(self, notice: Notice, peers: Iterable[str], now_ms: float) -> None:
+        self.notice = notice
         self.unreached = set(peers)
         """Peers whose socket has not accepted it yet."""
         self.began_ms = now_ms
@@ -49,16 +50,22 @@ class _Announcement:
         return self.began_ms + REPEATS_MS[self.sent_count] if self.sent_count < len(REPEATS_MS) else None
 
 
+class _Peer(NamedTuple):
+    """The connection to one peer."""
+
+    endpoint: str
+    socket: zmq.Socket[bytes]
+    codec: Codec
+
+
 class Notices:
     """Sends notices over one socket per peer."""
 
     def __init__(self) -> None:
         self._context = zmq.Context(io_threads=1)
-        self._codec: Codec | None = None
-        self._peers: dict[str, tuple[str, zmq.Socket[bytes]]] = {}
-        """Endpoint and socket of each peer."""
-        self._name = b""
-        """Routing id of the connections. It starts like that of the node, but differs from it."""
+        self._sender: tuple[int, str, int] | None = None
+        """Cluster id, name and boot id of the node."""
+        self._peers: dict[str, _Peer] = {}
         self._order: tuple[str, ...] = ()
         self._announcements: list[_Announcement] = []
 
@@ -69,11 +76,9 @@ class Notices:
         """
         if not 1 <= len(order["node"].encode()) <= SOURCE_BYTES_MAX:
             raise ValueError(f"invalid node name: {order['node']!r}")
-        boot_id = int(order["boot_id"], 16)
-        self._codec = Codec(int(order["cluster_id"], 16), order["node"], boot_id)
-        self._name = f"{order['node']}:{boot_id:016x}:guard".encode()
+        self._sender = int(order["cluster_id"], 16), order["node"], int(order["boot_id"], 16)
         wanted = {peer: where for peer, where in order["endpoints"].items() if peer != order["node"]}
-        for peer, (where, socket) in list(self._peers.items()):
+        for peer, (where, socket, _) in list(self._peers.items()):
             if wanted.get(peer) != where:
                 socket.close(0)
                 del self._peers[peer]
@@ -87,9 +92,9 @@ class Notices:
 
     def announce(self, term: int, secret: str, now_ms: float) -> None:
         """Send all peers the proof that a lease has ended, now and several times later."""
-        if self._codec is not None:
-            message = self._codec.encode(Notice(term, bytes.fromhex(secret), self._order))
-            self._announcements.append(_Announcement(message, self._peers, now_ms))
+        if self._sender is not None:
+            notice = Notice(term, bytes.fromhex(secret), self._order)
+            self._announcements.append(_Announcement(notice, self._peers, now_ms))
             self.act(now_ms)
 
     def due_ms(self) -> float | None:
@@ -120,25 +125,34 @@ class Notices:
 
     def close(self) -> None:
         """Close the connections, waiting up to `PATIENCE_MS` for messages to leave."""
-        for _, socket in self._peers.values():
-            socket.close()
+        for peer in self._peers.values():
+            peer.socket.close()
         self._context.term()
 
     def _send(self, announcement: _Announcement) -> None:
-        for peer, (_, socket) in self._peers.items():
+        for peer, (endpoint, socket, codec) in list(self._peers.items()):
+            if was_sent_back(socket) and self._connect(peer, endpoint):  # The address may be right by now.
+                socket.close(0)
+                announcement.unreached.add(peer)
+                continue
             try:
-                sockets.send(socket, announcement.message)
+                sockets.send(socket, codec.encode(announcement.notice))
             except zmq.Again:
                 continue  # The next repetition tries this peer again.
             announcement.unreached.discard(peer)
 
     def _connect(self, peer: str, endpoint: str) -> bool:
+        assert self._sender is not None, "set with the peers"
+        cluster_id, node, boot_id = self._sender
+        boot_id = boot_id_towards(peer, boot_id)
+        # It starts like the routing id of the node, but differs from it.
+        named: SocketOptions = {zmq.ROUTING_ID: f"{node}:{boot_id:016x}:guard".encode()}
         socket = self._context.socket(zmq.DEALER)
         try:
-            put(socket, _OUT | {zmq.ROUTING_ID: self._name} | address_options(endpoint, _ON_IPC))
+            put(socket, _OUT | named | addressed_to(peer) | address_options(endpoint, _ON_IPC))
             socket.connect(endpoint)
         except zmq.ZMQError:
             socket.close(0)
             return False
-        self._peers[peer] = endpoint, socket
+        self._peers[peer] = _Peer(endpoint, socket, Codec(cluster_id, node, boot_id))
         return True

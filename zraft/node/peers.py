@@ -1,0 +1,256 @@
+"""The connections of a node to its peers: where each peer is, and which ones the membership needs."""
+
+import time
+from collections.abc import Callable, Collection, Mapping
+from functools import lru_cache
+
+import zmq
+from loguru import logger
+
+from zraft.config import Config
+from zraft.config.endpoints import is_canonical
+from zraft.node.heartbeats import HeartbeatLane
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.raft.types import Endpoints, Membership, NodeId
+from zraft.replica.members import Addresses
+from zraft.wire import addressing, names, sockets
+from zraft.wire.sockets import Socket
+
+TRY_S = 3.0
+"""How long a peer is tried at one of its endpoints."""
+GUESTS_MAX = 16
+"""How many guests a node has at a time; messages from others are rejected."""
+GUEST_ROUNDS = 10
+"""After how many calls of `disconnect_others` without a message a guest is disconnected."""
+_ROUTING_ID_BYTES_MAX = 255
+HEARTBEATS = "heartbeats"
+"""Stands in place of the endpoint in the name of a connection for heartbeats."""
+
+
+@lru_cache(maxsize=256)
+def routing_id(node: NodeId, boot_id: int, endpoint: str = "") -> bytes:
+    """Return the name of a connection: the node, its boot id, and its endpoint if that fits."""
+    short = f"{node}:{boot_id:016x}"
+    whole = f"{short}:{endpoint}".encode()
+    return whole if endpoint and len(whole) <= _ROUTING_ID_BYTES_MAX else short.encode()
+
+
+class PeerLinks:
+    """The sockets that send to peers: one for each, and on tcp another for heartbeats.
+
+    There are also guests: nodes that send messages, but are not in this node's log yet, such as a leader that joined
+    while this node was down. A node must process their messages (thesis §4.1). It can answer, since the routing id
+    contains their endpoint.
+
+    Parameters
+    ----------
+    connect
+        Opens the sockets for a peer at an endpoint.
+    """
+
+    def __init__(self, connect: Callable[[NodeId, str], tuple[Socket, HeartbeatLane | None]]) -> None:
+        self._connect = connect
+        self._lanes: dict[NodeId, HeartbeatLane] = {}
+        self._heard_before: set[NodeId] = set()
+        """The nodes in `heard` at the last call of `renew`."""
+        self._links: dict[NodeId, tuple[str, Socket]] = {}
+        """Endpoint and socket."""
+        self._guests: dict[NodeId, int] = {}
+        """The guests among them, and for how many more rounds each may be silent."""
+        self.heard: dict[NodeId, bytes] = {}
+        """The connections that brought messages since the last call of `renew`, by node."""
+        self._endpoints: dict[NodeId, str] = {}
+        """Where the peers should be, according to the membership or the configuration."""
+        self._moved: dict[NodeId, str] = {}
+        """Where peers were found instead."""
+        self._try_at: dict[NodeId, float] = {}
+        """When to try another endpoint of a peer."""
+
+    def __contains__(self, node: object) -> bool:
+        return node in self._links and node not in self._guests
+
+    def socket(self, node: NodeId) -> Socket | None:
+        """Return the socket to a peer; None if the peer is unknown."""
+        link = self._links.get(node)
+        return None if link is None else link[1]
+
+    def send_heartbeat(self, node: NodeId, frames: list[bytes]) -> bool:
+        """Send a heartbeat, or raise `zmq.Again`; return False if a connection has broken, with what was on its way.
+
+        A silent peer gets it on both connections: only the name of the first tells where to answer a leader that has moved.
+        """
+        lane = self._lanes.get(node)
+        if lane is None or not lane.send(frames) or not (node in self.heard or node in self._heard_before):
+            sockets.send(self._links[node][1], frames)
+        return lane is None or not lane.take_break()
+
+    def renew(self) -> None:
+        """Connect to the present addresses of peers; called about once a second.
+
+        A peer that cannot be reached, but sends messages, is also tried at the endpoint that it gives itself: its address has changed.
+        A connection that has reached another node has not reached the peer.
+        """
+        self._heard_before = {*self.heard}
+        for node, (endpoint, socket) in list(self._links.items()):
+            is_mistaken = addressing.renew_peer(socket)
+            is_mistaken |= node in self._lanes and self._lanes[node].renew()
+            known = self._endpoints.get(node, endpoint)
+            own = self.heard.pop(node, b"").decode(errors="replace").partition(":")[2].partition(":")[2]
+            if sockets.is_connected(socket) and not is_mistaken:
+                if endpoint == known:
+                    self._moved.pop(node, None)
+                elif self._moved.get(node) != endpoint:
+                    self._moved[node] = endpoint
+                    text = "{} has moved from {} to {}; correct its endpoints in the configuration of this node"
+                    logger.warning(text, node, known, endpoint)
+            elif (
+                own
+                and is_canonical(own)
+                and node not in self._guests
+                and time.monotonic() >= self._try_at.get(node, 0.0)
+            ):
+                self._try_at[node] = time.monotonic() + TRY_S
+                self._open(node, own if endpoint == known else known)
+
+    def connect(self, endpoints: Mapping[NodeId, str]) -> None:
+        """Connect to these peers, unless they are connected already."""
+        names.prepare(endpoints.values())
+        for node, endpoint in endpoints.items():
+            self._guests.pop(node, None)
+            if self._endpoints.get(node) != endpoint:
+                self._endpoints[node] = endpoint
+                self._moved.pop(node, None)
+            self._open(node, self.endpoint(node))
+
+    def endpoint(self, node: NodeId) -> str:
+        """Return where a peer was found last, or else where it should be."""
+        return self._moved.get(node, self._endpoints[node])
+
+    def disconnect_others(self, kept: Collection[NodeId]) -> None:
+        """Disconnect all peers except `kept`, and guests that have been silent for `GUEST_ROUNDS` calls."""
+        for node in list(self._guests):
+            self._guests[node] -= 1
+            if self._guests[node] <= 0:
+                del self._guests[node]
+                self._close(node)
+        for node in self._links.keys() - self._guests.keys() - {*kept}:
+            self._close(node)
+            self._endpoints.pop(node, None)
+            self._moved.pop(node, None)
+
+    def admit(self, node: NodeId, endpoint: str) -> bool:
+        """Accept an unknown node that sends messages as a guest; return False if it cannot be answered."""
+        if node not in self._guests and (len(self._guests) >= GUESTS_MAX or not is_canonical(endpoint)):
+            return False
+        if node not in self._links and not self._open(node, endpoint):
+            return False
+        self._guests[node] = GUEST_ROUNDS
+        return True
+
+    def _open(self, node: NodeId, endpoint: str) -> bool:
+        known = self._links.get(node)
+        if known is not None and known[0] == endpoint:
+            return True
+        try:
+            socket, lane = self._connect(node, endpoint)
+        except zmq.ZMQError as error:
+            logger.error("cannot connect to {} at {}: {}", node, endpoint, error.strerror)
+            return False
+        self._close(node)
+        self._links[node] = (endpoint, socket)
+        if lane is not None:
+            self._lanes[node] = lane
+        return True
+
+    def _close(self, node: NodeId) -> None:
+        if (lane := self._lanes.pop(node, None)) is not None:
+            lane.close()
+        known = self._links.pop(node, None)
+        if known is not None:
+            known[1].close(0)
+
+
+class PeerMembership:
+    """Keeps the connections to peers in step with the current membership.
+
+    Parameters
+    ----------
+    config
+        The cluster's configuration: the endpoints of nodes until the membership has others.
+    node_id
+        Which node this is.
+    links
+        The connections.
+    log
+        Called with level and text of a log line.
+    on_change
+        Called with the endpoint of every peer whenever one has changed. Host names are replaced by addresses.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        node_id: NodeId,
+        links: PeerLinks,
+        log: Callable[[str, str], None],
+        on_change: Callable[[dict[NodeId, str]], None],
+    ) -> None:
+        listed = {node.id: Endpoints(node.peer, node.client, node.events) for node in config.nodes}
+        urls = {node.id: node.http for node in config.nodes if node.http is not None}
+        self.addresses = Addresses(listed, [node.id for node in config.nodes if node.join], urls)
+        self.clients: dict[NodeId, str] = {}
+        """The client endpoint of every member; changed in place."""
+        self._id = node_id
+        self._links = links
+        self._log = log
+        self._on_change = on_change
+        self._peers: dict[NodeId, str] = {}
+        """The endpoints of the other members."""
+        self._addresses: dict[NodeId, str] | None = None
+        """The same as `on_change` was told them."""
+        self._seen: Membership | None = None
+        """The membership that the connections match."""
+        self._is_member: bool | None = None
+        """Whether this node is a member, as last logged."""
+
+    def connect_new(self, raft: Raft) -> None:
+        """Connect to new members; called in every turn of the event loop."""
+        current = raft.memberships.current
+        if current is self._seen:
+            return
+        self._seen = current
+        endpoints = self.addresses.of(current)
+        self.clients.clear()
+        self.clients.update({node: at.client for node, at in endpoints.items()})
+        peers = {node: at.peer for node, at in endpoints.items() if node != self._id}
+        self._links.connect(peers)
+        self._peers, self._addresses = peers, None
+        self.renew_addresses()
+        self._log_membership(current)
+
+    def renew_addresses(self) -> None:
+        """Connect to peers whose address has changed, and tell `on_change`. Called about once a second."""
+        links = self._links
+        links.renew()
+        found = {node: address for node in self._peers if (address := names.numeric(links.endpoint(node), 0))}
+        if found != self._addresses:
+            self._addresses = found
+            self._on_change(found)
+
+    def disconnect_removed(self, raft: Raft) -> None:
+        """Disconnect removed members. Called now and then, since a leader goes on sending to them for a while."""
+        leaving = raft.role.progress if isinstance(raft.role, Leader) else ()
+        self._links.disconnect_others({*self.clients, *leaving})
+
+    def _log_membership(self, current: Membership) -> None:
+        is_member = self._id in current.members
+        if is_member is self._is_member:
+            return
+        if not current.voters:
+            self._log("INFO", f"not a member of a cluster yet; add this node with zraft member add {self._id}")
+        elif not is_member:
+            self._log("WARNING", "removed from the cluster; this node can be stopped")
+        elif self._is_member is not None:
+            self._log("INFO", "joined the cluster")
+        self._is_member = is_member

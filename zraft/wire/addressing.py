@@ -1,0 +1,98 @@
+"""Makes sure that a connection joins the two ends that it is meant to join.
+
+An address is only a hint. Containers come back at each other's addresses, and name servers give old ones. So a connection
+that is meant for one node names it in its handshake (`sockets.addressed_to`), and each message names its sender in its
+header. A node refuses what is meant for another (`replica.addressee`). A client refuses a reply from another node than the
+one that it has asked, since nodes of older versions answer in any case. Either way, the connection is then made again.
+"""
+
+import zlib
+
+from zraft.errors import ProtocolError
+from zraft.raft.types import NodeId
+from zraft.wire import names, sockets
+from zraft.wire.codec import REPLY_KINDS, Codec
+from zraft.wire.requests import Outcome, Reply
+from zraft.wire.sockets import Socket
+
+_reached: dict[NodeId, NodeId] = {}
+"""For each node at whose address another one has ever answered this process: that other one."""
+
+
+class Misdirected(ProtocolError):
+    """The node `reached` has sent `reply` from the address of another one."""
+
+    def __init__(self, reached: NodeId, reply: Reply) -> None:
+        super().__init__(f"has an address that leads to {reached}")
+        self.reached = reached
+        self.reply = reply
+
+
+def receive_reply(socket: Socket, codec: Codec, node: NodeId | None) -> Reply:
+    """Return the next reply, which must come from `node` unless that is None.
+
+    Raises
+    ------
+    zmq.Again
+        There is none.
+    Misdirected
+        It comes from another node.
+    ProtocolError
+        It is no reply of this cluster.
+    """
+    received = codec.decode(sockets.receive(socket), REPLY_KINDS)
+    reply: Reply = received.message
+    if node is None or node == received.source:
+        return reply
+    _reached[node] = received.source
+    names.connect_again(socket)
+    raise Misdirected(received.source, reply)
+
+
+def receive_outcome(socket: Socket, codec: Codec, node: NodeId | None) -> Reply:
+    """Do the same as `receive_reply`, for a caller that repeats its request: the refusal of another node counts as one.
+
+    So the caller knows that nothing has happened.
+    """
+    try:
+        return receive_reply(socket, codec, node)
+    except Misdirected as mistake:
+        if mistake.reply.outcome != Outcome.REFUSED:
+            raise
+        return Reply(mistake.reply.id, Outcome.REFUSED, message=str(mistake))
+
+
+def failures() -> list[str]:
+    """Return a note for each node at whose address this process has met another one."""
+    return [
+        f"note: the address of {node} has led to {reached}; check the configuration and the name server"
+        for node, reached in sorted(_reached.items())
+    ]
+
+
+def was_sent_back(socket: Socket) -> bool:
+    """Return whether a connection to a peer has reached another node. Only such a node sends anything on it."""
+    has_any = sockets.waits(socket)
+    while sockets.waits(socket):
+        sockets.receive(socket)
+    return has_any
+
+
+def renew_peer(socket: Socket) -> bool:
+    """Do what `names.renew` does for a connection to a peer; return whether it has reached another node, and is made again."""
+    is_mistaken = was_sent_back(socket)
+    if is_mistaken:
+        names.connect_again(socket)
+    else:
+        names.renew(socket)
+    return is_mistaken
+
+
+def boot_id_towards(peer: NodeId, boot_id: int) -> int:
+    """Return the boot id that a process uses on its connections to `peer`.
+
+    The name of a connection contains the boot id, and a new connection takes the place of an old one of the same name. With
+    one boot id for all peers, a connection for n2 that reaches n3 would silence the one that is meant for n3. Older nodes
+    leave no other room in the name.
+    """
+    return boot_id ^ zlib.crc32(peer.encode())
