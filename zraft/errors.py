@@ -11,7 +11,7 @@ code  meaning, the same for every command
 2     wrong usage or configuration
 3     unavailable: no cluster or no quorum; nothing was changed
 4     outcome unknown: the command may or may not have happened
-5     storage has failed or is damaged
+5     storage has failed or is damaged, or nodes differ
 130   interrupted by Ctrl-C
 ====  =======================================================
 """

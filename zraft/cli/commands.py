@@ -20,6 +20,7 @@ MODULES = {
     "cluster": "zraft.cli.cluster",
     "status": "zraft.cli.status",
     "monitor": "zraft.cli.monitor",
+    "verify": "zraft.cli.verify",
     "leader": "zraft.cli.leader",
     "member": "zraft.cli.member",
     "gateway": "zraft.cli.gateway",
@@ -46,6 +47,7 @@ SECTIONS = {
         "cluster": "Run a cluster on this machine, and inject faults.",
         "status": "Show how the cluster is, and the state of its nodes.",
         "monitor": "Watch the cluster live.",
+        "verify": "Check that all nodes have the same state.",
         "leader": "Print, follow or change the leader.",
         "member": "Show and change the members of the cluster.",
         "gateway": "Speak HTTP for the cluster: a page, an API, metrics.",
@@ -209,7 +211,7 @@ def _frame(
     """Raft as ZeroMQ actors: one leader, one log, and scripts that follow them.
 
     Exit codes: 0 done; 1 not found, or a condition that is false; 2 usage or configuration; 3 unavailable;
-    4 outcome unknown; 5 storage failed or damaged.
+    4 outcome unknown; 5 storage failed or damaged, or nodes differ.
     """
     check_libzmq()
 

@@ -200,6 +200,7 @@ def _names(value: Any) -> str:
 
 _DESCRIBERS: dict[str, Callable[[dict[str, Any]], str]] = {
     "role": _role,
+    "difference": lambda data: f"{data.get('what')}: {data.get('text')}",
     "entry": lambda data: f"{data.get('index')}@{data.get('term')} {data.get('kind')} {data.get('text')}",
     "log": lambda data: f"{data.get('level')} {data.get('message')}",
     "hook": _hook,

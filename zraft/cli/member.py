@@ -179,8 +179,8 @@ def replace(
     the same change that makes NEW a voter.
 
     Without NEW, a member that has lost its data joins again under its own name. A member that still has its data is not
-    changed. A node of zraft cluster up that cannot start because its data is damaged is started without them; they are
-    kept in another directory.
+    changed. A node of zraft cluster up whose data is damaged, or whose state differs from that of a majority, is started
+    without its data; that is kept in another directory.
     """
     config = find_config(config_file)
     if new is None and (peer or for_clients or for_monitors):

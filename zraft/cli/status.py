@@ -11,7 +11,7 @@ from zraft.cli.arguments import Argument, Option
 from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
-from zraft.client.status import ask_all, ask_statuses, is_removed
+from zraft.client.status import ask_all, ask_statuses, differences, is_removed
 from zraft.client.verdict import Process, Verdict, judge
 from zraft.config import Config
 from zraft.errors import ConfigError, Unavailable
@@ -144,11 +144,13 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
         known: dict[str, Any] = msgspec.to_builtins(answer) if answer is not None else {}
         shown = {key: known.get(key) for key in _KEYS}
         shown |= {"node": name, "endpoint": config.node(name).client, "healthy": known.get("healthy", False)}
+        shown["warnings"] = known.get("warnings", [])
         if with_log:
             shown["log"] = known.get("log", [])
         nodes.append(shown)
     lease = _lease(answers)
     whole = {"cluster": config.cluster.name, "nodes": nodes, "office": lease and msgspec.to_builtins(lease)}
+    whole["differences"] = msgspec.to_builtins(differences(answers.values()))
     if verdict is not None:
         whole["verdict"] = {**verdict._asdict(), "serves": verdict.serves}
     return ascii_json(msgspec.json.format(msgspec.json.encode(whole), indent=2))

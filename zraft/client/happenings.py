@@ -19,7 +19,7 @@ CLUSTER = "--"
 KINDS = frozenset(
     (
         *("role", "candidacy", "transfer", "hook", "started", "stopping", "process", "fault", "membership"),
-        *("data_lost", "violation"),
+        *("data_lost", "difference", "violation"),
     )
 )
 """The kinds of events from which `happenings` learns."""
@@ -67,6 +67,7 @@ def happenings(events: Iterable[Event]) -> list[Happening]:
         *_of_links(ordered),
         *_of_members(ordered),
         *_of_starts(ordered),
+        *(_of_difference(event) for event in ordered if event.kind == "difference"),
         *(line for event in ordered if (line := _of_node(event, event.node in supervised)) is not None),
     ]
     return _fold(sorted(found, key=lambda each: each.at_ms))
@@ -221,6 +222,12 @@ def _of_node(event: Event, is_supervised: bool) -> Happening | None:
         case "process":
             return _of_process(event, str(data.get("what")), reason)
     return None
+
+
+def _of_difference(event: Event) -> Happening:
+    if event.data.get("what") == "ended":
+        return Happening(event.wall_ms, event.node, f"agrees again in the machine {event.data.get('machine')}")
+    return Happening(event.wall_ms, event.node, f"DIFFERENCE: {event.data.get('text')}", is_bad=True)
 
 
 def _of_starts(events: Iterable[Event]) -> Iterator[Happening]:

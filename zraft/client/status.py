@@ -20,6 +20,7 @@ from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.wire import names, requests
 from zraft.wire.addressing import Misdirected, receive_reply
 from zraft.wire.codec import Codec, new_boot_id
+from zraft.wire.comparison import Difference
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Link
 from zraft.wire.requests import Status, StatusRequest
 from zraft.wire.sockets import Context, Socket
@@ -119,6 +120,15 @@ def leading(statuses: Mapping[NodeId, Status]) -> Status | None:
     """Return the status of the node that reports to be leader; with several, of the one in the newest term."""
     leaders = (status for status in statuses.values() if status.role == Role.LEADER)
     return max(leaders, key=lambda status: status.term, default=None)
+
+
+def differences(statuses: Iterable[Status | None]) -> list[Difference]:
+    """Return the differences that members report, each once, the oldest first. A removed node does no harm."""
+    known = [status for status in statuses if status is not None]
+    found = {
+        each for status in known if status.differences and not is_removed(status, known) for each in status.differences
+    }
+    return sorted(found, key=lambda each: (each.at, each.text))
 
 
 # -- nodes that joined after the configuration was written -------------------------------------------------------------

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
-from zraft.client.status import elected, newest
+from zraft.client.status import differences, elected, newest
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken
 from zraft.wire.requests import Status
@@ -32,7 +32,7 @@ class Level(StrEnum):
     OK = "OK"
     """All nodes are up, and the leader script does its work."""
     DEGRADED = "DEGRADED"
-    """The cluster serves, but a node is missing, cut off or not healthy."""
+    """The cluster serves, but a node is missing, cut off or not healthy, or nodes differ."""
     FAILING = "FAILING"
     """The cluster serves, but its leader script fails."""
     NO_LEADER = "NO LEADER"
@@ -121,7 +121,8 @@ def judge(
         return _with_addresses(_without_leader(nodes, leaderless_s), nodes)
     told = known[leader.leader]
     who = f"{leader.leader} leads{_for(told.role_s)}{f' ({before} before)' if before else ''}."
-    return _paused(told, who) or _failing(nodes, told) or _with_addresses(_serving(nodes, told, who), nodes)
+    verdict = _paused(told, who) or _failing(nodes, told) or _with_addresses(_serving(nodes, told, who), nodes)
+    return _with_differences(verdict, nodes)
 
 
 def _serving(nodes: _Nodes, leader: Status, who: str) -> Verdict:
@@ -141,6 +142,18 @@ def _serving(nodes: _Nodes, leader: Status, who: str) -> Verdict:
     waits = leader.office.waits_for if leader.office is not None else ""
     about = f"the leader script waits for {without_term(waits)}" if waits else _script(leader)
     return Verdict(Level.OK, text, _failed_before(nodes, leader) or about)
+
+
+def _with_differences(verdict: Verdict, nodes: _Nodes) -> Verdict:
+    """Return the verdict with the oldest difference between the nodes, if there is one."""
+    found = differences(nodes.known.values())
+    if not found:
+        return verdict
+    more = f" ({len(found) - 1} more: zraft status)" if len(found) > 1 else ""
+    text = f"{verdict.text}  {found[0].text}{more}."
+    if verdict.level is Level.OK:
+        return Verdict(Level.DEGRADED, text, found[0].advice)
+    return Verdict(verdict.level, text, "; ".join(filter(None, (verdict.advice, found[0].advice))))
 
 
 def _with_addresses(verdict: Verdict, nodes: _Nodes) -> Verdict:

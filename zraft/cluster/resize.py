@@ -5,14 +5,17 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from typing import NamedTuple
 
+import msgspec
+
 from zraft import config
 from zraft.client.client import Client
+from zraft.client.status import ask_all, differences
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.launch import patience_s
 from zraft.cluster.nodestate import State
 from zraft.cluster.rundirectory import NODES_MAX
 from zraft.config import Config
-from zraft.errors import ConfigError, Unavailable, ZraftError
+from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
 from zraft.raft.types import Endpoints, NodeId
 from zraft.storage.datadirectory import set_aside
 from zraft.storage.failures import replace_command
@@ -110,21 +113,63 @@ def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[str
 
 
 def start_without_data(settings: Config, node: NodeId, timeout_s: float) -> str:
-    """Start a node of this machine without its data if it has failed because of them; return a line about it, or an empty text.
+    """Start a node of this machine without its data, if they are bad; return a line about it, or an empty text.
 
-    Its data directory is renamed. `client.members.renew` then lets the node join again.
+    They are bad if the node has failed because of them, or differs from a majority. Its data directory is renamed.
+    `client.members.renew` then lets the node join again.
+
+    Raises
+    ------
+    InvalidRequest
+        The node differs, and cannot be started again from here, or the others cannot do without it.
     """
-    if not listens(settings.supervisor.control):
-        return ""
+    differs = _differs(settings, node, timeout_s)
     with ControlClient.of(settings) as supervisor:
-        rows = {row["node"]: row for row in supervisor.ask("status", timeout_s=timeout_s).result["nodes"]}
-        row = rows.get(node)
-        if row is None or row["state"] != State.FAILED or replace_command(node) not in row["reason"]:
+        is_supervised = listens(settings.supervisor.control)
+        rows = supervisor.ask("status", timeout_s=timeout_s).result["nodes"] if is_supervised else []
+        row = next((row for row in rows if row["node"] == node), None)
+        if differs and row is None:
+            raise InvalidRequest(
+                f"{node} differs from the others, and still has its data; on its machine, stop it, move its data directory"
+                " aside and start it; then repeat this command"
+            )
+        if differs:
+            supervisor.ask("stop", node, timeout_s=patience_s(settings))
+        elif row is None or row["state"] != State.FAILED or replace_command(node) not in row["reason"]:
             return ""
         directory = settings.data_directory(node)
         aside = set_aside(directory) if directory.exists() else None
         message = supervisor.ask("start", node, timeout_s=timeout_s).message
-    return message if aside is None else f"{message} without its damaged data, which is now in {aside}"
+    if differs:
+        _await_loss(settings, node, timeout_s)
+    bad = "differing" if differs else "damaged"
+    return message if aside is None else f"{message} without its {bad} data, which is now in {aside}"
+
+
+def _await_loss(settings: Config, node: NodeId, timeout_s: float) -> None:
+    """Wait until the leader knows that a node has lost its data. Until then it goes by the last answer of the old process."""
+    until = time.monotonic() + timeout_s
+    with Client(settings, timeout_s=timeout_s) as client:
+        while not any(each.node == node and each.lost_data for each in client.members.list().members):
+            if time.monotonic() >= until:
+                raise Unavailable(f"{node} was started without its data, and does not answer yet; repeat this command")
+            time.sleep(POLL_S)
+
+
+def _differs(settings: Config, node: NodeId, timeout_s: float) -> bool:
+    """Return whether a node differs from a majority; raise `InvalidRequest` if its data must stay nevertheless."""
+    found = [each for each in differences(ask_all(settings)[1].values()) if node in each.nodes]
+    if not found:
+        return False
+    if not any(each.outvotes(node) for each in found):
+        raise InvalidRequest(f"{found[0].text}; so there is no state that {node} could get; {found[0].advice}")
+    with Client(settings, timeout_s=timeout_s) as client:
+        voters = [each for each in client.members.list().members if each.role == "voter"]
+    if _spare([msgspec.structs.replace(each, answers=False) if each.node == node else each for each in voters]) < 0:
+        raise InvalidRequest(
+            f"too few other voters answer to do without the data of {node}; start them first: zraft status"
+        )
+    return True
 
 
 def failures_after_removal(known: Members, removed: Collection[NodeId]) -> str:

@@ -7,7 +7,8 @@ of its database. All other names begin with ``zraft_``.
 A node that does not answer has ``zraft_up`` 0. A node of an older version has only the metrics that its status gives.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+import asyncio
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import accumulate
 from typing import NamedTuple, TypeVar
 
@@ -19,10 +20,12 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from zraft.client.status import TIMEOUT_S, survey
+from zraft.client.status import differences as known_differences
 from zraft.errors import Unavailable
 from zraft.gateway.backend import FRESH_S, Backend
 from zraft.gateway.shared import Shared
 from zraft.raft.types import Role
+from zraft.wire.comparison import Difference
 from zraft.wire.counters import Counters, Histogram
 from zraft.wire.requests import CountersRequest, Reply, Status
 
@@ -44,6 +47,8 @@ class Reading(NamedTuple):
     """None if it does not answer."""
     counters: Counters | None
     """None also if its version does not count."""
+    differences: Sequence[Difference] = ()
+    """Those of the whole cluster: the leader, for which many gateways speak, is seldom the node that differs."""
 
 
 Key = TypeVar("Key", bound=tuple[str, ...])
@@ -126,7 +131,7 @@ class _Collected(Collector):
         self._reading = reading
 
     def collect(self) -> Iterator[Metric]:
-        status, counters = self._reading
+        status, counters, differences = self._reading
         yield GaugeMetricFamily("zraft_up", "Whether the node answers.", status is not None)
         has_leader = status is not None and status.leader is not None
         yield GaugeMetricFamily("etcd_server_has_leader", "Whether this node knows a leader.", has_leader)
@@ -134,6 +139,21 @@ class _Collected(Collector):
             yield from _from_status(status)
         if counters is not None:
             yield from _from_counters(counters)
+        yield from _from_differences(differences)
+
+
+def _from_differences(differences: Sequence[Difference]) -> Iterator[Metric]:
+    machines = {each.machine for each in differences}
+    yield GaugeMetricFamily("zraft_machines_differing", "State machines in which nodes differ.", len(machines))
+    labels = ["machine", "nodes", "seen_in", "after", "at", "cure"]
+    details = GaugeMetricFamily(
+        "zraft_difference", "Nodes that differ, and between which entries it began.", labels=labels
+    )
+    for values in {
+        (one.machine, " ".join(one.nodes), one.seen_in, f"{one.after}", f"{one.at}", one.cure) for one in differences
+    }:
+        details.add_metric(values, 1)
+    yield details
 
 
 def _from_status(status: Status) -> Iterator[Metric]:
@@ -232,7 +252,19 @@ def _buckets(histogram: Histogram) -> list[tuple[str, float]]:
 
 
 async def read(backend: Backend) -> Reading:
-    """Ask the node for which the gateway speaks."""
+    """Ask the node for which the gateway speaks, and all nodes for their differences."""
+    own, found = await asyncio.gather(_read_own(backend), _read_differences(backend))
+    return own._replace(differences=found)
+
+
+async def _read_differences(backend: Backend) -> Sequence[Difference]:
+    try:
+        return known_differences((await backend.statuses()).values())
+    except Unavailable:
+        return ()
+
+
+async def _read_own(backend: Backend) -> Reading:
     try:
         status = await backend.own_status()
         replies = await backend.run(survey, backend.config, CountersRequest, nodes=[status.node], timeout_s=TIMEOUT_S)

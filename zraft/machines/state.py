@@ -22,8 +22,9 @@ Empty chunks are left out.
 """
 
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from copy import copy
+from hashlib import sha256
 from operator import itemgetter
 from random import Random
 from struct import Struct
@@ -49,6 +50,7 @@ from zraft.raft.types import (
     Term,
     decode_membership,
 )
+from zraft.wire.comparison import Digests
 from zraft.wire.requests import ANSWERS_BYTES_MAX, SESSION_TTL_MS, SESSIONS_MAX, Answer, Batch, Outcome, SessionChange
 from zraft.wire.scriptlease import LeaseState
 
@@ -134,6 +136,8 @@ class Machines:
         """Size of all entries applied: their data, and `ENTRY_BYTES` for each."""
         self.feature_level = 0
         """The feature level of the cluster; see `featurelevel`."""
+        self.last_machine = ""
+        """The machine to which the last entry applied was sent; empty if there is none. Not part of the state."""
 
     def apply(self, entry: Entry, *, batch: Batch | None = None) -> Result:
         """Apply the next committed entry.
@@ -159,6 +163,7 @@ class Machines:
         self.time_ms = entry.time_ms
         self.log_bytes += len(entry.data) + ENTRY_BYTES
         self.sessions.expire(entry.time_ms)
+        self.last_machine = ""
         if entry.kind == EntryKind.COMMAND:
             return self._apply_command(entry, batch)
         if entry.kind == EntryKind.SESSION:
@@ -187,6 +192,7 @@ class Machines:
                 batch = _decode_batch(entry.data)
             except (msgspec.MsgspecError, ValueError):
                 return Result(Outcome.INVALID, message="not a batch of commands")
+        self.last_machine = batch.machine
         if batch.session == OWN_SESSION:
             return self._apply_batch(batch, entry)
         session = self.sessions.use(batch.session, entry.time_ms)
@@ -351,6 +357,22 @@ class Machines:
             parts.append((featurelevel.MACHINE, iter([featurelevel.encode(self.feature_level)])))
         parts.sort(key=itemgetter(0))
         return write_snapshot(head, self.sessions.copy(), parts)
+
+    def digests(self, names: Container[str] = ()) -> Digests:
+        """Return the SHA-256 of the snapshot of each of these machines, or of all; that takes as long as a snapshot."""
+        found, failed = {}, []
+        for name, machine in sorted(self._machines.items()):
+            if names and name not in names:
+                continue
+            try:
+                digest = sha256()
+                for chunk in machine.snapshot():
+                    digest.update(chunk)
+                found[name] = digest.digest()
+            except BaseException as error:  # noqa: BLE001 - the other machines can still be compared
+                failures.reraise_ctrl_c(error)
+                failed.append(f"{name} ({failures.describe_error(error)})")
+        return Digests(self.index, found, f"cannot take a snapshot of {', '.join(failed)}" if failed else "")
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the whole state by the one that `snapshot` returned; the chunks may be cut differently.

@@ -33,6 +33,7 @@ LIVE_KINDS = (
     "membership",
     "transfer",
     "data_lost",
+    "difference",
     "fault",
     "started",
     "stopping",

@@ -93,6 +93,9 @@ def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
     if group and (len(group) < cluster.majority or (leads and leads[0] not in group)):
         others = " ".join(node for node in group if node != status.node)
         return "!", "CUT OFF", f"serves nothing; reaches {others or 'no other node'}"
+    if status.differences and status.role not in (Role.PRE_CANDIDATE, Role.CANDIDATE):
+        state = "LEADER" if status.role == Role.LEADER else str(status.role)
+        return "!", state, f"DIFFERS in {', '.join(each.machine for each in status.differences)}"
     if status.role == Role.LEADER:
         return _leader(status)
     if status.role in (Role.PRE_CANDIDATE, Role.CANDIDATE):

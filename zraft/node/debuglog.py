@@ -7,6 +7,7 @@ that log. So at other levels this costs nothing, not even a check of the level.
 import platform
 from collections.abc import Callable, Iterable, Iterator
 
+import msgspec
 from loguru import logger
 
 from zraft import __version__
@@ -49,9 +50,7 @@ def log_startup(config: Config, node_id: NodeId, storage: Storage) -> None:
 def logged(environment: Environment) -> Environment:
     """Return `environment` with a network, disk and guard that log what passes through them."""
     network, disk = LoggedNetwork(environment.network), LoggedDisk(environment.disk, environment.clock.now_ms)
-    return Environment(
-        environment.clock, environment.random, network, disk, LoggedGuard(environment.guard), environment.secrets
-    )
+    return msgspec.structs.replace(environment, network=network, disk=disk, guard=LoggedGuard(environment.guard))
 
 
 class LoggedNetwork:

@@ -19,6 +19,7 @@ import msgspec
 from zraft.errors import ProtocolError
 from zraft.storage.filesystem import File, FileSystem
 from zraft.wire import events
+from zraft.wire.comparison import Difference
 from zraft.wire.events import Event
 from zraft.wire.requests import EventsPage, Outcome, PastEvents, Reply
 
@@ -32,9 +33,10 @@ LINE_BYTES_MAX = 32 << 10
 """The longest line that is recorded. Several such lines fit into `SCAN_BYTES_MAX`."""
 HOOKS_BYTES = 64 << 10
 """Size of a file in the journal of leader scripts, of which two are kept: about 300 runs each."""
-_RINGS = {"heartbeat": ("heartbeats",), "hook": ("events", "hooks")}
+_RINGS = {"heartbeat": ("heartbeats",), "hook": ("events", "hooks"), "difference": ("events", "differences")}
 _DEFAULT_RINGS = ("events",)
-"""Which rings record each kind of event. Script runs also have their own ring: it keeps them longer, and is small."""
+"""Which rings record each kind of event. Script runs and differences also have rings of their own, which the next process
+reads: these keep them longer, and are small."""
 _BATCH_MAX = 256
 _CLOSE_S = 2.0
 """How long a node that stops waits for a disk that does not respond."""
@@ -73,6 +75,7 @@ class EventFile:
             "events": Ring(fs, "events"),
             "heartbeats": Ring(fs, "heartbeats"),
             "hooks": Ring(fs, "hooks", file_bytes=HOOKS_BYTES, files_max=2),
+            "differences": Ring(fs, "differences", file_bytes=HOOKS_BYTES, files_max=2),
         }
         self._queue: SimpleQueue[Event | _Query | None] = SimpleQueue()
         """Events and queries for the thread; None ends it."""
@@ -88,19 +91,21 @@ class EventFile:
         """Whether it was reported that events are being lost."""
         self._sync_at: float | None = None
         """When the next sync is due; None if everything is synced."""
-        self.hooks = self._hooks()
+        self.hooks = self._journal("hooks")
         """The latest script runs recorded by earlier processes of this node, oldest first."""
+        self.differences = _standing(self._journal("differences"))
+        """How this node differed from others when its last process ended."""
         self._fd = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         self._thread = Thread(target=self._run, name="event file", daemon=True)
         self._thread.start()
 
-    def _hooks(self) -> list[Event]:
-        """Read the journal of leader scripts, before the thread starts."""
+    def _journal(self, ring: str) -> list[Event]:
+        """Read a small ring, before the thread starts."""
         lines: list[bytes] = []
         cursor, more = Cursor(), True
         try:
             while more:
-                found, cursor, more = self._rings["hooks"].read(cursor, SCAN_BYTES_MAX)
+                found, cursor, more = self._rings[ring].read(cursor, SCAN_BYTES_MAX)
                 lines += found
         except OSError as error:
             self._failed(error)
@@ -245,6 +250,14 @@ def _matches(line: bytes, request: PastEvents) -> bool:
     except (msgspec.MsgspecError, ValueError, RecursionError):
         return False  # Left by a crash.
     return event.wall_ms >= request.since_ms and (not request.kinds or event.kind in request.kinds)
+
+
+def _standing(changes: list[Event]) -> list[Difference]:
+    """Return the differences that the newest readable event lists."""
+    for event in reversed(changes):
+        with suppress(msgspec.ValidationError):  # It is of another version.
+            return msgspec.convert(event.data.get("standing"), list[Difference])
+    return []
 
 
 def _event(line: bytes) -> Event | None:

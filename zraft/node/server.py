@@ -33,6 +33,7 @@ from zraft.linux import is_readable
 from zraft.machines.registry import mount
 from zraft.node import bootstrap, debuglog, logsinks
 from zraft.node.counters import NodeCounters, drops, to_peers
+from zraft.node.digestchild import ForkedDigester
 from zraft.node.diskthread import DiskThread
 from zraft.node.peers import PeerMembership
 from zraft.node.transport import FaultyLinks, Rejections, Transport
@@ -157,6 +158,7 @@ class Node:
         self._faulty_links = FaultyLinks(config.cluster.faults, self._transport, self._publisher, logger.warning)
         self._machines, self._recovered = bootstrap.recover(config, self._storage, self._mounted)
         self._disk = DiskThread(self._storage, self._clock.now_ms, self._counters)
+        self._digester = ForkedDigester()
         self._checkup = bootstrap.health_check(config, node_id)
         self._scheduler = self._new_scheduler()
         self._replica = self._new_replica()
@@ -211,7 +213,9 @@ class Node:
         config = self._config
         seed = secrets.randbits(64)
         timing_random, secret_random = random.Random(seed), secrets.SystemRandom()  # noqa: S311 - only for timeouts
-        environment = Environment(self._clock, timing_random, self._transport, self._disk, self._guard, secret_random)
+        environment = Environment(
+            self._clock, timing_random, self._transport, self._disk, self._guard, secret_random, self._digester
+        )
         if logsinks.shows("DEBUG"):
             environment = debuglog.logged(environment)
         replica = Replica(
@@ -228,6 +232,7 @@ class Node:
             heartbeats=config.events.heartbeats,
             snapshot_bytes=config.storage.snapshot_bytes,
             addresses=self._peer_membership.addresses,
+            differences=self._event_file.differences,
         )
         replica.lease_holder.take_over_leases(self._past)
         bootstrap.check_repairable(replica.raft, self._storage)
@@ -351,6 +356,7 @@ class Node:
     def close(self) -> None:
         """Close everything; raise if the disk fails now. Every acknowledged write is durable already."""
         logsinks.detach()
+        self._digester.cancel()
         self._guard.close(0, self._replica.guard_reported)
         if self._checkup is not None:
             self._checkup.close()

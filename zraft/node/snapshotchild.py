@@ -1,7 +1,7 @@
 """The snapshot process: writes a snapshot of the node's state in a forked child. The only fork without exec.
 
 A fork copies the whole state at one moment, for the cost of copying page tables. The child then spends its own time,
-and holds its own interpreter, to write the state out.
+and holds its own interpreter, to write the state out; or, for `digestchild`, to make digests of it.
 
 The child inherits everything that the node has, so it must release most of it. A child that kept descriptors held the
 port, lock and pipes of a dead node for seconds. One that did not pace its writes delayed the log's sync by 100 ms. So,

@@ -140,7 +140,8 @@ class Follower:
         lost_from = state.log.last_index + 1 if state.lacks_entries else 0
         standing = (state.priority, lost_from, state.is_busy)
         software = (settings.version, settings.python, FEATURE_LEVEL)
-        state.send(source, HeartbeatResponse(state.term, message.round, settings.disk_id, *standing, *software))
+        answer = HeartbeatResponse(state.term, message.round, settings.disk_id, *standing, *software, compares=True)
+        state.send(source, answer)
 
     def _take_piece(self, source: NodeId, message: InstallSnapshot) -> None:
         """Accept a piece of a snapshot, or ask for the right one (paper figure 13)."""

@@ -120,6 +120,7 @@ class Leader:
                 progress.heard(min(message.round, self.rounds.sent))
                 progress.priority, progress.is_busy = message.priority, message.busy
                 progress.python, progress.feature_level = message.python, message.feature_level
+                progress.compares = message.compares
                 self._confirm_rounds()
                 self._probe_if_behind(source, progress)
             case AppendEntriesResponse(success=True):

@@ -128,6 +128,8 @@ class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):
     """The version of Python in which it runs its state machines."""
     feature_level: int = 0
     """The newest feature level that it knows; see `FEATURE_LEVEL`."""
+    compares: bool = False
+    """Whether it understands the messages by which nodes compare their states; from version 0.4.0 on."""
 
 
 class TimeoutNow(msgspec.Struct, frozen=True, array_like=True):

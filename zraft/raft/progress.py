@@ -68,6 +68,8 @@ class Progress:
         """Its version of Python, from its heartbeat answers; empty while it is unknown."""
         self.feature_level: int | None = None
         """The newest feature level that it knows, from its heartbeat answers; None until it has answered."""
+        self.compares = False
+        """Whether it can compare its state with that of others, from its heartbeat answers."""
         self.caught_up = False
         """For a learner: it follows the log closely enough to become a voter (thesis §4.2.1)."""
 

@@ -100,6 +100,9 @@ class State(ABC):
     term that is durable (`send`).
     """
 
+    differs = False
+    """Set by the caller: this node's state is not that of the majority, so other nodes should lead, as with `reluctant`."""
+
     def __init__(
         self,
         settings: Settings,
@@ -175,7 +178,7 @@ class State(ABC):
     @property
     def priority(self) -> int:
         """The current priority for leadership; see `Settings.priority`."""
-        return 0 if self.reluctant else self.settings.priority
+        return 0 if self.reluctant or self.differs else self.settings.priority
 
     @property
     def is_voter(self) -> bool:

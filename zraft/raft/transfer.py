@@ -13,6 +13,8 @@ from zraft.raft.types import Cause, NodeId
 
 RELUCTANT = "unable to run its scripts"
 """Why a leader gives way to any other node although their priorities are equal; see `State.reluctant`."""
+DIFFERS = "its state differs"
+"""The same for `State.differs`."""
 PREFERENCE_TIMEOUTS = 2
 """For how many election timeouts a node of higher priority must be up-to-date before it gets leadership."""
 PREFERENCE_DOUBLINGS = 6
@@ -111,7 +113,7 @@ class LeadershipTransfer:
         if not reconfiguration.counts(target):
             return f"{target} has lost its data, or is not registered yet"
         if not reconfiguration.progress[target].priority:
-            return f"{target} may not lead: it has priority 0, as a node has after its leader script has failed; see zraft status"
+            return f"{target} may not lead: it has priority 0, as a node has after its leader script has failed, or if its state differs; see zraft status"
         if reconfiguration.progress[target].is_busy:
             return f"{target} is still cleaning up; wait until its script has ended"
         return "" if reconfiguration.answers(target) else f"{target} does not answer"
@@ -175,7 +177,8 @@ class LeadershipTransfer:
             # without a leader for a moment. So the waiting time doubles until that node has led.
             state.failed_transfers[best] = min(failed + 1, PREFERENCE_DOUBLINGS)
             self._preferred_since = state.now
-            self.begin(best, RELUCTANT if state.reluctant else f"{best} has a higher priority")
+            why = RELUCTANT if state.reluctant else f"{best} has a higher priority"
+            self.begin(best, DIFFERS if state.differs else why)
 
     def _preferred(self) -> NodeId | None:
         progress, committed = self._reconfiguration.progress, self._state.log.commit_index

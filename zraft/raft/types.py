@@ -44,7 +44,8 @@ class EntryKind(IntEnum):
     OFFICE = 4
     """A change of the script lease: the leader acquires it for its term, or scripts are paused or resumed."""
     TICK = 5
-    """Carries only the cluster time: appended when data is due to expire and nothing else is written."""
+    """Changes only the cluster time: appended when data is due to expire and nothing else is written. With `data`, a
+    `wire.comparison.DigestOrder`, it marks the place at which nodes compare their states."""
 
 
 ENTRY_BYTES = 64

@@ -13,5 +13,7 @@ Read in this order:
 4. `compaction`: when to take a snapshot, and how snapshots move.
 5. `leadertasks`: what a leader proposes without a client request.
 6. `scriptlease`: which node may run the `leader` script.
-7. `logtext`: all of this as text for people.
+7. `addressee`: which messages are meant for this node.
+8. `comparison`: whether this node has the state of the others; then `checksums`, `referee` and `verification`.
+9. `logtext`: all of this as text for people.
 """

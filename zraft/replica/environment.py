@@ -5,13 +5,14 @@ tests and the simulator supply virtual ones and run the same code.
 """
 
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
 import msgspec
 
-from zraft.raft.types import NodeId
+from zraft.raft.types import Index, NodeId
 from zraft.storage.writequeue import WriteQueue
+from zraft.wire.comparison import Digests
 from zraft.wire.requests import Reply
 from zraft.wire.scriptlease import PeerMessage
 
@@ -57,6 +58,38 @@ class Guard(Protocol):
         """
 
 
+class Digester(Protocol):
+    """Makes digests of the state without stopping the event loop."""
+
+    def begin(self, at: Index, make: Callable[[], Digests]) -> None:
+        """Call `make` with the state as of this call, which is that after the entry `at`; cancel an earlier call."""
+
+    def take(self) -> Digests | None:
+        """Return the result, or why there is none; None if it is not ready. Called until it returns one."""
+
+    def cancel(self) -> None:
+        """End the work, if there is any."""
+
+
+class InstantDigester:
+    """A `Digester` for virtual time, in which computing takes none."""
+
+    def __init__(self) -> None:
+        self._digests: Digests | None = None
+
+    def begin(self, at: Index, make: Callable[[], Digests]) -> None:
+        """Call `make`."""
+        self._digests = make()
+
+    def take(self) -> Digests | None:
+        """Return its result."""
+        return self._digests
+
+    def cancel(self) -> None:
+        """Forget it."""
+        self._digests = None
+
+
 class Environment(msgspec.Struct, frozen=True):
     """All interfaces as one value."""
 
@@ -67,6 +100,7 @@ class Environment(msgspec.Struct, frozen=True):
     guard: Guard
     secrets: Random
     """A generator for secrets, which must be unpredictable."""
+    digester: Digester = msgspec.field(default_factory=InstantDigester)
 
 
 class Host(Protocol):

@@ -171,7 +171,7 @@ def _entry_text(entry: Entry, describers: Mapping[str, Describer]) -> str:
         case EntryKind.OFFICE:
             text = _lease_text(read_lease_entry(entry.data))
         case EntryKind.TICK:
-            text = "time update"
+            text = "comparison of states" if entry.data else "time update"
         case _:
             text = f"{len(entry.data)} bytes"
     return text

@@ -5,12 +5,13 @@ disk and guard; a simulator supplies virtual ones. The code between them is the 
 """
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 import msgspec
 
 from zraft.hooks.scheduler import HookScheduler
+from zraft.machines.kv.commands import CHANGES
 from zraft.machines.state import Machines
 from zraft.raft import invariants
 from zraft.raft.core import Raft
@@ -21,14 +22,27 @@ from zraft.raft.state import Settings
 from zraft.raft.types import Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
 from zraft.replica import logtext
 from zraft.replica.compaction import Compaction
+from zraft.replica.comparison import Comparison
 from zraft.replica.environment import Environment, Host
 from zraft.replica.leadertasks import LeaderTasks
 from zraft.replica.logtext import Describer
 from zraft.replica.members import Addresses
 from zraft.replica.pending import PendingRequests
 from zraft.replica.scriptlease import LeaseHolder
+from zraft.replica.verification import Verifier
+from zraft.wire.comparison import Difference, Inquiry, Report
 from zraft.wire.events import Publisher
-from zraft.wire.requests import Hello, Outcome, RecentEvents, Reply, Status, StatusRequest
+from zraft.wire.requests import (
+    BackupRequest,
+    Hello,
+    Outcome,
+    Queries,
+    RecentEvents,
+    Reply,
+    Status,
+    StatusRequest,
+    VerifyRequest,
+)
 from zraft.wire.scriptlease import Notice, PeerMessage
 
 ROUNDS_LOST_EVERY_MS = 10_000.0
@@ -68,10 +82,16 @@ class Replica:
         Publish an event for every heartbeat, for the event file.
     addresses
         Endpoints of the nodes.
+    differences
+        What an earlier process has recorded of how this node differs from others.
     """
 
     _rounds_lost = 0, -ROUNDS_LOST_EVERY_MS
     """How many lost heartbeat rounds have no line in the log, and when the last line was written."""
+    _led = False
+    """Whether this node was leader at the last role change."""
+    busy = False
+    """More work is ready than one turn may do. Call `turn` again at once, after polling the sockets."""
 
     def __init__(
         self,
@@ -89,6 +109,7 @@ class Replica:
         snapshot_bytes: int,
         heartbeats: bool = False,
         addresses: Addresses | None = None,
+        differences: Iterable[Difference] = (),
     ) -> None:
         self._environment = environment
         now = environment.clock.now_ms()
@@ -125,16 +146,16 @@ class Replica:
             unfit=host.unfit,
             log=log,
         )
+        self.comparison = Comparison(
+            self.raft, machines, environment.digester, known=differences, log=log, on_change=self._difference_changed
+        )
+        self._verifier = Verifier(self.raft, self.comparison, environment.network)
         self._waiting: deque[Write] = deque()
         """Writes whose responses wait for the disk, in order."""
-        self._led = False
-        """Whether this node was leader at the last role change."""
         self._role_since = now
         """When it got its role."""
         self.deadline = self.raft.deadline
         """When to call `tick` and `turn` next, if nothing happens before."""
-        self.busy = False
-        """More work is ready than one turn may do. Call `turn` again at once, after polling the sockets."""
 
     # -- input ---------------------------------------------------------------------------------------------------------
 
@@ -152,6 +173,9 @@ class Replica:
         """Handle a message from a peer or from its guard."""
         if isinstance(message, Notice):
             self.lease_holder.notices.take(source, message)
+            return
+        if isinstance(message, (Inquiry, Report)):
+            self._verifier.receive(source, message, self._now)
             return
         if isinstance(message, PreVote | RequestVote) and message.notice:
             self.lease_holder.notices.handle_attached(source, message.notice)
@@ -171,8 +195,18 @@ class Replica:
             case RecentEvents():
                 recent = [msgspec.to_builtins(event) for event in self._publisher.recent(request.count)]
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, recent, self.raft.leader))
+            case VerifyRequest():
+                self._verifier.request(client, request, self._now)
+            case _ if self.raft.differs and (why := self._distrust(request)):
+                self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
             case _:
                 self.pending.request(client, request, batch, self._now)
+
+    def _distrust(self, request: Any) -> str:
+        """Return why this node must not answer a read or begin a backup; empty if it may, and for other requests."""
+        if isinstance(request, Queries):
+            return self.comparison.refusal(request.machine)
+        return self.comparison.refusal() if isinstance(request, BackupRequest) and not request.offset else ""
 
     def disk_done(self) -> None:
         """Handle completed writes and snapshots.
@@ -216,6 +250,7 @@ class Replica:
         if not self._levels.is_done:
             self._levels.propose(self._now)
         self.pending.expiry.propose(self._now)
+        self._verifier.turn(self._now)
         while not self.busy and (ready := self.raft.ready()) is not None:
             self._carry_out(ready)
             self.busy = bool(ready.committed) and self.raft.log.last_applied < self.raft.log.commit_index
@@ -247,6 +282,7 @@ class Replica:
         if ready.install is not None:
             self._compaction.install(ready.install)
             self._levels.applied()
+            self.comparison.restored()
         for entry in ready.committed:
             self._apply(entry)
         if ready.committed:
@@ -279,6 +315,7 @@ class Replica:
             self._levels.applied()
             self._log("INFO", f"the cluster has feature level {self._machines.feature_level} now")
         self.pending.applied(entry, result)
+        self.comparison.applied(entry, result, self._now)
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX:
             data = self._entry_data(entry)
             self._publisher.publish_made("entry", lambda: data)
@@ -322,6 +359,19 @@ class Replica:
         if event is not None:
             self._publisher.publish(event[0], **event[1])
 
+    def _difference_changed(self, difference: Difference) -> None:
+        standing = self.comparison.differences
+        self._publisher.publish(
+            "difference",
+            what="found" if difference.machine in standing else "ended",
+            machine=difference.machine,
+            text=difference.text,
+            standing=msgspec.to_builtins(list(standing.values())),
+        )
+        self.publish_status()
+        if why := self.comparison.refusal(CHANGES):
+            self.pending.watches.refuse_all(why)
+
     def endpoints(self) -> dict[NodeId, Endpoints]:
         """Return the endpoints of all current members."""
         return self._addresses.of(self.raft.memberships.current)
@@ -349,17 +399,19 @@ class Replica:
             office=self.lease_holder.view(),
             role_s=round((self._environment.clock.now_ms() - self._role_since) / 1_000, 1),
             script=self.lease_holder.last_run(),
+            differences=list(self.comparison.differences.values()),
             **self._host.health(),
         )
 
     def _warnings(self) -> list[str]:
-        """Return the problems that a leader knows of. Only the leader tracks its followers."""
+        """Return how this node differs, and the problems that a leader knows of. Only the leader tracks its followers."""
         role = self.raft.role
+        own = [f"{each.text}; {each.advice}" for each in self.comparison.differences.values()]
         if not isinstance(role, Leader):
-            return []
+            return own
         lost = [logtext.line(Note("data_lost", {"node": node}))[1] for node in sorted(role.reconfiguration.lost)]
         pythons = {node: each.python for node, each in role.progress.items() if each.python}
-        return lost + logtext.different_pythons(self.raft.id, self.raft.settings.python, pythons)
+        return own + lost + logtext.different_pythons(self.raft.id, self.raft.settings.python, pythons)
 
     def publish_status(self) -> None:
         """Publish `status` as an event, without log entries."""

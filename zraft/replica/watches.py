@@ -89,7 +89,7 @@ class Watches:
         space = self._machines.space
         lonely_at = self._lonely_at(now)
         if now >= lonely_at:
-            self._refuse_all("this node hears no leader")
+            self.refuse_all("this node hears no leader")
         elif space is not None and (space.revision, space.compacted) != self._seen:
             self._seen = space.revision, space.compacted
             for client, waiting in [*self._waiting.items()]:
@@ -133,7 +133,8 @@ class Watches:
         answer = bytes([Answer.DONE]) + _encode(news)
         self._network.reply(client, Reply(request, Outcome.DONE, [answer], self._raft.leader))
 
-    def _refuse_all(self, why: str) -> None:
+    def refuse_all(self, why: str) -> None:
+        """Send all waiting clients to another node."""
         waiting, self._waiting = self._waiting, {}
         for client, each in waiting.items():
             self._refuse(client, each.request, Outcome.REFUSED, why)

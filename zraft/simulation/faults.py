@@ -22,12 +22,14 @@ from zraft.simulation.plan import (
     POWER_FAULTS,
 )
 from zraft.simulation.timeline import STALE, chance, log_uniform
+from zraft.wire.codec import Codec
+from zraft.wire.requests import VerifyRequest
 from zraft.wire.scriptlease import SECRET_BYTES, Notice
 
 PARTITIONS = ("isolate", "split", "one_way", "bridge", "ring", "chain", "single_link")
 COUNTED_ELSEWHERE = frozenset(
     (*COMMAND_FAULTS, "write_error", "short_write", "sync_error", "read_error", "kill_in_recovery", "full", "read_only")
-) - {"transfer"}
+) - {"transfer", "verify"}
 """Faults that are only prepared here. They are counted when they take effect."""
 CLOG_MS = 5_000.0
 """Maximum time for which a link is clogged."""
@@ -36,6 +38,8 @@ WALL_JUMPS_MS = (1_000, 60_000, 3_600_000, 31_557_600_000, 315_576_000_000)
 RECENT_NOTICES = 20
 """A notice that is sent again is one of so many newest ones."""
 VOTERS_MAX = 7
+OPERATOR = b"operator"
+"""The client that asks for comparisons."""
 NO_ENDPOINTS = Endpoints("", "", "")
 """Simulated nodes are reached by name."""
 
@@ -62,6 +66,8 @@ class Nemesis:
         self._undo: list[Callable[[], object]] = []
         """Functions that end the lasting faults."""
         self._stopped = False
+        self._codec = Codec(self._context.cluster_id, OPERATOR.decode(), 1)
+        self._context.add_client(OPERATOR, lambda frames: None)
         self._faults = self._by_kind()
 
     def start(self) -> None:
@@ -102,6 +108,7 @@ class Nemesis:
             "clog": self._clog,
             "slow_link": self._slow_link,
             "transfer": self._transfer_leadership,
+            "verify": self._verify,
             "wipe": self.operator.wipe,
             "bit_rot": self.operator.flip_bit,
             "clock_rate": self._change_clock_rate,
@@ -277,6 +284,15 @@ class Nemesis:
         for process in leaders:
             target = self._random.choice((None, *self._context.ids))
             process.call_soon(partial(_transfer, process, target))
+        return bool(leaders)
+
+    def _verify(self) -> bool:
+        """Ask for a comparison of states, as ``zraft verify`` does. The invariant checker sees what comes of it."""
+        context = self._context
+        leaders = list(self._simulation.leaders())
+        request = VerifyRequest(1, len(context.committed), int(self._random_span_ms()))
+        for process in leaders:
+            context.request(OPERATOR, process.id, self._codec.encode(request))
         return bool(leaders)
 
     def _send_notice(self, *, forged: bool) -> bool:

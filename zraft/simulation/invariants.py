@@ -43,6 +43,7 @@ from zraft.raft.types import (
 )
 from zraft.simulation.durable import Durable, Image
 from zraft.simulation.violation import Violation
+from zraft.wire.comparison import Inquiry
 from zraft.wire.requests import From, Outcome, Queries, Reply
 from zraft.wire.scriptlease import Notice, PeerMessage
 
@@ -263,6 +264,13 @@ class InvariantChecker:
                 return  # Their term is not the sender's, but the next one.
         if message.term > durable.term:
             raise Violation("I7", f"{process.id} sends {message}; durable: {durable}")
+
+    def check_findings(self, process: Observed, inquiry: Inquiry) -> None:
+        """Check that a leader has found no difference. A true one would have been a violation of I4 before."""
+        self.checked["I25"] += 1
+        unequal = [each for each in inquiry.findings if len({*each.values.values()}) > 1]
+        if inquiry.disputed or unequal:
+            raise Violation("I25", f"{process.id} disputes the entries {inquiry.disputed}, and has found {unequal}")
 
     def note_request(self, process: Observed, client: bytes, request: object, id: int) -> None:
         """Remember a request, and what was committed when it arrived."""

@@ -38,6 +38,7 @@ from zraft.storage.datadirectory import start_from
 from zraft.storage.wal import Storage
 from zraft.storage.writequeue import DiskNews, Saved
 from zraft.wire.codec import PEER_KINDS, REQUEST_KINDS, Codec
+from zraft.wire.comparison import Inquiry
 from zraft.wire.events import Event, Publisher
 from zraft.wire.requests import Batch, PastEvents, Reply
 from zraft.wire.scriptlease import PeerMessage
@@ -563,6 +564,8 @@ class CheckedNetwork:
         """Send a message to a node."""
         process = self._process
         process.checker.check_message(process, target, message)
+        if isinstance(message, Inquiry):
+            process.checker.check_findings(process, message)
         if self._encoded[0] is not message:
             self._encoded = message, process.codec.encode(message)
         return self._network.send(process.id, target, self._encoded[1])

@@ -83,6 +83,7 @@ CLOCK_FAULTS: Final = {
 }
 COMMAND_FAULTS: Final = {
     "transfer": "leadership is transferred on request",
+    "verify": "the states of all nodes are compared on request",
     "member_add": "a node is added",
     "member_replace": "a node replaces another",
     "member_demote": "a voter becomes a learner",

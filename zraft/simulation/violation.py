@@ -29,6 +29,7 @@ INVARIANTS: Final = {
     "I22": "damaged input is rejected, and nothing else raises an exception",
     "I23": "a leader script runs alone, under a committed lease of the term's leader, with a higher token than all before",
     "I24": "a leadership transfer ends by its deadline",
+    "I25": "nodes with equal states never report a difference",
     "L1": "after the last fault, a leader is elected in ten election timeouts, requests end, and nodes become equal",
     "L2": "a connected majority makes progress in twenty election timeouts, then changes its leader at most twice",
     "L3": "a leader whose disk stalls is replaced",

@@ -9,7 +9,8 @@ Reading order:
 2. `requests`: what clients can ask a node, and what it replies.
 3. `counters`: what a node counts about itself.
 4. `events`: what a node publishes, and the data of each kind of event.
-5. `scriptlease`: the log entries of the script lease, and the notices that prove its end.
+5. `scriptlease`: the log entries of the script lease, and the notices that prove its end. `comparison`: how nodes
+   compare their states.
 6. `sockets`: options of ZeroMQ sockets, binding, connecting, and sending without blocking.
 7. `poller`: waits for several sockets at once.
 8. `names` and `link`: the addresses of a host, and what moves on a connection.

@@ -20,7 +20,7 @@ import msgspec
 
 from zraft.errors import ProtocolError
 from zraft.raft import messages
-from zraft.wire import requests, scriptlease
+from zraft.wire import comparison, requests, scriptlease
 
 VERSION = 1
 FRAME_BYTES_MAX = 16 << 20
@@ -41,6 +41,8 @@ PEER_KINDS: dict[int, type[msgspec.Struct]] = {
     12: messages.InstallSnapshot,
     13: messages.InstallSnapshotResponse,
     14: scriptlease.Notice,
+    15: comparison.Inquiry,
+    16: comparison.Report,
 }
 """Messages between nodes, and from guards to nodes."""
 REQUEST_KINDS: dict[int, type[msgspec.Struct]] = {
@@ -59,6 +61,7 @@ REQUEST_KINDS: dict[int, type[msgspec.Struct]] = {
     44: requests.BackupRequest,
     45: requests.HooksPause,
     46: requests.CountersRequest,
+    47: requests.VerifyRequest,
 }
 REPLY_KINDS: dict[int, type[msgspec.Struct]] = {64: requests.Reply}
 

@@ -28,6 +28,8 @@ membership        index, term, voters, outgoing, learners, registered: a members
 transfer          target, done, why: the leader has told its successor to stand for election, or has given up;
                   leader, done, why: this node was told so by the leader
 data_lost         node: this node has come back without its data
+difference        what (found, ended), machine, text: this node differs from others in a state machine, or no longer does;
+                  standing, all its differences from here on, with the keys of `comparison.Difference`
 heartbeat         what (sent, received), peer, round: only with events.heartbeats
 rejected          socket, count, reason: dropped input, at a limited rate
 fault             lost_to, deaf_to: the nodes to and from which this node drops messages, for a test
@@ -49,7 +51,7 @@ from zraft.raft.types import NodeId
 
 KINDS = (
     *("role", "status", "entry", "log", "hook", "vote", "candidacy", "membership", "transfer", "data_lost"),
-    *("heartbeat", "rejected", "fault", "started", "stopping", "process"),
+    *("heartbeat", "rejected", "fault", "started", "stopping", "process", "difference"),
 )
 RECORDED = frozenset(KINDS) - {"status", "entry", "log", "rejected"}
 """Kinds in the event file. The others are frequent, or part of the log, or caused by unknown senders."""

@@ -11,6 +11,7 @@ from typing import Annotated, Any
 import msgspec
 
 from zraft.raft.types import Endpoints, EntryId, Index, Membership, NodeId, Term
+from zraft.wire.comparison import Difference
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
 BATCH_BYTES_MAX = 12 << 20
@@ -236,6 +237,19 @@ class CountersRequest(msgspec.Struct, frozen=True, array_like=True):
     id: int
 
 
+class VerifyRequest(msgspec.Struct, frozen=True, array_like=True):
+    """Asks for a comparison of the states of all members; the result is a `comparison.Verification` as a map.
+
+    The leader begins one, and refuses the request until it has ended. So the client repeats it.
+    """
+
+    id: int
+    after: Index
+    """The comparison must be at a later entry than this."""
+    within_ms: Index
+    """How long the leader may wait for the nodes."""
+
+
 # -- replies -----------------------------------------------------------------------------------------------------------
 
 
@@ -343,6 +357,8 @@ class Status(msgspec.Struct, frozen=True):
     """Where its gateway can be reached, according to its configuration."""
     mistaken_for: list[NodeId] = []
     """Nodes whose messages have arrived here lately, from other nodes."""
+    differences: list[Difference] | None = None
+    """The machines in which it differs from other nodes; None from a version before 0.4.0, which does not compare."""
 
 
 class Member(msgspec.Struct, frozen=True):
@@ -429,4 +445,5 @@ Request = (
     | BackupRequest
     | HooksPause
     | CountersRequest
+    | VerifyRequest
 )

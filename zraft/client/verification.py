@@ -1,0 +1,53 @@
+"""Has the nodes compare their whole states, for ``zraft verify``."""
+
+import time
+
+import msgspec
+
+from zraft.client.leader import find_leader
+from zraft.client.leaderrequest import LeaderClient, read_result
+from zraft.client.status import ask_all
+from zraft.client.topology import Topology
+from zraft.config import Config
+from zraft.errors import InvalidRequest, Unavailable
+from zraft.wire.comparison import Verification
+from zraft.wire.requests import Outcome, VerifyRequest
+
+ELECTION_S = 5.0
+"""How long to wait for a leader."""
+_LEADER_SHARE = 0.9
+"""The leader gets this part of the time, so that what it has by then still arrives."""
+
+
+def verify(config: Config, timeout_s: float) -> Verification:
+    """Compare the states of all members after one log entry, which comes after all that was acknowledged before the call.
+
+    Raises
+    ------
+    Unavailable
+        There is no leader, it does not answer in time, or its version cannot compare.
+    """
+    until = time.monotonic() + timeout_s
+    leader = find_leader(config, min(timeout_s, ELECTION_S))
+    if leader is None:
+        raise Unavailable("cannot compare: there is no leader; is a majority of the nodes up? zraft status")
+    config, answers = ask_all(config)
+    known = [status for status in answers.values() if status is not None]
+    older = [status.node for status in known if status.differences is None]
+    if leader.node in older:
+        raise Unavailable(f"cannot compare: the leader {leader.node} runs a version of zraft before 0.4; upgrade it")
+    after = max((status.commit_index for status in known), default=0)
+
+    def request(id: int) -> VerifyRequest:
+        return VerifyRequest(id, after, max(0, int((until - time.monotonic()) * _LEADER_SHARE * 1_000)))
+
+    able = {node.id: node.client for node in config.nodes if node.id not in older}
+    topology = msgspec.structs.replace(Topology.of(config), endpoints=able)
+    client = LeaderClient(topology, config.election.timeout_upper_ms / 1_000)
+    try:
+        reply = client.ask(request, until, changes=False)
+    finally:
+        client.close()
+    if reply.outcome != Outcome.DONE:
+        raise InvalidRequest(reply.message)
+    return read_result(reply, Verification)

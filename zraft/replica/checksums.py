@@ -1,0 +1,82 @@
+"""The checksums of the answers to the newest log entries that this process has applied."""
+
+import zlib
+from collections.abc import Iterator
+
+import msgspec
+
+from zraft.machines.state import Result
+from zraft.raft.types import Index
+from zraft.wire.requests import Answer
+
+KEPT_MAX = 1 << 16
+"""So many checksums are kept at least, and sent at most: over ten seconds of the busiest cluster, in 256 KiB."""
+SIZE = 4
+"""Bytes of one checksum."""
+_DONE = int(Answer.DONE)
+_NO_ANSWERS = bytes(SIZE)
+_encode = msgspec.msgpack.Encoder().encode
+
+
+def checksum_of(result: Result) -> bytes:
+    """Return the checksum of the answers to one batch.
+
+    Of a refusal it covers only that it is one. Its words may quote an exception, which versions of Python word differently.
+    """
+    answers = result.value if isinstance(result.value, list) else ()
+    results = [answer if answer[0] == _DONE else None for answer in answers]
+    return zlib.crc32(_encode(results), result.outcome).to_bytes(SIZE)
+
+
+class Checksums:
+    """One checksum for each entry from `first` to `last`.
+
+    Parameters
+    ----------
+    after
+        The entry after which the first one will come.
+    """
+
+    def __init__(self, after: Index) -> None:
+        self.first: Index = after + 1
+        self._sums = bytearray()
+        self._machines: list[str] = []
+        """The machine of each entry; empty if it has no commands."""
+
+    @property
+    def last(self) -> Index:
+        """The newest entry."""
+        return self.first + len(self._machines) - 1
+
+    def add(self, machine: str, result: Result) -> None:
+        """Add the next entry; `machine` is empty if it has no commands."""
+        self._sums += checksum_of(result) if machine else _NO_ANSWERS
+        self._machines.append(machine)
+        if len(self._machines) == 2 * KEPT_MAX:
+            del self._sums[: KEPT_MAX * SIZE], self._machines[:KEPT_MAX]
+            self.first += KEPT_MAX
+
+    def of(self, index: Index) -> bytes:
+        """Return the checksum of one entry; empty if it is not here."""
+        return self._between(index, index) if index >= self.first else b""
+
+    def after(self, index: Index) -> tuple[Index, bytes]:
+        """Return the newest checksums after an entry, and the entry with which they begin."""
+        first = max(index + 1, self.first, self.last + 1 - KEPT_MAX)
+        return first, self._between(first, self.last)
+
+    def mismatches(self, first: Index, others: bytes) -> Iterator[tuple[Index, str]]:
+        """Yield each entry, with its machine, for which another node has another checksum; these begin at `first`."""
+        begin, end = max(first, self.first), min(first + len(others) // SIZE - 1, self.last)
+        if begin > end:
+            return
+        theirs, ours = others[(begin - first) * SIZE : (end + 1 - first) * SIZE], self._between(begin, end)
+        if theirs == ours:
+            return
+        pairs = zip(memoryview(ours).cast("I"), memoryview(theirs).cast("I"), strict=True)
+        for index, (own, other) in enumerate(pairs, begin):
+            if own != other and (machine := self._machines[index - self.first]):
+                yield index, machine
+
+    def _between(self, first: Index, last: Index) -> bytes:
+        return bytes(self._sums[(first - self.first) * SIZE : (last + 1 - self.first) * SIZE])

@@ -1,0 +1,230 @@
+"""Finds out whether this node's state is that of the others, and draws the consequences if it is not.
+
+Raft makes the logs equal. The states are equal only if the machines are deterministic and correct. So they are compared:
+
+* **Answers**, all the time. A node keeps a checksum of the answers to each entry (`checksums`), and reports the new ones when
+  the leader asks. That finds a difference within seconds, if it shows in an answer.
+* **States**, on request. The leader appends an entry, at which each node makes a digest of the snapshot of each machine.
+
+The leader only collects and counts (`referee`). Each node decides for itself what a finding means for it. If it differs from a
+majority that agrees, it does not lead while another node can, and answers no reads of that machine. If no majority agrees, no
+node is known to be wrong, and all go on. A difference ends only when the state of the node is found to be that of a majority.
+It is recorded as an event, so that it outlasts a restart, and goes with the data directory.
+
+Nothing of this is part of the replicated state, so it needs no feature level. Older nodes are not asked.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from math import inf
+
+import msgspec
+
+from zraft.machines.kv.commands import CHANGES, LEASE_TIMES, MACHINE
+from zraft.machines.registry import DESCRIBERS
+from zraft.machines.state import Machines, Result
+from zraft.raft.core import Raft
+from zraft.raft.types import Entry, EntryKind, Index, NodeId
+from zraft.replica.checksums import Checksums
+from zraft.replica.environment import Digester
+from zraft.wire.comparison import STATE, Difference, Digests, Finding, Inquiry, Report, read_order
+
+_MACHINE_OF = {CHANGES: MACHINE, LEASE_TIMES: MACHINE}
+"""Watches and the times of leases have names of their own, but they are reads of the store."""
+
+
+class Comparison:
+    """One node's part in the comparisons.
+
+    Parameters
+    ----------
+    raft, machines
+        The Raft core of the node, and the replicated state.
+    digester
+        Makes digests outside the event loop.
+    known
+        The differences that an earlier process of this node has recorded.
+    log
+        Called with level and line.
+    on_change
+        Called with a difference of this node when it has begun or changed, and with one that has ended.
+    """
+
+    def __init__(
+        self,
+        raft: Raft,
+        machines: Machines,
+        digester: Digester,
+        *,
+        known: Iterable[Difference],
+        log: Callable[[str, str], None],
+        on_change: Callable[[Difference], None],
+    ) -> None:
+        self._raft = raft
+        self._machines = machines
+        self._digester = digester
+        self._log = log
+        self._on_change = on_change
+        self.checksums = Checksums(machines.index)
+        self.differences = {each.machine: each for each in known if machines.has(each.machine)}
+        """By machine: how this node differs."""
+        self._verified: dict[str, Index] = {}
+        self._is_fresh = True
+        """These two are as in `Report`."""
+        self._reported: Index = 0
+        """The last entry whose checksum was reported."""
+        self._compared: Index = 0
+        """The last one that a leader is done with."""
+        self._taken: dict[tuple[str, str], Finding] = {}
+        """The newest finding of each machine and kind. The leader repeats them, since messages may be lost."""
+        self._first_new_index = raft.log.last_index + 1
+        """Orders before this entry were meant for an earlier process."""
+        self._digests = Digests(0)
+        """The newest ones; empty while they are being made."""
+        self._digesting_until = inf
+        """When to give up the digests that are being made; infinite if none are."""
+        raft.differs = bool(self.refusal())
+        for difference in self.differences.values():
+            log("ERROR", f"{difference.text}; {difference.advice}")
+
+    # -- the state of this node ----------------------------------------------------------------------------------------
+
+    def applied(self, entry: Entry, result: Result, now: float) -> None:
+        """Note the answers to the entry that was just applied, or make the digests that it orders."""
+        self.checksums.add(self._machines.last_machine, result)
+        if entry.kind != EntryKind.TICK or entry.index < self._first_new_index:
+            return
+        order = read_order(entry.data)
+        if order is None or any(
+            each.data for each in self._raft.log.unapplied(EntryKind.TICK) if each.index > entry.index
+        ):
+            return  # A node that catches up has many old orders before it.
+        self._digests, self._digesting_until = Digests(entry.index), now + order.within_ms
+        self._digester.begin(entry.index, partial(self._machines.digests, order.machines))
+
+    def restored(self) -> None:
+        """Note that the state was replaced by a snapshot of the leader."""
+        self.checksums, self._is_fresh = Checksums(self._machines.index), True
+
+    def finish_digests(self, now: float) -> bool:
+        """Take the digests if they are ready, or give them up if it is too late; return whether either has happened."""
+        if self._digesting_until == inf:
+            return False
+        digests = self._digester.take()
+        if digests is None and now < self._digesting_until:
+            return False
+        self._digester.cancel()
+        self._digests = digests or Digests(self._digests.at, failure="did not finish in time")
+        self._digesting_until = inf
+        return True
+
+    def refusal(self, machine: str | None = None) -> str:
+        """Return why this node must not answer reads of a machine, or for None of all machines; empty if it may."""
+        wanted = None if machine is None else _MACHINE_OF.get(machine, machine)
+        found = (each for each in self.differences.values() if wanted in (None, each.machine))
+        outvoted = next((each for each in found if each.outvotes(self._raft.id)), None)
+        return "" if outvoted is None else f"differs from the majority in the machine {outvoted.machine}"
+
+    # -- the leader's questions ----------------------------------------------------------------------------------------
+
+    def answer(self, inquiry: Inquiry) -> Report:
+        """Take in what the leader has found, and return what it wants to know."""
+        for finding in inquiry.findings:
+            self._take(finding)
+        checksums = self.checksums
+        # The leader may speak of an earlier process, whose replay of the log can have had other answers.
+        self._compared = max(self._compared, min(inquiry.compared, self._reported))
+        self._reported, is_fresh, self._is_fresh = checksums.last, self._is_fresh, False
+        return Report(
+            inquiry.term,
+            *checksums.after(self._compared),
+            disputed={index: checksums.of(index) for index in inquiry.disputed if index <= checksums.last},
+            digests=self._digests_at(inquiry.digests_at),
+            differences=tuple(self.differences.values()),
+            verified=dict(self._verified),
+            is_fresh=is_fresh,
+        )
+
+    def _digests_at(self, index: Index) -> Digests | None:
+        if index == self._digests.at:
+            return self._digests if index and self._digesting_until == inf else None
+        has_passed = 0 < index <= self._machines.index
+        return Digests(index, failure="was starting or catching up; try again") if has_passed else None
+
+    def _take(self, finding: Finding) -> None:
+        """Let a finding count, if it is new and about the present state of this node."""
+        key, machine, me = (finding.machine, finding.seen_in), finding.machine, self._raft.id
+        if self._taken.get(key) == finding or finding.at <= self._verified.get(machine, 0):
+            return
+        if not self._own_value(finding) or finding.values.get(me) != self._own_value(finding):
+            return
+        self._taken[key] = finding
+        found = difference_of(finding)
+        if me in finding.majority:
+            self._agree(finding)
+            if found is not None:
+                self._log("WARNING", f"{found.text}; {found.advice}")
+        elif found is not None:
+            self._differ(found)
+
+    def _own_value(self, finding: Finding) -> bytes:
+        if finding.seen_in != STATE:
+            return self.checksums.of(finding.at)
+        return self._digests.machines.get(finding.machine, b"") if self._digests.at == finding.at else b""
+
+    def _agree(self, finding: Finding) -> None:
+        """End a difference if the whole state is right, or if the very answers that were in doubt have found a majority."""
+        known = self.differences.get(finding.machine)
+        if finding.seen_in == STATE:
+            self._verified[finding.machine] = finding.at
+        if known is None or known.at > finding.at:
+            return
+        if finding.seen_in == STATE or (known.seen_in, known.at) == (finding.seen_in, finding.at):
+            del self.differences[finding.machine]
+            self._log("INFO", f"agrees with the majority again in the machine {finding.machine}, at entry {finding.at}")
+            self._changed(known)
+
+    def _differ(self, found: Difference) -> None:
+        """Record a difference. Of one that is known already, the entries stay: later ones say less about its cause."""
+        known = self.differences.get(found.machine)
+        if known is not None:
+            if known.majority and not found.majority:
+                return
+            found = msgspec.structs.replace(found, seen_in=known.seen_in, after=known.after, at=known.at)
+        if found != known:
+            self.differences[found.machine] = found
+            self._log("ERROR", f"{found.text}; {found.advice}")
+            self._changed(found)
+
+    def _changed(self, difference: Difference) -> None:
+        self._raft.differs = bool(self.refusal())
+        self._on_change(difference)
+
+
+def groups_of(values: Mapping[NodeId, bytes]) -> list[tuple[NodeId, ...]]:
+    """Return the nodes in groups with equal values, the largest first."""
+    groups = {tuple(sorted(node for node in values if values[node] == value)) for value in values.values()}
+    return sorted(groups, key=lambda group: (-len(group), group))
+
+
+def difference_of(finding: Finding) -> Difference | None:
+    """Return the difference that a finding shows; None if all of its nodes agree."""
+    groups = groups_of(finding.values)
+    if len(groups) < 2:  # noqa: PLR2004
+        return None
+    if finding.majority:
+        nodes = sorted(finding.values.keys() - {*finding.majority})
+        cure = ", then ".join(f"zraft member replace {node}" for node in nodes)
+    else:
+        cure = "choose the node whose state is to stay: zraft snapshot save --node NODE, then zraft snapshot restore"
+    if finding.machine not in DESCRIBERS:
+        cure = f"make its class deterministic and equal on all nodes (zraft help state-machines); then {cure}"
+    return Difference(
+        finding.machine,
+        finding.seen_in,
+        finding.after,
+        finding.at,
+        tuple(groups),
+        finding.majority,
+        cure,
+    )

@@ -1,0 +1,224 @@
+"""The leader's part in the comparison of states: asks all nodes, finds the majority, and tells them; see `comparison`.
+
+The leader holds the checksums of each node against its own. Where two differ, that entry is disputed, and all nodes are asked
+for theirs. The leader may be the one that is wrong: it counts as one node, and gets each inquiry as the others do.
+
+Everything here belongs to one term. A node keeps its checksums until a leader is done with them, so the next one goes on.
+"""
+
+from collections.abc import Collection, Mapping
+
+import msgspec
+
+from zraft.raft import quorum
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.raft.types import EntryKind, Index, NodeId
+from zraft.replica.checksums import SIZE
+from zraft.replica.comparison import Comparison, difference_of, groups_of
+from zraft.replica.environment import Network
+from zraft.wire.comparison import ANSWERS, STATE, DigestOrder, Digests, Finding, Inquiry, Report, Verification
+
+EVERY_MS = 1_000.0
+"""How often the nodes are asked, and how long a dispute waits for all of them."""
+SILENCE_MS = 5_000.0
+"""How long a comparison of states waits for a member that does not answer: it may be about to start again."""
+RECHECK_MS = 600_000
+"""How long one may take that the leader has begun by itself."""
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class _Dispute(msgspec.Struct):
+    """An entry at which the answers of a machine differ."""
+
+    at: Index
+    due: float
+    """When to count without the nodes that have not told theirs."""
+    values: dict[NodeId, bytes] = {}
+    """Empty for a node that does not know."""
+
+
+class _Poll(msgspec.Struct):
+    """A comparison of states in progress."""
+
+    at: Index
+    order: DigestOrder
+    began: float
+    digests: dict[NodeId, Digests] = {}
+
+
+class Referee:
+    """The comparisons of one leader in one term.
+
+    Parameters
+    ----------
+    raft, leader
+        The Raft core of the node, and its role.
+    own
+        This node's part in the comparisons.
+    network
+        Sends the inquiries.
+    """
+
+    def __init__(self, raft: Raft, leader: Leader, own: Comparison, network: Network) -> None:
+        self._raft = raft
+        self.leader = leader
+        self._own = own
+        self._network = network
+        self._reports: dict[NodeId, Report] = {}
+        """The newest of each node."""
+        self._compared: dict[NodeId, Index] = {}
+        self._disputes: dict[str, _Dispute] = {}
+        """By machine."""
+        self._findings: dict[tuple[str, str], Finding] = {}
+        """The newest of each machine and kind."""
+        self._poll: _Poll | None = None
+        self._recheck: set[str] = set()
+        """Machines whose difference may have ended, or found a majority, because a node has started again."""
+        self._ask_at = 0.0
+
+    # -- input ---------------------------------------------------------------------------------------------------------
+
+    def take(self, node: NodeId, report: Report, now: float) -> None:
+        """Handle the report of a node."""
+        self._reports[node] = report
+        if report.is_fresh:
+            self._recheck |= {each.machine for known in self._reports.values() for each in known.differences}
+        for dispute in self._disputes.values():
+            if dispute.at in report.disputed:
+                dispute.values[node] = report.disputed[dispute.at]
+        if self._poll is not None and report.digests is not None and report.digests.at == self._poll.at:
+            self._poll.digests[node] = report.digests
+        self._compared[node] = self._compare(node, report, now)
+
+    def _compare(self, node: NodeId, report: Report, now: float) -> Index:
+        """Dispute the first unexplained mismatch of each machine; return up to which entry nothing is left to do."""
+        checksums = self._own.checksums
+        compared = min(report.first + len(report.checksums) // SIZE - 1, checksums.last)
+        both = [self._reports[name] for name in (node, self._raft.id) if name in self._reports]
+        explained = {each.machine for known in both for each in known.differences}
+        for index, machine in checksums.mismatches(report.first, report.checksums):
+            if machine in explained or any(index <= known.verified.get(machine, 0) for known in both):
+                continue
+            explained.add(machine)
+            compared = min(compared, index - 1)
+            if machine not in self._disputes:
+                self._disputes[machine], self._ask_at = _Dispute(index, now + EVERY_MS), now
+        return compared
+
+    def compare_states(self, order: DigestOrder, now: float) -> str:
+        """Begin to compare states, unless that is in progress; return what it waits for."""
+        if self._poll is None:
+            id = self._raft.propose(EntryKind.TICK, _encode(order), now)
+            if id is None:
+                return "accepts no entries at the moment"
+            self._poll, self._ask_at = _Poll(id.index, order, now), now
+        return f"waits for the digests of {' '.join(self._awaited(self._poll, now))}"
+
+    # -- one turn ------------------------------------------------------------------------------------------------------
+
+    def turn(self, now: float) -> Verification | None:
+        """Count what is complete, and ask the nodes if that is due; return the result if all states have just been compared."""
+        for machine, dispute in list(self._disputes.items()):
+            self._decide(machine, dispute, now)
+        poll, verification = self._poll, None
+        if poll is not None and (not self._awaited(poll, now) or now >= poll.began + poll.order.within_ms):
+            self._poll, self._ask_at = None, now
+            found = self._conclude(poll)
+            verification = None if poll.order.machines else found
+        if self._recheck and self._poll is None:
+            self.compare_states(DigestOrder(RECHECK_MS, tuple(sorted(self._recheck))), now)
+            self._recheck = self._recheck if self._poll is None else set()
+        if now >= self._ask_at:
+            self._ask(now)
+        return verification
+
+    def ask_soon(self) -> None:
+        """Ask all nodes in this turn."""
+        self._ask_at = 0.0
+
+    def _ask(self, now: float) -> None:
+        self._ask_at = now + EVERY_MS
+        members = self._raft.memberships.current.members
+        self._reports = {node: report for node, report in self._reports.items() if node in members}
+        disputed = tuple(dispute.at for dispute in self._disputes.values())
+        wanted = (disputed, 0 if self._poll is None else self._poll.at, tuple(self._findings.values()))
+        for node in [*filter(self._understands, self._raft.peers), self._raft.id]:
+            inquiry = Inquiry(self._raft.term, self._compared.get(node, 0), *wanted)
+            if node == self._raft.id:
+                self.take(node, self._own.answer(inquiry), now)
+            else:
+                self._network.send(node, inquiry)
+
+    def _understands(self, peer: NodeId) -> bool:
+        return self.leader.progress[peer].compares
+
+    def _is_there(self, node: NodeId) -> bool:
+        return node == self._raft.id or (self._understands(node) and self.leader.reconfiguration.answers(node))
+
+    # -- counting ------------------------------------------------------------------------------------------------------
+
+    def _decide(self, machine: str, dispute: _Dispute, now: float) -> None:
+        """Count the answers to a disputed entry. Without a majority, it stays open for the nodes that are missing."""
+        missing = [node for node in self._raft.memberships.current.members if node not in dispute.values]
+        if now < dispute.due and any(map(self._is_there, missing)):
+            return
+        values = {node: value for node, value in dispute.values.items() if value}
+        # Two nodes that have parted earlier may give the same answer by chance. That must not outvote a third.
+        parted = [
+            node
+            for node, report in self._reports.items()
+            if any(each.machine == machine and each.at < dispute.at for each in report.differences)
+        ]
+        finding = Finding(machine, ANSWERS, dispute.at - 1, dispute.at, values, self._majority(values, parted))
+        if self._findings.get((machine, ANSWERS)) != finding:
+            self._findings[machine, ANSWERS], self._ask_at = finding, now
+        is_void = machine not in self._own.differences and now >= dispute.due + EVERY_MS  # As after equal digests.
+        if finding.majority or not missing or is_void:
+            del self._disputes[machine]
+
+    def _majority(self, values: Mapping[NodeId, bytes], without: Collection[NodeId] = ()) -> tuple[NodeId, ...]:
+        """Return the nodes that agree and are a quorum; empty if there are none."""
+        for group in groups_of(values):
+            votes = {node: True for node in group if node not in without}
+            if quorum.tally(votes, self._raft.memberships.current) is quorum.Tally.WON:
+                return group
+        return ()
+
+    def _awaited(self, poll: _Poll, now: float) -> list[NodeId]:
+        """Return the members whose digests may still come."""
+        missing = [node for node in self._raft.memberships.current.members if node not in poll.digests]
+        is_early = now < poll.began + SILENCE_MS
+        return [node for node in missing if self._is_there(node) or (is_early and not self._is_old(node))]
+
+    def _is_old(self, node: NodeId) -> bool:
+        progress = self.leader.progress.get(node)
+        return progress is not None and progress.feature_level is not None and not progress.compares
+
+    def _conclude(self, poll: _Poll) -> Verification:
+        members = self._raft.memberships.current.members
+        known = {node: poll.digests[node].machines for node in members if node in poll.digests}
+        findings = []
+        for machine in sorted({machine for digests in known.values() for machine in digests}):
+            values = {node: digests[machine] for node, digests in known.items() if machine in digests}
+            after = min(self._reports[node].verified.get(machine, 0) if node in self._reports else 0 for node in values)
+            findings.append(Finding(machine, STATE, after, poll.at, values, self._majority(values)))
+            self._findings[machine, STATE] = findings[-1]
+        reasons = {node: self._why_missing(node, poll, [each.machine for each in findings]) for node in members}
+        return Verification(
+            poll.at,
+            members,
+            {each.machine: {node: value.hex() for node, value in each.values.items()} for each in findings},
+            tuple(difference for each in findings if (difference := difference_of(each)) is not None),
+            {node: reason for node, reason in reasons.items() if reason},
+        )
+
+    def _why_missing(self, node: NodeId, poll: _Poll, machines: list[str]) -> str:
+        """Return why a node has not given a digest of each of these machines; empty if it has."""
+        digests = poll.digests.get(node)
+        if digests is not None:
+            lacking = [machine for machine in machines if machine not in digests.machines]
+            return digests.failure or (f"has no machine {', '.join(lacking)}" if lacking else "")
+        if self._is_old(node):
+            return "runs a version of zraft before 0.4"
+        return "did not finish in time" if self._is_there(node) else "does not answer the leader"

@@ -1,0 +1,80 @@
+"""Connects the comparison of states with the node's messages, requests and roles; `comparison` has the method."""
+
+import msgspec
+
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.raft.types import NodeId
+from zraft.replica.comparison import Comparison
+from zraft.replica.environment import Network
+from zraft.replica.referee import Referee
+from zraft.wire.comparison import DigestOrder, Inquiry, Report, Verification
+from zraft.wire.requests import Outcome, Reply, VerifyRequest
+
+
+class Verifier:
+    """Answers the leader's inquiries as a follower, has a `Referee` as the leader, and answers ``zraft verify``.
+
+    Parameters
+    ----------
+    raft
+        The Raft core of the node.
+    own
+        This node's part in the comparisons.
+    network
+        Sends messages and replies.
+    """
+
+    def __init__(self, raft: Raft, own: Comparison, network: Network) -> None:
+        self._raft = raft
+        self._own = own
+        self._network = network
+        self._referee: Referee | None = None
+        self._inquiry: tuple[NodeId, Inquiry] | None = None
+        """The newest one, and its sender."""
+        self._newest: Verification | None = None
+        """It outlasts the term: a leader that turns out to differ has lost its role when the client asks again."""
+
+    def receive(self, source: NodeId, message: Inquiry | Report, now: float) -> None:
+        """Handle a message of a peer."""
+        if isinstance(message, Inquiry):
+            self._inquiry = source, message
+            self._report()
+        elif message.term == self._raft.term and (referee := self._present_referee()) is not None:
+            referee.take(source, message, now)
+
+    def request(self, client: bytes, request: VerifyRequest, now: float) -> None:
+        """Answer with a comparison that is new enough, or have the client ask again."""
+        if self._newest is not None and self._newest.index > request.after:
+            reply = Reply(request.id, Outcome.DONE, msgspec.to_builtins(self._newest), self._raft.leader)
+        else:
+            referee = self._present_referee()
+            why = "does not lead" if referee is None else referee.compare_states(DigestOrder(request.within_ms), now)
+            reply = Reply(request.id, Outcome.REFUSED, None, self._raft.leader_hint, why)
+        self._network.reply(client, reply)
+
+    def turn(self, now: float) -> None:
+        """Do what is due. It needs no deadline of its own: heartbeats cause turns on all nodes."""
+        referee = self._present_referee()
+        has_digests = self._own.finish_digests(now)
+        if referee is None and has_digests:
+            self._report()
+        if referee is not None:
+            if has_digests:
+                referee.ask_soon()
+            self._newest = referee.turn(now) or self._newest
+
+    def _present_referee(self) -> Referee | None:
+        role = self._raft.role
+        if not isinstance(role, Leader):
+            self._referee = None
+        elif self._referee is None or self._referee.leader is not role:
+            self._referee = Referee(self._raft, role, self._own, self._network)
+        return self._referee
+
+    def _report(self) -> None:
+        """Answer the newest inquiry, if it is of the present term, and that term is on disk as for any other message."""
+        if self._inquiry is not None:
+            leader, inquiry = self._inquiry
+            if inquiry.term == self._raft.term == self._raft.durable.term:
+                self._network.send(leader, self._own.answer(inquiry))
