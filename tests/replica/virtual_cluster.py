@@ -28,6 +28,7 @@ from zraft.replica.replica import Replica
 from zraft.storage.datadirectory import start_from
 from zraft.storage.wal import Storage
 from zraft.wire.codec import PEER_KINDS, REPLY_KINDS, REQUEST_KINDS, Codec
+from zraft.wire.comparison import Difference
 from zraft.wire.events import Event, Publisher
 from zraft.wire.requests import Batch, Commands, OpenSession, Outcome, Queries, Reply, Status
 
@@ -75,6 +76,8 @@ class VirtualNode:
         self.events: list[Event] = []
         self.lines: list[tuple[str, str]] = []
         """Its log: level and line."""
+        self.differences: list[Difference] = []
+        """What its data directory says of them, as the event file does."""
 
     def start(self) -> None:
         self.boot_id += 1
@@ -107,6 +110,7 @@ class VirtualNode:
             host=self,
             log=lambda level, line: self.lines.append((level, line)),
             snapshot_bytes=cluster.snapshot_bytes,
+            differences=self.differences,
         )
         self.up = True
         self.replica.turn()
@@ -145,11 +149,12 @@ class VirtualNode:
         """Kill the node, as by SIGKILL. Unwritten data is lost."""
         self.up = False
         self.fs = self.fs.after_kill()
+        self.differences = list(self.replica.comparison.differences.values())
 
     def wipe(self) -> None:
         """Delete the data directory, as if the disk was replaced."""
         assert not self.up
-        self.fs = CrashFS()
+        self.fs, self.differences = CrashFS(), []
 
     @property
     def role(self) -> Role:

@@ -47,8 +47,8 @@ class Reading(NamedTuple):
     """None if it does not answer."""
     counters: Counters | None
     """None also if its version does not count."""
-    differences: Sequence[Difference] = ()
-    """Those of the whole cluster: the leader, for which many gateways speak, is seldom the node that differs."""
+    differences: Sequence[Difference] | None = None
+    """Those of the whole cluster, since a gateway may speak for the leader alone; None if no node answers."""
 
 
 Key = TypeVar("Key", bound=tuple[str, ...])
@@ -139,7 +139,8 @@ class _Collected(Collector):
             yield from _from_status(status)
         if counters is not None:
             yield from _from_counters(counters)
-        yield from _from_differences(differences)
+        if differences is not None:
+            yield from _from_differences(differences)
 
 
 def _from_differences(differences: Sequence[Difference]) -> Iterator[Metric]:
@@ -257,11 +258,12 @@ async def read(backend: Backend) -> Reading:
     return own._replace(differences=found)
 
 
-async def _read_differences(backend: Backend) -> Sequence[Difference]:
+async def _read_differences(backend: Backend) -> Sequence[Difference] | None:
     try:
-        return known_differences((await backend.statuses()).values())
+        statuses = (await backend.statuses()).values()
     except Unavailable:
-        return ()
+        return None
+    return known_differences(statuses) if any(statuses) else None
 
 
 async def _read_own(backend: Backend) -> Reading:

@@ -38,7 +38,7 @@ INVARIANTS: Final = {
     "C2": "the operations on each key are linearizable",
     "C3": "each acknowledged append is in its list once, and no failed one is",
     "C4": "a watch shows each change of its keys once and in order",
-    "C5": "a lock has one holder at a time, and its tokens rise",
+    "C5": "a lock has one holder at a time, its tokens rise, and a holder learns that its key has gone",
 }
 """What each invariant says, by number."""
 
