@@ -3,6 +3,8 @@
 One thread keeps all leases of a client alive. It counts their time from when it has *sent* the last keep-alive that was
 confirmed, and allows for a clock that is wrong by a tenth. The cluster counts from later. So a program learns that a lease
 is lost before anything is removed.
+
+`Renewals` decides, and uses no thread, socket or clock. `LeaseKeeper` drives it with that thread, and the simulator in virtual time.
 """
 
 import secrets
@@ -10,7 +12,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from types import TracebackType
-from typing import NamedTuple, Self
+from typing import NamedTuple, Protocol, Self
 
 from zraft.client.session import Caller
 from zraft.client.transactions import number_of
@@ -26,6 +28,22 @@ AGAIN_MS = 200.0
 CLOCK_DRIFT_MAX = 0.1
 """How wrong the rate of a clock may be, as in `hooks.clock_drift_max`."""
 _encode = commands.encode
+
+
+class Keeper(Protocol):
+    """What a `Lease` needs of the driver of its `Renewals`."""
+
+    def is_known(self, lease: "Lease") -> bool:
+        """Return whether a lease may still exist, as far as this program knows."""
+
+    def revoke(self, lease: "Lease") -> None:
+        """End a lease."""
+
+    def report_loss_to(self, lease: "Lease", lost: threading.Event) -> None:
+        """Have an event stand for the loss of a lease."""
+
+    def lose(self, lease: "Lease") -> None:
+        """Give up a lease without revoking it."""
 
 
 class Lease:
@@ -44,7 +62,7 @@ class Lease:
         Called by another thread after each keep-alive; it must be short.
     """
 
-    def __init__(self, keeper: "LeaseKeeper", number: int, ttl_s: int, sent_ms: float) -> None:
+    def __init__(self, keeper: Keeper, number: int, ttl_s: int, sent_ms: float) -> None:
         self._keeper = keeper
         self.number = number
         self.ttl_s = ttl_s
@@ -96,6 +114,92 @@ class Lease:
         self.revoke()
 
 
+class Renewals:
+    """The leases that one client keeps alive: when each is renewed, and when it counts as lost.
+
+    One keep-alive is under way at a time. Times are in milliseconds, on the clock of the caller.
+    """
+
+    def __init__(self) -> None:
+        self._leases: dict[Lease, None] = {}
+        """In the order in which they were granted."""
+        self._asked: tuple[list[Lease], float] | None = None
+        """The leases of the keep-alive under way, and when it was sent."""
+
+    def add(self, lease: Lease) -> None:
+        """Keep a lease alive from now on."""
+        self._leases[lease] = None
+
+    def expire(self, now: float) -> None:
+        """Count the leases as lost that may have run out."""
+        for lease in [lease for lease in self._leases if lease.valid_until_ms <= now]:
+            self._lose(lease)
+
+    def due(self, now: float) -> KeepAlive | None:
+        """Return the keep-alive to send now, if any. Leases that do not fit into it come after its answer."""
+        due = [lease for lease in self._leases if lease.renew_ms <= now][: commands.CHANGES_MAX]
+        if not due or self._asked is not None:
+            return None
+        self._asked = due, now
+        return KeepAlive([lease.number for lease in due])
+
+    def wakes_at(self) -> float | None:
+        """Return when to call `expire` and `due` next, unless an answer comes before; None if there is no lease."""
+        times = [each.valid_until_ms for each in self._leases]
+        times += [each.renew_ms for each in self._leases if self._asked is None]
+        return min(times, default=None)
+
+    def answered(self, left_ms: list[int] | None, now: float) -> None:
+        """Take in the answer to the keep-alive under way: how long each lease lasts, or None if it has failed."""
+        assert self._asked is not None, "no keep-alive is under way"
+        (leases, sent_ms), self._asked = self._asked, None
+        if left_ms is None:
+            for lease in leases:
+                lease.renew_ms = now + AGAIN_MS
+            return
+        for lease, left in zip(leases, left_ms, strict=True):
+            if left < 0:
+                self._lose(lease)
+            else:
+                lease.renewed(sent_ms)
+
+    def is_known(self, lease: Lease) -> bool:
+        """Return whether a lease may still exist, as far as this program knows."""
+        return lease in self._leases or lease.was_given_up
+
+    def report_loss_to(self, lease: Lease, lost: threading.Event) -> None:
+        """Have an event stand for the loss of a lease."""
+        if lease.lost.is_set():
+            lost.set()
+        lease.lost = lost
+
+    def lose(self, lease: Lease) -> None:
+        """Give up a lease without revoking it."""
+        if lease in self._leases:
+            lease.was_given_up = True
+            self._lose(lease)
+
+    def remove(self, lease: Lease) -> bool:
+        """Stop keeping a lease alive; return whether the cluster must be told to end it."""
+        is_known = self.is_known(lease)
+        lease.was_given_up = False
+        self._leases.pop(lease, None)
+        lease.lost.set()
+        return is_known
+
+    def clear(self) -> None:
+        """Stop keeping all leases alive."""
+        for lease in self._leases:
+            lease.lost.set()
+        self._leases.clear()
+
+    def _lose(self, lease: Lease) -> None:
+        self._leases.pop(lease, None)
+        lease.lost.set()
+        if lease.on_renewal is not None:
+            lease.on_renewal()
+
+
 class LeaseView(NamedTuple):
     """What the cluster knows of a lease."""
 
@@ -118,10 +222,8 @@ class LeaseKeeper:
 
     def __init__(self, client: Caller) -> None:
         self._client = client
-        self._leases: set[Lease] = set()
+        self._renewals = Renewals()
         self._changed = threading.Condition()
-        self._asked: Future[list[int]] | None = None
-        """The keep-alive under way."""
         self._thread: threading.Thread | None = None
         self._is_closed = False
 
@@ -162,7 +264,7 @@ class LeaseKeeper:
         number, seconds = self.create(ttl_s)
         lease = Lease(self, number, seconds, sent_ms)
         with self._changed:
-            self._leases.add(lease)
+            self._renewals.add(lease)
             if self._thread is None:
                 self._thread = threading.Thread(target=self._run, name="zraft-leases", daemon=True)
                 self._thread.start()
@@ -171,15 +273,12 @@ class LeaseKeeper:
 
     def is_known(self, lease: Lease) -> bool:
         """Return whether a lease may still exist, as far as this program knows."""
-        return lease in self._leases or lease.was_given_up
+        return self._renewals.is_known(lease)
 
     def revoke(self, lease: Lease) -> None:
         """End a lease."""
         with self._changed:
-            is_known = self.is_known(lease)
-            lease.was_given_up = False
-            self._leases.discard(lease)
-            lease.lost.set()
+            is_known = self._renewals.remove(lease)
         if is_known:
             try:
                 self.end(lease.number)
@@ -189,66 +288,41 @@ class LeaseKeeper:
     def report_loss_to(self, lease: Lease, lost: threading.Event) -> None:
         """Have an event stand for the loss of a lease."""
         with self._changed:
-            if lease.lost.is_set():
-                lost.set()
-            lease.lost = lost
+            self._renewals.report_loss_to(lease, lost)
 
     def lose(self, lease: Lease) -> None:
         """Give up a lease without revoking it."""
         with self._changed:
-            if lease in self._leases:
-                lease.was_given_up = True
-                self._lose(lease)
+            self._renewals.lose(lease)
 
     def close(self) -> None:
         """Stop keeping leases alive. They run out."""
         with self._changed:
             self._is_closed = True
-            for lease in self._leases:
-                lease.lost.set()
-            self._leases.clear()
+            self._renewals.clear()
             self._changed.notify()
 
     def _run(self) -> None:
         with self._changed:
             while not self._is_closed:
                 now = boot_ms()
-                for lease in [lease for lease in self._leases if lease.valid_until_ms <= now]:
-                    self._lose(lease)
-                due = [lease for lease in self._leases if lease.renew_ms <= now]
-                if due and self._asked is None:
-                    self._ask(due, now)
-                times = [each.valid_until_ms for each in self._leases]
-                times += [each.renew_ms for each in self._leases if self._asked is None]
-                self._changed.wait(max(0.0, min(times) - boot_ms()) / 1_000 if times else None)
+                self._renewals.expire(now)
+                if (question := self._renewals.due(now)) is not None and not self._ask(question):
+                    return
+                at = self._renewals.wakes_at()
+                self._changed.wait(None if at is None else max(0.0, at - boot_ms()) / 1_000)
 
-    def _ask(self, due: list[Lease], now: float) -> None:
-        """Keep leases alive; the others of more than fit into a query come after its answer."""
-        due = due[: commands.CHANGES_MAX]
-        question = _encode(KeepAlive([lease.number for lease in due]))
+    def _ask(self, question: KeepAlive) -> bool:
+        """Send a keep-alive; return False if the client was closed."""
         try:
-            asked = self._client.submit_query(LEASE_TIMES, question, commands.decode_times)
-        except ZraftError:  # The client was closed.
-            self._is_closed = True
-            return
-        self._asked = asked
-        asked.add_done_callback(lambda future: self._answered(future, due, now))
+            asked = self._client.submit_query(LEASE_TIMES, _encode(question), commands.decode_times)
+        except ZraftError:
+            return False
+        asked.add_done_callback(self._answered)
+        return True
 
-    def _answered(self, future: "Future[list[int]]", due: list[Lease], sent_ms: float) -> None:
+    def _answered(self, future: "Future[list[int]]") -> None:
         with self._changed:
-            self._asked = None
             failed = future.cancelled() or future.exception() is not None
-            for lease, left_ms in zip(due, [0] * len(due) if failed else future.result(), strict=True):
-                if failed:
-                    lease.renew_ms = boot_ms() + AGAIN_MS
-                elif left_ms < 0:
-                    self._lose(lease)
-                else:
-                    lease.renewed(sent_ms)
+            self._renewals.answered(None if failed else future.result(), boot_ms())
             self._changed.notify()
-
-    def _lose(self, lease: Lease) -> None:
-        self._leases.discard(lease)
-        lease.lost.set()
-        if lease.on_renewal is not None:
-            lease.on_renewal()
