@@ -6,12 +6,15 @@ out as etcd's clients do: the name, a slash, and the lease in hexadecimal.
 
 The revision in which a program's key was created is its token. It rises with each turn. Send it along with everything that
 the lock protects, and refuse lower ones there: then a program that has lost its lock without noticing can do no harm.
+
+`Place` decides, and uses no thread, socket or clock. `Turn` drives it with calls that wait, and the simulator in virtual time.
 """
 
 import threading
 import time
+from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from math import inf
 from types import TracebackType
@@ -19,11 +22,11 @@ from typing import Protocol, Self
 
 from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease
-from zraft.client.transactions import Compare, Get, Put, end_of_prefix, raw
+from zraft.client.transactions import Compare, Get, Nested, Put, end_of_prefix, raw
 from zraft.client.watches import Watch
 from zraft.errors import Compacted, InvalidRequest, Unavailable, ZraftError
 from zraft.linux import boot_ms
-from zraft.machines.kv.commands import Field, KeyValue, Range, Read
+from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, TransactionResult
 
 LOOK_S = 0.5
 """How often a program that waits looks at the line itself. The node that tells it of changes may be out of touch."""
@@ -40,8 +43,11 @@ class Member(Protocol):
         """Return a lease that is kept alive."""
 
 
-class Turn:
-    """A place in the line for `name`, and the turn that comes of it.
+class Place(ABC):
+    """A place in the line for `name`: what to ask the store, and what its answers mean.
+
+    A driver sends `joining`, and then `looking` until `has_turn`. Between two looks it waits for `watch_before`, and for `LOOK_S`
+    at most. From then on, the lease counts as lost as soon as the key has gone.
 
     Attributes
     ----------
@@ -49,22 +55,138 @@ class Turn:
         The fencing token: higher than that of every earlier turn.
     """
 
-    def __init__(self, kv: KeyValueClient, name: str | bytes, lease: Lease, value: bytes = b"") -> None:
-        self._kv = kv
+    def __init__(self, name: str | bytes, lease: Lease) -> None:
         self.lease = lease
         self.line = raw(name) + b"/"
         self.key = self.line + b"%x" % lease.number
-        absent = Compare(self.key, "create_revision", "=", 0)
-        joined = kv.transaction(when=[absent], then=[Put(self.key, value, lease)], otherwise=[Get(self.key)])
-        self.token = joined.revision
-        if not joined.succeeded:  # This program has joined already, with the same lease.
-            (known,) = joined.results
-            assert isinstance(known, Read), "a transaction answers each operation in turn"
-            self.token = known.found.entries[0].create_revision
+        self.token = 0
         self.behind = b""
         """The key that was before this one last."""
+        self._looked_at = 0
+        """The revision at which it was."""
         self._own: Watch | None = None
         """The changes of this program's key, once it has its turn."""
+
+    def joining(self, value: bytes) -> Nested:
+        """Return the transaction that joins the line."""
+        absent = Compare(self.key, "create_revision", "=", 0)
+        return Nested(when=[absent], then=[Put(self.key, value, self.lease)], otherwise=[Get(self.key)])
+
+    def joined(self, result: TransactionResult) -> None:
+        """Take the token from the result of `joining`."""
+        self.token = result.revision
+        if not result.succeeded:  # This program has joined already, with the same lease.
+            (known,) = result.results
+            assert isinstance(known, Read), "a transaction answers each operation in turn"
+            self.token = known.found.entries[0].create_revision
+
+    def looking(self) -> Range:
+        """Return the query for this program's key and the one before it."""
+        end = end_of_prefix(self.line)
+        return Range(
+            self.line, end, limit=2, order=Field.CREATED, descending=True, keys_only=True, created=(0, self.token)
+        )
+
+    def has_turn(self, found: Found, now_ms: float) -> bool:
+        """Return whether the answer to `looking` gives this program its turn; if so, begin to watch its key.
+
+        Raises
+        ------
+        Unavailable
+            The lease was lost while waiting, or the key was deleted.
+        """
+        own, *before = [entry.key for entry in found.entries] or [b""]
+        if own != self.key or self.lease.lost.is_set() or self.lease.valid_until_ms <= now_ms:
+            raise Unavailable("the place in the line was lost: no node answered for too long, or its key was deleted")
+        if not before:
+            self._watch_own_key(found.revision + 1)
+            return True
+        (self.behind,), self._looked_at = before, found.revision
+        return False
+
+    def watch_before(self, wake: Callable[[], None]) -> Watch:
+        """Watch the key before this one, and call `wake` when it may have gone; the caller closes the watch."""
+        changes = self._watch(self.behind, self._looked_at + 1)
+
+        def look() -> None:
+            if changes.is_closed:  # By a compaction, or with its client.
+                wake()
+                return
+            with suppress(Compacted):  # If that happens just now, this is called again.
+                if _shows_removal(changes):
+                    wake()
+
+        changes.on_change = look
+        look()  # Something may have come before.
+        return changes
+
+    def end(self) -> None:
+        """Leave the line, so that the next one has its turn."""
+        if self._own is not None:
+            self._own.on_change = None
+            self._own.close()
+        if self.lease.is_to_be_revoked:
+            self._submit_delete(self.key)  # Revoking does not remove it if it was put again without the lease.
+        self.lease.revoke()
+
+    def _watch_own_key(self, revision: int) -> None:
+        """Count the lease as lost as soon as another program deletes the key, since the next turn then begins."""
+        self._own = self._watch(self.key, revision)
+        self._own.on_change = self._look_at_own_key
+        self.lease.turn = self  # So that the watch lasts as long as the lease, also if the program forgets its lock.
+        self._look_at_own_key()  # Something may have come before.
+
+    def _look_at_own_key(self) -> None:
+        assert self._own is not None, "it is watched"
+        try:
+            if _shows_removal(self._own):
+                self.lease.lose()
+        except Compacted:  # This program was out of touch.
+            self._submit_read(Range(self.key, keys_only=True), self._found_own_key)
+
+    def _found_own_key(self, found: Found | None) -> None:
+        """Watch the key again if it is still there. If no node can tell, the lease counts as lost."""
+        if found is not None and [entry.create_revision for entry in found.entries] == [self.token]:
+            self._watch_own_key(found.revision + 1)
+        else:
+            self.lease.lose()
+
+    # -- what a driver adds ------------------------------------------------------------------------------------------------
+
+    @abstractmethod
+    def _watch(self, key: bytes, revision: int) -> Watch:
+        """Return the changes of a key from a revision on."""
+
+    @abstractmethod
+    def _submit_read(self, query: Range, then: Callable[[Found | None], None]) -> None:
+        """Return at once, and call `then` later with the answer; with None if the query has failed."""
+
+    @abstractmethod
+    def _submit_delete(self, key: bytes) -> None:
+        """Have a key removed, and return at once."""
+
+
+def proclaiming(turn: Place, value: bytes) -> Nested:
+    """Return the transaction that replaces the value of a leader; it succeeds only while that has its key."""
+    still = Compare(turn.key, "create_revision", "=", turn.token)
+    return Nested(when=[still], then=[Put(turn.key, value, turn.lease)])
+
+
+def _shows_removal(changes: Watch) -> bool:
+    """Read the changes that have arrived, up to a removal; return whether there is one."""
+    while (change := changes.take(0)) is not None:
+        if change.removed:
+            return True
+    return False
+
+
+class Turn(Place):
+    """A place in the line that a program has joined through its client, and the turn that comes of it."""
+
+    def __init__(self, kv: KeyValueClient, name: str | bytes, lease: Lease, value: bytes = b"") -> None:
+        super().__init__(name, lease)
+        self._kv = kv
+        self.joined(_transact(kv, self.joining(value)))
 
     def wait(self, timeout_s: float | None, given_up: threading.Event) -> bool:
         """Wait until all who came before have gone; return False if that takes too long, or if the event is set.
@@ -75,67 +197,32 @@ class Turn:
             The lease was lost while waiting, or the key was deleted.
         """
         until = inf if timeout_s is None else time.monotonic() + timeout_s
-        own_and_before = Range(
-            *(self.line, end_of_prefix(self.line)),
-            limit=2, order=Field.CREATED, descending=True, keys_only=True, created=(0, self.token),
-        )  # fmt: skip
-        while True:
-            found = self._kv.read(own_and_before)
-            own, *before = [entry.key for entry in found.entries] or [b""]
-            if own != self.key or self.lease.lost.is_set() or self.lease.valid_until_ms <= boot_ms():
-                raise Unavailable(
-                    "the place in the line was lost: no node answered for too long, or its key was deleted"
-                )
-            if not before:
-                self._watch_own_key(found.revision + 1)
-                return True
-            (self.behind,) = before
+        while not self.has_turn(self._kv.read(self.looking()), boot_ms()):
             if time.monotonic() >= until or given_up.is_set():
                 return False
-            self._await_end(self.behind, found.revision + 1, min(until, time.monotonic() + LOOK_S))
+            looks_at, has_gone = min(until, time.monotonic() + LOOK_S), threading.Event()
+            with self.watch_before(has_gone.set):
+                has_gone.wait(looks_at - time.monotonic())
+        return True
 
-    def end(self) -> None:
-        """Leave the line, so that the next one has its turn."""
-        if self._own is not None:
-            self._own.on_change = None
-            self._own.close()
-        if self.lease.is_to_be_revoked:
-            self._kv.submit_delete(self.key)  # Revoking does not remove it if it was put again without the lease.
-        self.lease.revoke()
+    def _watch(self, key: bytes, revision: int) -> Watch:
+        return self._kv.watch(key, start_revision=revision)
 
-    def _watch_own_key(self, revision: int) -> None:
-        """Count the lease as lost as soon as another program deletes the key, since the next turn then begins."""
-        self._own = self._kv.watch(self.key, start_revision=revision)
-        self._own.on_change = self._look_at_own_key
-        self.lease.turn = self  # So that the watch lasts as long as the lease, also if the program forgets its lock.
-        self._look_at_own_key()  # Something may have come before.
+    def _submit_read(self, query: Range, then: Callable[[Found | None], None]) -> None:
+        def read() -> None:
+            found = None
+            with suppress(ZraftError):
+                found = self._kv.read(query)
+            then(found)
 
-    def _look_at_own_key(self) -> None:
-        assert self._own is not None, "it is watched"
-        try:
-            while (change := self._own.take(0)) is not None:
-                if change.removed:
-                    self.lease.lose()
-        except Compacted:  # This program was out of touch.
-            threading.Thread(target=self._read_own_key, name="zraft-lock", daemon=True).start()
+        threading.Thread(target=read, name="zraft-lock", daemon=True).start()
 
-    def _read_own_key(self) -> None:
-        """Watch the key again if it is still there. If no node can tell, the lease counts as lost."""
-        found = None
-        with suppress(ZraftError):
-            found = self._kv.read(Range(self.key, keys_only=True))
-        if found is not None and [entry.create_revision for entry in found.entries] == [self.token]:
-            self._watch_own_key(found.revision + 1)
-        else:
-            self.lease.lose()
+    def _submit_delete(self, key: bytes) -> None:
+        self._kv.submit_delete(key)
 
-    def _await_end(self, key: bytes, revision: int, until: float) -> None:
-        """Wait until a key was removed, at `revision` or later."""
-        with suppress(Compacted), self._kv.watch(key, start_revision=revision) as changes:
-            while (left_s := until - time.monotonic()) > 0:
-                change = changes.take(left_s)
-                if change is None or change.removed:
-                    return
+
+def _transact(kv: KeyValueClient, steps: Nested) -> TransactionResult:
+    return kv.transaction(when=steps.when, then=steps.then, otherwise=steps.otherwise)
 
 
 class _Candidate:
@@ -291,10 +378,7 @@ class Election(_Candidate):
     def proclaim(self, value: bytes) -> bool:
         """Replace the value that the others see; return False if this program does not lead."""
         turn = self.turn
-        if turn is None:
-            return False
-        still = Compare(turn.key, "create_revision", "=", turn.token)
-        return self._client.kv.transaction(when=[still], then=[Put(turn.key, value, turn.lease)]).succeeded
+        return turn is not None and _transact(self._client.kv, proclaiming(turn, value)).succeeded
 
     def resign(self) -> None:
         """Let the next one lead; it does no harm to call this again."""
