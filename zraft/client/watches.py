@@ -4,42 +4,50 @@ All watches of a client share one connection to one node, and one query that wai
 vanishes or hears no leader, the query goes to another one, and begins where the last answer ended. A program that reads
 slowly costs its node nothing: while too much waits to be read, its watch is left out of the query, and gets the rest from
 the history of the store later.
+
+`Inquiry` decides, and uses no thread, socket or clock. `Watcher` drives it with a thread and a `watchlink`, and the simulator in
+virtual time. Both pass the changes on to a `Watch`, in which only a reader waits.
 """
 
-import math
 import os
 import threading
-import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from types import TracebackType
-from typing import Self
+from typing import Protocol, Self
 
 import msgspec
 import zmq
 
 from zraft.client.topology import Topology
+from zraft.client.watchlink import WatchLink, hear
 from zraft.errors import Compacted, ProtocolError, Unavailable
 from zraft.linux import is_readable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, Change, KeyValue, News
-from zraft.wire.codec import REPLY_KINDS, Codec, new_boot_id
-from zraft.wire.link import FIRST_ANSWER_MAX_S, ROUND_TRIP_MAX_S, Link
 from zraft.wire.requests import From, Outcome, Queries, Reply
-from zraft.wire.sockets import Context, receive, send
+from zraft.wire.sockets import Context
 
 SILENCE_S = 7.0
 """A node answers within 5 s, also if there is nothing new. One that is silent for longer is left."""
 AGAIN_S = 0.1
 """How long to wait before the next node is asked, after all have failed."""
-SETTLE_S, SETTLE_MAX_S = 0.002, 0.05
-"""A program that begins many watches at once needs one query for all: so long to wait for the next one, and in all."""
 QUERY_BYTES_MAX = 1 << 20
 """The keys of a query have so many bytes at most."""
 BEHIND_MAX, BEHIND_BYTES_MAX = 10_000, 16 << 20
 """So many changes, or changes of this size, may wait to be read; then a watch pauses until half of them are."""
 _encode = commands.encode
+
+
+class Driver(Protocol):
+    """What a `Watch` needs of the driver of its `Inquiry`."""
+
+    def remove(self, watch: "Watch") -> None:
+        """Forget a watch."""
+
+    def wake(self) -> None:
+        """Form the query again."""
 
 
 class Watch:
@@ -51,7 +59,7 @@ class Watch:
         Called by another thread whenever `take` has something new to say; it must be short.
     """
 
-    def __init__(self, watcher: "Watcher", start: bytes, end: bytes, first: int, *, previous: bool) -> None:
+    def __init__(self, watcher: Driver, start: bytes, end: bytes, first: int, *, previous: bool) -> None:
         self._watcher = watcher
         self.start, self.end, self.previous = start, end, previous
         self.next = first
@@ -164,6 +172,99 @@ def _size(change: Change) -> int:
     return len(change.entry.key) + len(change.entry.value) + (len(change.previous.value) if change.previous else 0)
 
 
+def unpaused(watches: Iterable[Watch]) -> list[Watch]:
+    """Return the watches that belong into the next query."""
+    return [watch for watch in watches if not watch.is_full]
+
+
+class Inquiry:
+    """The queries for the watches of one client, and what their answers mean for each watch.
+
+    Parameters
+    ----------
+    driver
+        Is told of each watch that a compaction ends.
+    """
+
+    def __init__(self, driver: Driver) -> None:
+        self._driver = driver
+        self.number = 0
+        """Of the newest query."""
+        self._query = commands.Watch(0, [])
+        """The newest query."""
+        self._asked: dict[int, list[Watch]] = {}
+        """The watches of each query that is not answered yet."""
+        self._parts: list[Change] = []
+        """What has arrived of a revision that comes in parts."""
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the newest query is not answered yet."""
+        return self.number in self._asked
+
+    @property
+    def may_be_replaced(self) -> bool:
+        """Whether `ask` may be called now. A revision that comes in parts is read to its end first."""
+        return not self._parts
+
+    def ask(self, watches: list[Watch]) -> Queries:
+        """Return the request for the next changes of these watches; it replaces the one that waits."""
+        assert self.may_be_replaced, "a revision has arrived only in part"
+        query = commands.Watch(
+            min(watch.next for watch in watches),
+            widened(merged([(watch.start, watch.end) for watch in watches])),
+            any(watch.previous for watch in watches),
+        )
+        return self._request(query, [*watches])
+
+    def received(self, reply: Reply) -> Queries | None:
+        """Pass on the changes of a reply; if they are only a part of a revision, return the request for the rest.
+
+        Raises
+        ------
+        Unavailable, ProtocolError
+            Another node must be asked.
+        """
+        watches = self._asked.pop(reply.id, [])
+        news = _read_news(reply)
+        if reply.id != self.number:
+            # It says how far the watches of a replaced query have come. Without that, a compaction would end them.
+            if not news.part:
+                self._pass_on(news, watches)
+            return None
+        if news.part:
+            self._parts += news.part
+            rest = commands.WatchRest(news.next, self._query.ranges, self._query.previous, len(self._parts))
+            return self._request(rest, watches)
+        parts, self._parts = self._parts, []
+        self._pass_on(msgspec.structs.replace(news, changes=parts + news.changes), watches)
+        return None
+
+    def disconnected(self) -> None:
+        """Forget the queries of a node that was left."""
+        self._asked, self._parts = {}, []
+
+    def _request(self, query: commands.Watch, watches: list[Watch]) -> Queries:
+        self.number += 1
+        self._query, self._asked[self.number] = query, watches
+        return Queries(self.number, CHANGES, [_encode(query)], From.STALE)
+
+    def _pass_on(self, news: News, watches: list[Watch]) -> None:
+        """Give an answer to the watches for which it was asked."""
+        for watch in watches:
+            if watch.next < news.compacted:
+                self._end(watch, news.compacted)
+            elif not news.compacted:
+                watch.add(news.changes, news.next)
+
+    def _end(self, watch: Watch, first: int) -> None:
+        """End a watch whose next changes are forgotten; `first` is the oldest revision that is known."""
+        self._driver.remove(watch)
+        watch.end_with(
+            Compacted(f"the changes before revision {first} are no longer known; read the keys again", first)
+        )
+
+
 class Watcher:
     """All watches of one client, and the thread that asks for their changes.
 
@@ -234,128 +335,46 @@ class Watcher:
 
     def _run(self) -> None:
         context: Context = zmq.Context()
-        conversation: _Conversation | None = None
+        inquiry = Inquiry(self)
+        link: WatchLink | None = None
         turn = 0
         watches: list[Watch] = []
         while not self._is_closed:
             watches.clear()  # Those that the program has forgotten vanish now.
             with self._lock:
-                watches = [watch for watch in self._watches if not watch.is_full]
+                watches = unpaused(self._watches)
             topology = self._topology()
             if not watches or topology is None:
                 self._sleep(None if topology is not None else AGAIN_S)
                 continue
-            if conversation is None:
+            if link is None:
                 endpoints = [*topology.endpoints.values()]
-                conversation = _Conversation(context, endpoints[turn % len(endpoints)], topology.cluster_id, self._bell)
-            if not conversation.ask(watches, self._end):
-                conversation.close()
-                conversation, turn = None, turn + 1
+                link = WatchLink(context, endpoints[turn % len(endpoints)], topology.cluster_id, self._bell)
+            if not _ask(link, inquiry, watches):
+                link.close()
+                inquiry.disconnected()
+                link, turn = None, turn + 1
                 if not turn % len(topology.endpoints):
                     self._sleep(AGAIN_S)
-        if conversation is not None:
-            conversation.close()
+        if link is not None:
+            link.close()
         context.destroy(linger=0)
-
-    def _end(self, watch: Watch, first: int) -> None:
-        """End a watch whose next changes are forgotten; `first` is the oldest revision that is known."""
-        self.remove(watch)
-        watch.end_with(
-            Compacted(f"the changes before revision {first} are no longer known; read the keys again", first)
-        )
 
     def _sleep(self, timeout_s: float | None) -> None:
         if is_readable(self._bell, timeout_s):
-            _hear(self._bell)
+            hear(self._bell)
 
 
-class _Conversation:
-    """Questions to one node, and its answers.
-
-    Parameters
-    ----------
-    context, endpoint, cluster_id
-        Where to connect.
-    bell
-        A descriptor that is readable when the question must change.
-    """
-
-    def __init__(self, context: Context, endpoint: str, cluster_id: int, bell: int) -> None:
-        self._link = Link(context, endpoint)
-        self._codec = Codec(cluster_id, f"watch-{os.getpid()}", new_boot_id())
-        self._bell = bell
-        self._number = 0
-        self._asked: dict[int, list[Watch]] = {}
-        """The watches of each query that is not answered yet."""
-
-    def ask(self, watches: list[Watch], end: Callable[[Watch, int], None]) -> bool:
-        """Ask for the next changes and pass them on; return False if another node should be asked."""
-        query = commands.Watch(
-            min(watch.next for watch in watches),
-            widened(merged([(watch.start, watch.end) for watch in watches])),
-            any(watch.previous for watch in watches),
-        )
-        parts: list[Change] = []
-        try:
-            while (news := self._news(query, watches, end, may_leave=not parts)) is not None and news.part:
-                parts += news.part
-                query = commands.WatchRest(news.next, query.ranges, query.previous, len(parts))
-        except (Unavailable, ProtocolError):
-            return False
-        if news is not None:
-            _pass_on(msgspec.structs.replace(news, changes=parts + news.changes), watches, end)
-        return True
-
-    def _news(
-        self, query: commands.Watch, watches: list[Watch], end: Callable[[Watch, int], None], *, may_leave: bool
-    ) -> News | None:
-        """Return the answer to a query; None if it `may_leave` the query for a new one, and the bell asks for that."""
-        self._number += 1
-        if not self._send(self._codec.encode(Queries(self._number, CHANGES, [_encode(query)], From.STALE))):
-            raise Unavailable("the node is not connected")
-        self._asked[self._number] = [*watches]
-        while (ready := self._wait(may_leave)) or self._link.is_transferring():
-            if self._link.socket in ready:
-                reply: Reply = self._codec.decode(receive(self._link.socket), REPLY_KINDS).message
-                asked = self._asked.pop(reply.id, [])
-                if reply.id == self._number:
-                    return _read_news(reply)
-                # It says how far the watches of a replaced query have come. Without that, a compaction would end them.
-                _pass_on(_read_news(reply), asked, end)
-            elif self._link.monitor in ready and self._link.take_reports():
-                break
-            elif self._bell in ready:
-                _hear(self._bell)
-                return None
-        raise Unavailable("the node does not answer")
-
-    def _send(self, frames: list[bytes]) -> bool:
-        """Send a question once there is a connection; return False if the node stays silent instead."""
-        until, left_s = time.monotonic() + FIRST_ANSWER_MAX_S, ROUND_TRIP_MAX_S
-        while left_s and not self._link.socket.poll(math.ceil(left_s * 1_000), zmq.POLLOUT):
-            left_s = self._link.until_silent_s() if time.monotonic() < until else 0.0
-        try:
-            send(self._link.socket, frames)
-        except zmq.Again:
-            return False
-        return True
-
-    def _wait(self, hears_bell: bool) -> dict[object, int]:
-        poller = zmq.Poller()
-        for source in (self._link.socket, self._link.monitor, *[self._bell] * hears_bell):
-            poller.register(source, zmq.POLLIN)
-        return dict(poller.poll(math.ceil(SILENCE_S * 1_000)))
-
-    def close(self) -> None:
-        """Close the connection."""
-        self._link.close()
-
-
-def _hear(bell: int) -> None:
-    """Read the bell until it is silent for a moment."""
-    until = time.monotonic() + SETTLE_MAX_S
-    while time.monotonic() < until and is_readable(bell, SETTLE_S):
-        os.eventfd_read(bell)
+def _ask(link: WatchLink, inquiry: Inquiry, watches: list[Watch]) -> bool:
+    """Ask for the next changes, and wait for them or for the bell; return False if another node should be asked."""
+    try:
+        link.send(inquiry.ask(watches))
+        while inquiry.is_waiting and (reply := link.receive(SILENCE_S, hears_bell=inquiry.may_be_replaced)) is not None:
+            if (rest := inquiry.received(reply)) is not None:
+                link.send(rest)
+    except (Unavailable, ProtocolError):
+        return False
+    return True
 
 
 def _read_news(reply: Reply) -> News:
@@ -366,17 +385,6 @@ def _read_news(reply: Reply) -> News:
     except (msgspec.MsgspecError, TypeError, IndexError) as error:
         raise ProtocolError(f"not an answer to a watch: {error}") from error
     return news
-
-
-def _pass_on(news: News, watches: list[Watch], end: Callable[[Watch, int], None]) -> None:
-    """Give an answer to the watches for which it was asked."""
-    if news.part:
-        return  # Of a query that was replaced.
-    for watch in watches:
-        if watch.next < news.compacted:
-            end(watch, news.compacted)
-        elif not news.compacted:
-            watch.add(news.changes, news.next)
 
 
 def merged(ranges: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
