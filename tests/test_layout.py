@@ -91,7 +91,8 @@ MAY_IMPORT = {
     "hooks": "raft.types config wire",
     "replica": "raft config.endpoints wire storage.writequeue machines hooks",
     "node": "raft config wire storage machines hooks replica",
-    "simulation": "raft wire storage machines hooks replica client.session",
+    "simulation": "raft wire storage machines hooks replica"
+    " client.session client.transactions client.leases client.locks client.watches",
     "client": "raft.types config wire machines.*.commands machines.*.records",
     "cluster": "raft.types config wire storage machines hooks client",
     "monitor": "raft.types config wire client cluster",

@@ -18,6 +18,8 @@ Reading order
 6. `faults` causes the faults of the plan.
 7. `violation` lists the invariants, `invariants` checks them, and `liveness` runs the second phase.
 8. `clients` uses the state machines of `machines` and writes a `history`, which the `checkers` compare with the log.
+9. `sessionclient`, `lockclient` and `watchclient` run the decisions of the product's client, each in a `clientprocess`.
+   `keeper` and `watcher` stand in for the threads that keep its leases alive and ask for its watches.
 
 What is simulated
 =================

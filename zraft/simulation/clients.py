@@ -29,7 +29,7 @@ from zraft.simulation.plan import Plan
 from zraft.simulation.sessionclient import SessionClient
 from zraft.simulation.timeline import STALE, chance
 from zraft.simulation.violation import Violation
-from zraft.simulation.watchclient import WATCHED, WatchClient
+from zraft.simulation.watchclient import LASTING, WatchClient
 from zraft.wire.codec import REPLY_KINDS, Codec
 from zraft.wire.requests import Answer, Batch, CloseSession, Commands, From, OpenSession, Outcome, Queries, Reply
 
@@ -84,25 +84,15 @@ class Workload:
         self.open_loop_share = random.uniform(0, 1)
         self.finished = False
         self.clients = [Client(self, number) for number in range(1, context.plan.clients + 1)]
-        self.lock_clients = [
-            LockClient(
-                *(context, number),
-                history=self.history,
-                next_requests=self.generator.next,
-                learn=self.generator.learn,
-            )
-            for number in range(101, 101 + LOCK_CLIENTS * coordinates)
-        ]
-        self.watch_clients = [WatchClient(context, number) for number in range(len(WATCHED) * coordinates)]
         self.session_clients = [
-            SessionClient(
-                *(context, number),
-                history=self.history,
-                next_requests=self.generator.next,
-                learn=self.generator.learn,
-            )
-            for number in range(1, session_clients + 1)
+            SessionClient(context, number, self.history, self.generator) for number in range(1, session_clients + 1)
         ]
+        self.lock_clients: list[LockClient] = []
+        self.watch_clients: list[WatchClient] = []
+        if coordinates:
+            evictor = SessionClient(context, 100, self.history, self.generator)
+            self.lock_clients = [LockClient(evictor, number) for number in range(101, 101 + LOCK_CLIENTS)]
+            self.watch_clients = [WatchClient(context, number) for number in range(len(LASTING))]
 
     def start(self) -> None:
         """Start all clients."""
@@ -125,7 +115,7 @@ class Workload:
             return self.history.pending
         spaces = [process.machines.space for process in self.context.checker.running.values()]
         newest = max((space.revision for space in spaces if space is not None), default=0)
-        return self.history.pending + sum(client.seen[-1].next <= newest for client in self.watch_clients)
+        return self.history.pending + sum(client.lacks(newest) for client in self.watch_clients)
 
 
 class Client:

@@ -1,32 +1,45 @@
-"""Clients of a simulation that stand in line for a lock, each with a lease of its own.
+"""Clients of a simulation that stand in line for a lock, with the product's code of `zraft.client.locks` and `leases`.
 
-They do what `zraft.client.locks` does, on the same protocol code of the client, and note what they were promised: until when a
-lease lasts, and from when until when they held the lock. `checkers.leases` compares that with the log.
+A holder may proclaim values, as the leader of an election does. It may crash, be paused or be cut off, and another program may
+delete its key. The clients note until when a lease was to last, and when they held the lock: until they gave it back, or until
+the product set `lost`. `checkers.leases` compares that with the log.
 """
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
+from contextlib import suppress
 from functools import partial
-from typing import Any
+from math import inf
 
 import msgspec
 
+from zraft.client.leases import Lease
+from zraft.client.locks import LOOK_S, Place, proclaiming
+from zraft.client.transactions import Delete, Nested, Put, encoded
+from zraft.client.watches import Watch
+from zraft.errors import Unavailable
 from zraft.machines.kv import commands as kv
+from zraft.simulation.clientprocess import Timer
 from zraft.simulation.history import Kind
-from zraft.simulation.sessionclient import RecordedCall, SessionClient
-from zraft.simulation.timeline import STALE, log_uniform
-from zraft.wire.requests import From
+from zraft.simulation.keeper import SimulatedKeeper
+from zraft.simulation.sessionclient import SessionClient
+from zraft.simulation.timeline import STALE, chance
+from zraft.simulation.watcher import SimulatedWatcher
 
-LOCK = b"lock/"
-"""Before the name of each key in the line."""
-END_OF_LOCK = b"lock0"
-RENEWALS = 4
-"""How often a lease is kept alive within its time to live."""
-RENEWED_MAX = 6
-"""How often a client keeps its lease alive while it holds the lock."""
+LOCK = b"lock"
+"""The name of the lock."""
+WAIT_TTLS = 2.0
+"""A client leaves the line after so many times to live at most."""
+ABSENT_TTLS = 1.5
+"""A holder is paused or cut off for so many times to live at most."""
+STEPS_MAX, STEP_TTLS = 4, 0.5
+"""A holder takes up to so many steps, each of which lasts up to so many times to live."""
+PROCLAIM_SHARE, EVICTION_SHARE, FAULT_SHARE = 0.3, 0.2, 0.15
+"""Shares of steps with a new value, of turns in which the key is deleted, and of steps with each fault that the plan has."""
 
 Step = tuple[Kind, str, bytes] | float
-"""A command or query for a machine; or how long to wait, in milliseconds."""
+"""A command or query for a machine; or how long to sleep, in milliseconds."""
 Program = Generator[Step, bytes | None, None]
+"""Gets the answer to each step; None if there is none."""
 
 
 class Promise(msgspec.Struct, frozen=True):
@@ -41,10 +54,44 @@ class Promise(msgspec.Struct, frozen=True):
 class Hold(msgspec.Struct):
     """A time in which a client held the lock."""
 
+    key: bytes
     token: int
     from_ms: float
-    until_ms: float
-    """Its lease is certain until then. It is earlier if the client gives the lock back."""
+    until_ms: float = inf
+    """When it ended, or when another program began to delete the key: then the next one may be quicker than `lost`."""
+    revision: int = 0
+    """The holder was told what became of its key up to this revision, and `lost` was not set."""
+
+    def end(self, time_ms: float) -> None:
+        """End it, unless it has ended before."""
+        self.until_ms = min(self.until_ms, time_ms)
+
+
+class SimulatedPlace(Place):
+    """A place in the line, with the requests of `client` and the watches of `watcher`."""
+
+    def __init__(self, client: SessionClient, watcher: SimulatedWatcher, lease: Lease) -> None:
+        super().__init__(LOCK, lease)
+        self._client, self._watcher = client, watcher
+
+    @property
+    def revision(self) -> int:
+        """Up to which revision the holder was told what became of its key."""
+        assert self._own is not None, "it has its turn"
+        return self._own.next - 1
+
+    def _watch(self, key: bytes, revision: int) -> Watch:
+        return self._watcher.watch(key, key + b"\0", revision, previous=False)
+
+    def _submit_read(self, query: kv.Range, then: Callable[[kv.Found | None], None]) -> None:
+        def answered(answer: bytes | None) -> None:
+            then(None if answer is None else kv.decode_found(answer))
+
+        self._client.request(Kind.READ, kv.MACHINE, kv.encode(query), answered)
+
+    def _submit_delete(self, key: bytes) -> None:
+        # As a transaction: `checkers.linearizability` judges keys of plain commands, and knows nothing of leases.
+        self._client.request(*_command(Nested(then=[Delete(key)])))
 
 
 class LockClient(SessionClient):
@@ -52,122 +99,159 @@ class LockClient(SessionClient):
 
     Attributes
     ----------
+    evictor : SessionClient
+        Another program, which sometimes deletes the key of this one.
     promises : list of Promise
         Everything that it was told of its leases.
     holds : list of Hold
         When it held the lock.
     """
 
-    def _begin(self) -> None:
-        if self._incarnation == 0:
-            self.promises: list[Promise] = []
-            self.holds: list[Hold] = []
+    def __init__(self, evictor: SessionClient, number: int) -> None:
+        super().__init__(evictor.context, number, evictor.history, evictor.generator)
+        self.evictor = evictor
+        self.promises: list[Promise] = []
+        self.holds: list[Hold] = []
         self._leases = 0
-        self._program: Program | None = None
+
+    def _begin(self) -> None:
         super()._begin()
+        self._keeper = SimulatedKeeper(self)
+        self._watcher = SimulatedWatcher(self.context, self.process, f"{self.name.decode()}.watches")
+        self._program: Program | None = None
+        self._alarm = Timer(self.process, partial(self._continue, None))
+        self._is_asleep = False
 
     def continue_later(self) -> None:
         """Begin the next turn after a random time."""
-        incarnation = self._incarnation
+        self._program = self._take_turns()
+        self._continue(None)
 
-        def begin() -> Any:
-            if incarnation != self._incarnation or self.is_finished:
-                return STALE
-            self._program = self._take_turn()
-            self._continue(None)
-            return None
-
-        self.context.timeline.after(self._random.expovariate(1 / self.context.plan.client_think_ms), begin)
-
-    def _continue(self, answer: bytes | None) -> None:
+    def _continue(self, answer: bytes | None) -> object:
         """Give the program an answer, and carry out its next step."""
-        program = self._program
-        if program is None:
-            return
+        assert self._program is not None, "it has begun"
+        self._is_asleep = False
         try:
-            step = program.send(answer)
+            step = self._program.send(answer)
         except StopIteration:
-            self._program = None
-            self.continue_later()
-            return
+            return STALE
         if isinstance(step, float):
-            self._go_on(program, step, None)
-            return
-        kind, machine, request = step
-        limit_s = self.context.plan.client_timeout_ms / 1_000 * log_uniform(self._random, 1, 10)
-        call = self.submit(kind, machine, request, From.LEADER, limit_s)
-        call.add_done_callback(partial(self._answered, program))
-        if self._fault_happens("client_crash"):
-            self._crash()
+            self._is_asleep = True
+            self._alarm.set(self.context.now + step)
         else:
-            self._send()
+            self.request(*step, self._continue)
+            if self._fault_happens("client_crash"):
+                self.process.after(0, self._crash)
+        return None
 
-    def _answered(self, program: Program, call: RecordedCall) -> None:
-        """Go on after an answer, in a step of its own: the protocol code is in the middle of its work."""
-        self._go_on(program, 0.001, None if call.exception() is not None else call.result())
+    def _wake(self) -> None:
+        """End the sleep of the program, if it sleeps."""
+        if self._is_asleep:
+            self._alarm.set(self.context.now)
 
-    def _go_on(self, program: Program, delay_ms: float, answer: bytes | None) -> None:
-        """Continue the program after a while, unless another one has begun."""
-
-        def go_on() -> object:
-            if program is not self._program:
-                return STALE
-            self._continue(answer)
-            return None
-
-        self.context.timeline.after(delay_ms, go_on)
+    def _crash(self) -> None:
+        self._end_hold()
+        super()._crash()
 
     # -- the program -------------------------------------------------------------------------------------------------------
 
-    def _take_turn(self) -> Program:
-        """Get a lease, stand in line, hold the lock for a while, and give it back. Any failure ends the turn."""
-        self._leases += 1
-        lease = (self._number << 40) + (self._incarnation << 20) + self._leases
-        seconds, sent_ms = self._random.randint(2, 4), self.context.now
-        if (yield Kind.WRITE, kv.MACHINE, kv.encode(kv.Grant(lease, seconds))) is None:
-            return
-        ttl_ms = seconds * 1_000.0
-        self.promises.append(Promise(lease, sent_ms, ttl_ms))
-        key = LOCK + b"%x" % lease
-        joined = yield Kind.WRITE, kv.MACHINE, kv.encode(kv.Transaction([], [kv.Write(key, b"", lease)], []))
+    def _take_turns(self) -> Program:
+        while True:
+            yield self._random.expovariate(1 / self.context.plan.client_think_ms)
+            if self.is_finished:
+                return
+            self._leases += 1
+            number, sent_ms = (self._number << 40) + self._leases, self.context.now
+            granted = yield Kind.WRITE, kv.MACHINE, kv.encode(kv.Grant(number, self._random.randint(2, 4)))
+            if granted is None:
+                continue
+            lease = self._keeper.keep(number, kv.decode_done(granted).seconds, sent_ms)
+            lease.on_renewal = partial(self._note, lease)
+            self._note(lease)
+            with suppress(Unavailable):  # The place in the line was lost.
+                yield from self._stand_in_line(SimulatedPlace(self, self._watcher, lease))
+            lease.on_renewal = None
+            lease.revoke()
+
+    def _stand_in_line(self, place: SimulatedPlace) -> Program:
+        """Wait for the lock and hold it. A request that fails ends the wait, and so does its time limit."""
+        joined = yield _command(place.joining(b""))
         if joined is None:
             return
-        token = kv.decode_transaction(joined).revision
-        before = kv.Range(LOCK, END_OF_LOCK, limit=1, keys_only=True, created=(0, token - 1))
-        while self._certain_until(lease) > self.context.now:
-            found = yield Kind.READ, kv.MACHINE, kv.encode(before)
-            if found is not None and not kv.decode_found(found).entries:
-                yield from self._hold(lease, token, ttl_ms)
+        place.joined(kv.decode_transaction(joined))
+        until = self.context.now + self._up_to(WAIT_TTLS, place.lease)
+        while (found := (yield Kind.READ, kv.MACHINE, kv.encode(place.looking()))) is not None:
+            if place.has_turn(kv.decode_found(found), self.context.now):
+                yield from self._hold(place)
                 return
-            yield from self._keep_alive(lease, ttl_ms)
+            if self.context.now >= until or self.is_finished:
+                return
+            with place.watch_before(self._wake):
+                yield LOOK_S * 1_000
 
-    def _hold(self, lease: int, token: int, ttl_ms: float) -> Program:
-        if self._certain_until(lease) <= self.context.now:
-            return
-        hold = Hold(token, self.context.now, self._certain_until(lease))
+    def _hold(self, place: SimulatedPlace) -> Program:
+        hold = Hold(place.key, place.token, self.context.now)
         self.holds.append(hold)
-        for _ in range(self._random.randrange(RENEWED_MAX)):
-            yield from self._keep_alive(lease, ttl_ms)
-            if self.context.now >= hold.until_ms:
-                return
-            hold.until_ms = self._certain_until(lease)
-        hold.until_ms = min(hold.until_ms, self.context.now)
-        yield Kind.WRITE, kv.MACHINE, kv.encode(kv.Revoke(lease))
+        if chance(self._random, EVICTION_SHARE):
+            self.context.timeline.after(self._up_to(STEP_TTLS, place.lease), partial(self._evict, hold, place.lease))
+        for step in range(self._random.randint(0, STEPS_MAX)):
+            if chance(self._random, PROCLAIM_SHARE):
+                yield _command(proclaiming(place, b"%d" % step))
+            self._cause_fault(place.lease)
+            yield self._up_to(STEP_TTLS, place.lease)
+            if place.lease.lost.is_set() or self.is_finished:
+                break
+            hold.revision = place.revision
+        self._end_hold()
+        place.end()
 
-    def _keep_alive(self, lease: int, ttl_ms: float) -> Program:
-        """Wait for a part of the time to live, then give the lease its full time again."""
-        yield ttl_ms / RENEWALS
-        sent_ms = self.context.now
-        left = yield Kind.READ, kv.LEASE_TIMES, kv.encode(kv.KeepAlive([lease]))
-        if left is not None and kv.decode_times(left)[0] >= 0:
-            self.promises.append(Promise(lease, sent_ms, ttl_ms))
+    def _note(self, lease: Lease) -> None:
+        """Note that a lease was renewed, or lost."""
+        self.promises.append(Promise(lease.number, lease.confirmed_ms, lease.ttl_s * 1_000.0))
+        if lease.lost.is_set():
+            self._end_hold()
 
-    def _certain_until(self, lease: int) -> float:
-        """Return until when a lease lasts, in true time, even if the leader's clock is as fast as the plan allows."""
-        newest = max((each for each in self.promises if each.lease == lease), key=lambda each: each.sent_ms)
-        return newest.sent_ms + certain_ms(newest.ttl_ms, self.context.plan.clock_drift)
+    def _end_hold(self) -> None:
+        if self.holds:
+            self.holds[-1].end(self.process.ran_until_ms)
+
+    def _up_to(self, ttls: float, lease: Lease) -> float:
+        """Draw a time in milliseconds."""
+        return self._random.uniform(0, ttls * lease.ttl_s * 1_000)
+
+    # -- what happens to a holder ------------------------------------------------------------------------------------------
+
+    def _cause_fault(self, lease: Lease) -> None:
+        """Draw whether the holder crashes, is paused or is cut off, if the plan has such faults."""
+        if self.context.healed:
+            return
+        faults = self.context.plan.faults
+        if "client_crash" in faults and chance(self._random, FAULT_SHARE):
+            self.process.after(0, self._crash)
+        elif "pause" in faults and chance(self._random, FAULT_SHARE):
+            self.process.pause(self._up_to(ABSENT_TTLS, lease))
+        elif "client_side" in faults and chance(self._random, FAULT_SHARE):
+            self.process.cut_off(self._up_to(ABSENT_TTLS, lease))
+
+    def _evict(self, hold: Hold, lease: Lease) -> object:
+        """Have the other program change the key, delete it, put it again, and compact all that away."""
+        if self.is_finished:
+            return STALE
+        hold.end(self.context.now)
+        put = _command(Nested(then=[Put(hold.key, b"", lease)]))
+
+        def replace(answer: bytes | None) -> None:
+            self.evictor.request(*_command(Nested(then=[Delete(hold.key)])))
+            self.evictor.request(*put, compact)
+
+        def compact(answer: bytes | None) -> None:
+            if answer is not None:
+                command = kv.Compact(kv.decode_transaction(answer).revision)
+                self.evictor.request(Kind.WRITE, kv.MACHINE, kv.encode(command))
+
+        self.evictor.request(*put, replace)
+        return None
 
 
-def certain_ms(ttl_ms: float, drift: float) -> float:
-    """Return the shortest time in which a clock counts `ttl_ms`."""
-    return ttl_ms / (1 + drift)
+def _command(steps: Nested) -> tuple[Kind, str, bytes]:
+    return Kind.WRITE, kv.MACHINE, encoded(steps.when, steps.then, steps.otherwise)

@@ -134,10 +134,12 @@ def _judge_coordination(simulation: Simulation, workload: Workload, judgement: J
     checked = context.checker.checked
     checked["I14"] = leases.check_expiries(promises, context.committed, context.applied_at, drift)
     leases.check_keys(store.space)
+    leases.check_line(store.space)
     history = store.space.history
     forgotten = 0 if history is None else max(history.first, history.compacted)
     checked["C4"] = watches.check(workload.watch_clients, judgement.changes, forgotten)
     checked["C5"] = leases.check_holders(holds)
+    leases.check_removals(holds, judgement.changes)
 
 
 def _checked(simulation: Simulation, judgement: Judgement | None) -> dict[str, int]:

@@ -6,13 +6,14 @@ twice, also when connections break, sessions expire and answers are lost.
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
 from zraft.client.session import Call, ClientSession, PendingRequest
 from zraft.errors import InvalidRequest, ProtocolError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
+from zraft.simulation.clientprocess import ClientProcess, Timer
 from zraft.simulation.context import Context
 from zraft.simulation.history import History, Kind, Operation
 from zraft.simulation.timeline import STALE, chance, log_uniform
@@ -23,7 +24,19 @@ from zraft.wire.requests import Batch, From, Reply
 Requests = tuple[Kind, tuple[str, list[bytes]]]
 TIMEOUTS = (0.1, 30.0)
 """Shortest and longest time limit of a call, in timeouts of an attempt."""
+PATIENT_TIMEOUTS = (1.0, 30.0)
+"""The same for a call whose answer a program needs."""
 _decode_batch = msgspec.msgpack.Decoder(Batch).decode
+
+
+class Source(Protocol):
+    """The source of random requests."""
+
+    def next(self) -> Requests:
+        """Return the next commands or queries."""
+
+    def learn(self, operation: Operation) -> None:
+        """Take note of an operation that has succeeded."""
 
 
 class RecordedCall(Call):
@@ -52,28 +65,17 @@ class SessionClient:
         Identifies the client.
     history
         Gets an operation for each call.
-    next_requests
-        Creates the next commands or queries.
-    learn
-        Called with each operation that has succeeded.
+    generator
+        Creates the requests.
     """
 
-    def __init__(
-        self,
-        context: Context,
-        number: int,
-        *,
-        history: History,
-        next_requests: Callable[[], Requests],
-        learn: Callable[[Operation], None],
-    ) -> None:
+    def __init__(self, context: Context, number: int, history: History, generator: Source) -> None:
         self.context = context
         self.is_finished = False
         """Whether it makes no new requests."""
         self._number = number
-        self._history = history
-        self._next_requests = next_requests
-        self._learn = learn
+        self.history = history
+        self.generator = generator
         self._random = context.random.of(f"session-client/{number}")
         self._incarnation = 0
         self._begin()
@@ -92,9 +94,9 @@ class SessionClient:
         """The node of each attempt."""
         self._place = (0, 0)
         """Term and index at which the answer was given that is processed now."""
-        self._wakes = 0
-        """Number of the newest wake-up; earlier ones are obsolete."""
-        self.context.add_client(self.name, self._receiver(self._incarnation))
+        self.process = ClientProcess(self.context)
+        self.process.attach(self.name, self._receive)
+        self._timer = Timer(self.process, self._look)
 
     @property
     def _now_s(self) -> float:
@@ -104,34 +106,47 @@ class SessionClient:
 
     def continue_later(self) -> None:
         """Make the next calls after a random time, whether or not the last ones have ended."""
-        incarnation, plan = self._incarnation, self.context.plan
+        plan = self.context.plan
         delay = self._random.expovariate(1 / plan.client_think_ms)
         if self._fault_happens("client_idle"):
             delay += plan.session_ttl_ms * self._random.uniform(0.9, 2)
 
         def call() -> Any:
-            if incarnation != self._incarnation or self.is_finished:
+            if self.is_finished:
                 return STALE
             self._call()
             return self.continue_later()
 
-        self.context.timeline.after(delay, call)
+        self.process.after(delay, call)
 
     def _call(self) -> None:
-        kind, (machine, requests) = self._next_requests()
+        kind, (machine, requests) = self.generator.next()
         source = self._random.choice(list(From)) if kind is Kind.READ else From.LEADER
         kind = Kind.STALE if source is From.STALE else kind
         limit_s = self.context.plan.client_timeout_ms / 1_000 * log_uniform(self._random, *TIMEOUTS)
         for request in requests:
-            self.submit(kind, machine, request, source, limit_s)
+            self._submit(kind, machine, request, source, limit_s)
         if self._fault_happens("client_crash"):
             self._crash()
         else:
             self._send()
 
-    def submit(self, kind: Kind, machine: str, request: bytes, source: From, limit_s: float) -> RecordedCall:
+    def request(
+        self, kind: Kind, machine: str, request: bytes, then: Callable[[bytes | None], object] | None = None
+    ) -> None:
+        """Send one command or query to the leader, and call `then` with its result; with None if it fails."""
+        limit_s = self.context.plan.client_timeout_ms / 1_000 * log_uniform(self._random, *PATIENT_TIMEOUTS)
+        call = self._submit(kind, machine, request, From.LEADER, limit_s)
+        if then is not None:
+            # In an event of its own: the protocol code is in the middle of its work when a call ends.
+            call.add_done_callback(
+                lambda _: self.process.after(0, lambda: then(None if call.exception() else call.result()))
+            )
+        self._send()
+
+    def _submit(self, kind: Kind, machine: str, request: bytes, source: From, limit_s: float) -> RecordedCall:
         """Queue one command or query; `_send` sends it."""
-        operation = self._history.invoke(self.name, kind, self.context.now, machine=machine, request=request)
+        operation = self.history.invoke(self.name, kind, self.context.now, machine=machine, request=request)
         call = RecordedCall(operation, self._now_s + limit_s, source)
         self._calls[call] = None
         call.add_done_callback(self._ended)
@@ -145,12 +160,12 @@ class SessionClient:
         error, now = call.exception(), self.context.now
         was_answered = error is None or (isinstance(error, InvalidRequest) and call.answer)
         if was_answered:
-            self._history.succeed(call.operation, now, call.answer, *self._place)
-            self._learn(call.operation)
+            self.history.succeed(call.operation, now, call.answer, *self._place)
+            self.generator.learn(call.operation)
         elif isinstance(error, Unavailable | InvalidRequest) and not self._may_arrive_twice:
-            self._history.fail(call.operation, now)
+            self.history.fail(call.operation, now)
         else:
-            self._history.lose(call.operation, now)
+            self.history.lose(call.operation, now)
 
     @property
     def _may_arrive_twice(self) -> bool:
@@ -165,9 +180,9 @@ class SessionClient:
         return True
 
     def _crash(self) -> None:
-        self._incarnation += 1  # Answers on their way are lost.
+        self.process.kill()  # Answers on their way are lost.
         for call in self._calls:
-            self._history.lose(call.operation, self.context.now)
+            self.history.lose(call.operation, self.context.now)
         self._begin()
         self.continue_later()
 
@@ -205,33 +220,22 @@ class SessionClient:
         return False
 
     def _sleep(self) -> None:
-        self._wakes += 1
-        number, incarnation = self._wakes, self._incarnation
         at = self._session.wakes_at()
         if at is None:
+            self._timer.set(None)
             return
         # A real client is told of broken connections. Here it looks for nodes without a process.
         awaited = bool(self._session.awaited_nodes())
         soon = self.context.now + self.context.plan.client_timeout_ms / 4
         due = min(at * 1_000, soon) if awaited else at * 1_000
+        self._timer.set(max(due, self.context.now + 0.001))
 
-        def wake() -> Any:
-            if number != self._wakes or incarnation != self._incarnation:
-                return STALE
-            for node in sorted(self._session.awaited_nodes()):
-                if node in self.context.network.absent or self._fault_happens("client_disconnected"):
-                    self._session.disconnected(node, self._now_s)
-            self._session.expire(self._now_s)
-            return self._send()
-
-        self.context.timeline.at(max(due, self.context.now + 0.001), wake)
-
-    def _receiver(self, incarnation: int) -> Callable[[list[bytes]], None]:
-        def deliver(frames: list[bytes]) -> None:
-            if incarnation == self._incarnation:
-                self._receive(frames)
-
-        return deliver
+    def _look(self) -> None:
+        for node in sorted(self._session.awaited_nodes()):
+            if node in self.context.network.absent or self._fault_happens("client_disconnected"):
+                self._session.disconnected(node, self._now_s)
+        self._session.expire(self._now_s)
+        self._send()
 
     def _receive(self, frames: list[bytes]) -> None:
         try:

@@ -1,93 +1,102 @@
-"""Clients of a simulation that watch the key-value store, as `zraft.client.watches` does.
+"""Clients of a simulation that watch the key-value store, with the product's code of `zraft.client.watches`.
 
-Such a client has one query that waits at some node. If the node refuses it or is silent, the client asks another one, from where
-the last answer ended. `checkers.watches` compares what it has seen with the log.
+Such a client has one watch for the whole simulation, and others that begin and end, so that they overlap in keys and are at
+different revisions. `checkers.watches` compares what each has shown with the log.
 """
 
-from typing import Any
+from functools import partial
 
 import msgspec
 
-from zraft.errors import ProtocolError
+from zraft.client.watches import Watch
+from zraft.errors import Compacted
 from zraft.machines.kv import commands as kv
+from zraft.simulation.clientprocess import ClientProcess
 from zraft.simulation.context import Context
-from zraft.simulation.timeline import STALE
-from zraft.wire.codec import REPLY_KINDS, Codec
-from zraft.wire.requests import From, Outcome, Queries, Reply
+from zraft.simulation.timeline import chance
+from zraft.simulation.watcher import SimulatedWatcher
 
-WATCHED = (
-    [(b"", b"")],
-    [(b"k", b"l")],
-    [(b"lock/", b"lock0"), (b"w1", b"w1\0"), (b"w3", b"w5")],
+LASTING = ((b"", b""), (b"k", b"l"), (b"w2", b"w5"))
+"""Ranges of keys; each client watches one of them all the time."""
+PASSING = (
+    *LASTING,
+    (b"k1", b"k1\0"),
+    (b"k2", b"lock0"),
+    (b"lock/", b"lock0"),
+    (b"w1", b"w2"),
+    (b"w3", b"w3\0"),
+    (b"w4", b""),
 )
-"""Ranges of keys; each client watches one of these lists."""
-SILENCE = 2.0
-"""A node is left after this many times the longest wait without an answer."""
-WAIT_MS = 5_000.0
+"""Those of its other watches: within these, next to them, and across their ends."""
+PASSING_MAX = 3
+"""How many of those it has at a time."""
+CHANGE_TIMEOUTS = 5
+"""Mean time until it begins or ends one, in election timeouts."""
+FIRST_REVISION = 2
+EARLIER_MAX, LATER_MAX = 30, 3
+"""By how many revisions a new watch may begin before the lasting one, and after it."""
 
 
 class Seen(msgspec.Struct):
-    """What a client has seen without a gap."""
+    """What one watch has shown."""
 
+    watch: Watch
     first: int
-    """The first revision."""
-    next: int
-    """The first one that it has not seen."""
-    changes: list[kv.Change]
+    """Its first revision."""
+    changes: list[kv.Change] = []
+    compacted: int = 0
+    """If a compaction has ended it: the oldest revision that was still known."""
 
 
 class WatchClient:
-    """One client that watches some keys from the beginning.
+    """One client.
 
     Attributes
     ----------
-    ranges : list
-        The keys that it watches.
     seen : list of Seen
-        What it has seen. There is a gap only where the store has forgotten changes.
+        What each of its watches has shown.
     """
 
     def __init__(self, context: Context, number: int) -> None:
         self._context = context
         self._random = context.random.of(f"watch-client/{number}")
-        self.name = f"w{number}".encode()
-        self._codec = Codec(context.cluster_id, self.name.decode(), 1)
-        self.ranges: list[tuple[bytes, bytes]] = WATCHED[number % len(WATCHED)]
-        self.seen = [Seen(2, 2, [])]
-        self._number = 0
-        context.add_client(self.name, self._receive)
+        self.name = f"w{number}"
+        self.seen: list[Seen] = []
+        self._process = ClientProcess(context)
+        self._watcher = SimulatedWatcher(context, self._process, self.name)
+        self._lasting = self._watch(*LASTING[number % len(LASTING)], FIRST_REVISION)
+        self._passing: list[Watch] = []
 
     def start(self) -> None:
-        """Ask a node."""
-        self._number += 1
-        number = self._number
-        query = kv.encode(kv.Watch(self.seen[-1].next, self.ranges, previous=bool(number % 2)))
-        frames = self._codec.encode(Queries(number, kv.CHANGES, [query], From.STALE))
-        self._context.request(self.name, self._random.choice(self._context.ids), frames)
-        self._later(SILENCE * WAIT_MS, number)
+        """Begin or end a watch now and then."""
+        delay_ms = self._random.expovariate(1 / (CHANGE_TIMEOUTS * self._context.plan.election_upper_ms))
+        self._process.after(delay_ms, self._change)
 
-    def _later(self, delay_ms: float, number: int) -> None:
-        """Ask another node after a while, unless an answer has come."""
+    def lacks(self, revision: int) -> bool:
+        """Return whether an open watch has not come to that revision yet."""
+        return any(watch.next <= revision for watch in (self._lasting, *self._passing) if not watch.is_closed)
 
-        def ask() -> Any:
-            return STALE if number != self._number else self.start()
-
-        self._context.timeline.after(delay_ms, ask)
-
-    def _receive(self, frames: list[bytes]) -> None:
-        try:
-            reply: Reply = self._codec.decode(frames, REPLY_KINDS).message
-        except ProtocolError:
-            return  # It is damaged; the next query asks for the same.
-        if reply.id != self._number:
-            return
-        if reply.outcome != Outcome.DONE:
-            self._later(self._context.plan.client_timeout_ms, reply.id)
-            return
-        news = kv.decode_news(reply.result[0][1:])
-        if news.compacted:
-            self.seen.append(Seen(news.compacted, news.compacted, []))
+    def _change(self) -> None:
+        if len(self._passing) > self._random.randrange(PASSING_MAX):
+            self._passing.pop(self._random.randrange(len(self._passing))).close()
         else:
-            self.seen[-1].changes += news.changes
-            self.seen[-1].next = news.next
+            first = max(FIRST_REVISION, self._lasting.next + self._random.randint(-EARLIER_MAX, LATER_MAX))
+            self._passing.append(self._watch(*self._random.choice(PASSING), first))
         self.start()
+
+    def _watch(self, start: bytes, end: bytes, first: int) -> Watch:
+        watch = self._watcher.watch(start, end, first, previous=chance(self._random, 0.3))
+        self.seen.append(Seen(watch, first))
+        watch.on_change = partial(self._read, self.seen[-1])
+        return watch
+
+    def _read(self, seen: Seen) -> None:
+        """Note what a watch shows. After a compaction, the lasting one begins again with what is still known."""
+        watch = seen.watch
+        try:
+            while (change := watch.take(0)) is not None:
+                seen.changes.append(change)
+        except Compacted as error:
+            seen.compacted = error.revision
+            if watch is self._lasting:
+                self._lasting = self._watch(watch.start, watch.end, error.revision)

@@ -5,14 +5,14 @@ first carried that out.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import pairwise
+from itertools import combinations
 
 import msgspec
 
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.keyspace import KeySpace
 from zraft.raft.types import Entry, EntryKind, Index
-from zraft.simulation.lockclient import Hold, Promise, certain_ms
+from zraft.simulation.lockclient import LOCK, Hold, Promise
 from zraft.simulation.violation import Violation
 from zraft.wire.requests import Batch
 
@@ -44,7 +44,7 @@ def check_expiries(
     ]
     for lease, at_ms in ended:
         promise = last.get(lease)
-        if promise is not None and at_ms < promise.sent_ms + certain_ms(promise.ttl_ms, drift):
+        if promise is not None and at_ms < promise.sent_ms + promise.ttl_ms / (1 + drift):
             raise Violation(
                 "I14",
                 f"lease {lease:x} ended at {at_ms:.0f} ms; it was kept alive at {promise.sent_ms:.0f} ms for {promise.ttl_ms:.0f} ms",
@@ -77,10 +77,19 @@ def check_keys(space: KeySpace) -> None:
         raise Violation("I14", "the keys of a lease differ from the entries with it")
 
 
+def check_line(space: KeySpace) -> None:
+    """Check that each key in the line for the lock goes with the lease of its program, whose number it has."""
+    for key, data in space.entries.items():
+        entry = kv.decode_entry(data)
+        assert entry is not None, "an entry is never nil"
+        if key.startswith(LOCK) and key != b"%b/%x" % (LOCK, entry.lease):
+            raise Violation("I14", f"{key!r} stays in the line without the lease of its program")
+
+
 def check_holders(holds: Iterable[Hold]) -> int:
     """Check that no two clients held the lock at once, and that tokens rise; return how often it was held."""
     ordered = sorted(holds, key=lambda hold: hold.token)
-    for before, after in pairwise(ordered):
+    for before, after in combinations(ordered, 2):
         if before.token == after.token:
             raise Violation("C5", f"token {after.token} was given twice")
         if after.from_ms < before.until_ms:
@@ -89,3 +98,14 @@ def check_holders(holds: Iterable[Hold]) -> int:
                 f"token {after.token} holds the lock from {after.from_ms:.0f} ms; token {before.token} until {before.until_ms:.0f} ms",
             )
     return len(ordered)
+
+
+def check_removals(holds: Iterable[Hold], changes: Mapping[int, list[kv.Change]]) -> None:
+    """Check that no holder went on after it was told of a revision in which its key had gone."""
+    for hold in holds:
+        for revision in range(hold.token, hold.revision + 1):
+            if any(change.removed and change.entry.key == hold.key for change in changes.get(revision, ())):
+                raise Violation(
+                    "C5",
+                    f"token {hold.token} holds the lock at revision {hold.revision}; its key went in revision {revision}",
+                )

@@ -52,21 +52,28 @@ def check(clients: Iterable[WatchClient], changes: Mapping[int, list[kv.Change]]
         for seen in client.seen:
             _check_seen(client, seen, changes)
             count += len(seen.changes)
-        for seen in client.seen[1:]:
-            if seen.first > forgotten:
-                raise Violation("C4", f"{client.name.decode()} was told that revision {seen.first - 1} is forgotten")
+            if seen.compacted and not seen.watch.next < seen.compacted <= forgotten:
+                raise Violation(
+                    "C4",
+                    f"{_named(client, seen)}: ended at {seen.watch.next}, as if all before {seen.compacted} was forgotten",
+                )
     return count
 
 
+def _named(client: WatchClient, seen: Seen) -> str:
+    return f"{client.name}, {seen.watch.start!r} to {seen.watch.end!r} from revision {seen.first} on"
+
+
 def _check_seen(client: WatchClient, seen: Seen, changes: Mapping[int, list[kv.Change]]) -> None:
+    watch = seen.watch
     wanted = [
         change
-        for revision in range(seen.first, seen.next)
+        for revision in range(seen.first, watch.next)
         for change in changes.get(revision, ())
-        if any(start <= change.entry.key and (change.entry.key < end or not end) for start, end in client.ranges)
+        if watch.start <= change.entry.key and (change.entry.key < watch.end or not watch.end)
     ]
-    found = [kv.Change(change.entry, change.removed, None) for change in seen.changes]
+    found = [kv.Change(each.entry, each.removed, None) if watch.previous else each for each in seen.changes]
     if found != wanted:
         place = next((at for at, pair in enumerate(zip(found, wanted, strict=False)) if pair[0] != pair[1]), -1)
         shown = (found[place : place + 1], wanted[place : place + 1]) if place >= 0 else (len(found), len(wanted))
-        raise Violation("C4", f"{client.name.decode()} from revision {seen.first} on: saw {shown[0]}, not {shown[1]}")
+        raise Violation("C4", f"{_named(client, seen)}: saw {shown[0]}, not {shown[1]}")

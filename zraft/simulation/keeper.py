@@ -1,0 +1,39 @@
+"""The leases of a simulated client: drives the product's `Renewals` in virtual time, as `zraft.client.leases.LeaseKeeper` does."""
+
+from zraft.client.leases import Lease, Renewals
+from zraft.machines.kv import commands as kv
+from zraft.simulation.clientprocess import Timer
+from zraft.simulation.history import Kind
+from zraft.simulation.sessionclient import SessionClient
+
+
+class SimulatedKeeper(Renewals):
+    """Keeps the leases of the present process of `client` alive."""
+
+    def __init__(self, client: SessionClient) -> None:
+        super().__init__()
+        self._client = client
+        self._timer = Timer(client.process, self._turn)
+
+    def keep(self, number: int, ttl_s: int, sent_ms: float) -> Lease:
+        """Return a lease that was granted on a request of that time, and keep it alive."""
+        lease = Lease(self, number, ttl_s, sent_ms)
+        self.add(lease)
+        self._timer.set(self.wakes_at())
+        return lease
+
+    def revoke(self, lease: Lease) -> None:
+        """End a lease. If that fails, it runs out."""
+        if self.remove(lease):
+            self._client.request(Kind.WRITE, kv.MACHINE, kv.encode(kv.Revoke(lease.number)))
+
+    def _turn(self) -> None:
+        now = self._client.context.now
+        self.expire(now)
+        if (question := self.due(now)) is not None:
+            self._client.request(Kind.READ, kv.LEASE_TIMES, kv.encode(question), self._answered)
+        self._timer.set(self.wakes_at())
+
+    def _answered(self, answer: bytes | None) -> None:
+        self.answered(None if answer is None else kv.decode_times(answer), self._client.context.now)
+        self._turn()

@@ -1,0 +1,91 @@
+"""The watches of a simulated client: drives the product's `Inquiry` in virtual time, as `zraft.client.watches.Watcher` does."""
+
+from zraft.client.watches import SILENCE_S, Inquiry, Watch, unpaused
+from zraft.errors import ProtocolError, Unavailable
+from zraft.simulation.clientprocess import ClientProcess, Timer
+from zraft.simulation.context import Context
+from zraft.simulation.timeline import STALE
+from zraft.wire.codec import REPLY_KINDS, Codec
+from zraft.wire.requests import Queries, Reply
+
+SETTLE_MS = 2.0
+"""How long to wait for more watches before the query is replaced."""
+
+
+class SimulatedWatcher:
+    """All watches of one process.
+
+    Parameters
+    ----------
+    context
+        What all parts of the simulation share.
+    process
+        Has its timers and its connection.
+    name
+        Its name in the network.
+    """
+
+    def __init__(self, context: Context, process: ClientProcess, name: str) -> None:
+        self._context = context
+        self._name = name.encode()
+        self._random = context.random.of(f"watcher/{name}")
+        self._codec = Codec(context.cluster_id, name, 1)
+        self._inquiry = Inquiry(self)
+        self._watches: dict[Watch, None] = {}
+        self._node = self._random.choice(context.ids)
+        self._left_at = 0
+        """The number of the last query to the node before. Replies up to it belong to a connection that is closed."""
+        self._bell = Timer(process, self._ask)
+        self._silence = Timer(process, self._leave)
+        process.attach(self._name, self._receive)
+
+    def watch(self, start: bytes, end: bytes, first: int, *, previous: bool) -> Watch:
+        """Watch a range of keys from revision `first` on."""
+        made = Watch(self, start, end, first, previous=previous)
+        self._watches[made] = None
+        self.wake()
+        return made
+
+    def remove(self, watch: Watch) -> None:
+        """Forget a watch."""
+        self._watches.pop(watch, None)
+
+    def wake(self) -> None:
+        """Form the query again."""
+        self._bell.set(self._context.now + SETTLE_MS)
+
+    def _ask(self) -> object:
+        watches = unpaused(self._watches)
+        if not watches or not self._inquiry.may_be_replaced:
+            return STALE
+        self._bell.set(None)
+        self._send(self._inquiry.ask(watches))
+        return None
+
+    def _send(self, request: Queries) -> None:
+        if self._context.network.send(self._name, self._node, self._codec.encode(request)):
+            self._silence.set(self._context.now + SILENCE_S * 1_000)
+        else:
+            self._leave()
+
+    def _leave(self) -> None:
+        """Ask any node after a while."""
+        self._inquiry.disconnected()
+        self._node, self._left_at = self._random.choice(self._context.ids), self._inquiry.number
+        self._silence.set(None)
+        self._bell.set(self._context.now + self._context.plan.client_timeout_ms)
+
+    def _receive(self, frames: list[bytes]) -> None:
+        try:
+            reply: Reply = self._codec.decode(frames, REPLY_KINDS).message
+            if reply.id <= self._left_at:
+                return
+            rest = self._inquiry.received(reply)
+        except (Unavailable, ProtocolError):
+            self._leave()
+            return
+        if rest is not None:
+            self._send(rest)
+        elif not self._inquiry.is_waiting:
+            self._silence.set(None)
+            self._ask()
