@@ -7,6 +7,7 @@ import pytest
 
 from zraft.client.verdict import Level, Process, judge
 from zraft.raft.types import Endpoints
+from zraft.wire.comparison import Difference
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
@@ -221,3 +222,31 @@ def test_cluster_of_one_is_ok() -> None:
 def test_leader_that_only_the_nodes_reach_is_named() -> None:
     assert verdict("n2")[2].startswith("the others follow n2, which does not answer here")
     assert verdict("n2", leader=None)[2].startswith("an election takes")
+
+
+ODD = Difference("jobs", "answers", 6, 7, (("n1", "n2", "n4", "n5"), ("n3",)), ("n1", "n2", "n4", "n5"), "replace n3")
+TOLD = "n3 differs from n1 n2 n4 n5 in the answers of the machine jobs; it began between entries 6 and 7."
+
+
+def test_difference_degrades_the_cluster() -> None:
+    assert verdict(n3=status("n3", differences=[ODD])) == (Level.DEGRADED, f"{verdict()[1]}  {TOLD}", ODD.advice)
+
+
+def test_oldest_difference_is_told_beside_other_troubles() -> None:
+    later = msgspec.structs.replace(ODD, machine="a", after=7, at=8)
+    level, text, advice = verdict("n1", n3=status("n3", differences=[later, ODD]), n4=status("n4", differences=[later]))
+    assert (level, advice) == (Level.DEGRADED, "n1 does not answer; check its machine; the cure: replace n3")
+    assert text.endswith(f"{TOLD[:-1]} (1 more: zraft status).")
+    failing = verdict(n2=status("n2", script=FAILED), n3=status("n3", differences=[ODD]))
+    assert failing[0] == Level.FAILING and failing[1].endswith(TOLD)
+
+
+def test_difference_of_a_removed_node_does_not_count() -> None:
+    said = {name: status(name) for name in NODES} | {"n6": status("n6", differences=[ODD])}
+    assert judge(said).level == Level.OK
+
+
+def test_wrong_addresses_are_the_advice_if_there_is_trouble() -> None:
+    mistaken = status("n3", mistaken_for=["n1"])
+    assert verdict("n1", n3=mistaken)[2] == "the address of n1 leads to n3: correct the addresses"
+    assert verdict(n3=mistaken) == verdict()

@@ -12,6 +12,8 @@ FIRST = "8131aa2"
 """Version 0.1.0; its data format is number 1."""
 SECOND = "11ccf7c"
 """Version 0.2.0; its data format is number 2."""
+THIRD = "235df60"
+"""Version 0.3.0; its data format is number 3."""
 
 
 def unpack(commit: str, place: Path) -> Path:

@@ -14,7 +14,7 @@ import pytest
 import yaml
 from awaiting import eventually
 from cluster_rig import Clusters, lent
-from released_versions import FIRST, ROOT, SECOND, unpack
+from released_versions import FIRST, ROOT, SECOND, THIRD, unpack
 
 from zraft import Client, config, errors
 from zraft.gateway import metrics
@@ -142,10 +142,13 @@ def await_healthy(cluster: Clusters, node: str) -> None:
 
 @pytest.mark.processes
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize(("commit", "last_words"), [(FIRST, "requires-zraft-0.2"), (SECOND, "has feature level 2")])
+@pytest.mark.parametrize(
+    ("commit", "last_words"), [(FIRST, "requires-zraft-0.2"), (SECOND, "has feature level 2"), (THIRD, "")]
+)
 def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
     with old_cluster("zu", commit) as (cluster, _):
         cluster.run("cluster", "down")
+        cluster.environment["ZRAFT_STORAGE_SNAPSHOT_BYTES"] = str(1 << 20)
         config = cluster.directory / "cluster.yaml"
         processes: dict[str, subprocess.Popen[bytes]] = {}
 
@@ -163,24 +166,54 @@ def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
         writer = Writer(config)
         writer.goes_on()
         for upgraded, node in enumerate((*NODES, *NODES)):  # To the new version, and once more, as a later restart.
+            fill(config, upgraded)
             if upgraded == 2:
-                check_last_node_is_named(cluster, config)
+                check_last_node_is_named(cluster, config, has_old_level=bool(last_words))
             processes[node].terminate()
             assert processes[node].wait(30) == 0
             writer.goes_on()
             start(node, ROOT)
             await_healthy(cluster, node)
             writer.goes_on()
+        check_no_alarm(cluster)
         writer.finish()
         check_new_features(cluster, config)
-        check_older_version(cluster, processes["n3"], last_words)
+        processes["n3"].terminate()
+        assert processes["n3"].wait(30) == 0
+        if last_words:
+            check_older_version(cluster, last_words)
+        else:  # It has the same data format, and takes the orders to compare for time updates.
+            start("n3", cluster.place / "code")
+            await_healthy(cluster, "n3")
+            eventually("it follows", lambda: "n3 runs a version" in cluster.run("verify", code=3, **NEW).stderr)
         for node in ("n1", "n2"):
             processes[node].terminate()
         assert [processes[node].wait(30) for node in ("n1", "n2")] == [0, 0]
 
 
-def check_last_node_is_named(cluster: Clusters, config: Path) -> None:
+def fill(config: Path, round: int) -> None:
+    """Write enough for a snapshot on some node, so that nodes start from the snapshots of older versions, at different entries."""
+    with Client(config, timeout_s=30) as client:
+        client.catalog.topic.register(f"topic-{round}")
+        client.escort.move(1, round)
+        for number in range(6):
+            client.kv.put(f"filler/{number % 4}", bytes([round]) * 100_000)
+        client.kv.delete("filler/1")
+
+
+def check_no_alarm(cluster: Clusters) -> None:
+    """Check that the nodes agree, and that none has ever thought otherwise."""
+    assert list(cluster.directory.glob("data/*/*/*.snap")), "there were snapshots"
+    assert cluster.run("verify", **NEW).stdout.startswith("all 3 nodes agree")
+    assert not cluster.run("events", "--kind", "difference", **NEW).stdout
+    assert not any(row["warnings"] for row in json.loads(cluster.run("status", "--json", **NEW).stdout)["nodes"])
+
+
+def check_last_node_is_named(cluster: Clusters, config: Path, *, has_old_level: bool) -> None:
     eventually("n1 leads", lambda: cluster.run("leader", "--transfer", "n1", code=None, **NEW).returncode == 0)
+    assert "n3 runs a version of zraft before 0.4" in cluster.run("verify", code=3, **NEW).stderr
+    if not has_old_level:
+        return
     with Client(config, timeout_s=30) as client, pytest.raises(errors.InvalidRequest, match="need zraft 0.3 .*n3$"):
         client.catalog.topic.register("too early")
 
@@ -189,7 +222,8 @@ def check_new_features(cluster: Clusters, config: Path) -> None:
     """Use what the first version does not have: all nodes know it now."""
     with Client(config, timeout_s=30) as client:
         client.catalog.topic.register("Topic Name -1")
-        assert [topic.name for topic in client.catalog.topic.list()] == ["Topic Name -1"], "refused, also in a replay"
+        names = [topic.name for topic in client.catalog.topic.list() if not topic.name.startswith("topic-")]
+        assert names == ["Topic Name -1"], "refused, also in a replay"
         before = client.kv.list("written/0")
         with client.lock("job") as lock:
             assert lock.token > before[0].mod_revision, "the numbers of the store go on"
@@ -199,10 +233,8 @@ def check_new_features(cluster: Clusters, config: Path) -> None:
         )
 
 
-def check_older_version(cluster: Clusters, node: subprocess.Popen[bytes], last_words: str) -> None:
+def check_older_version(cluster: Clusters, last_words: str) -> None:
     """Start the older version on data of the new one, and let one join: neither takes part, and both cases are explained."""
-    node.terminate()
-    assert node.wait(30) == 0
     code = cluster.environment | {"PYTHONPATH": str(cluster.place / "code")}
     config = cluster.directory / "cluster.yaml"
     words = [sys.executable, "-m", "zraft", "node", "run", "--config"]
@@ -215,8 +247,9 @@ def check_older_version(cluster: Clusters, node: subprocess.Popen[bytes], last_w
         timeout=60,
         check=False,
     )
-    assert stopped.returncode and last_words in stopped.stderr
-    joining = cluster.place / "joining.yaml"
+    # The first version reads the store of a snapshot before it comes to the feature level.
+    assert stopped.returncode and (last_words in stopped.stderr or "the snapshot is damaged" in stopped.stderr)
+    joining = cluster.directory / "joining.yaml"  # Its endpoints are relative to this directory.
     own = {name: f"ipc://{cluster.place}/n4.{name}" for name in ("peer", "client", "events")}
     known = config_text(config, own)
     joining.write_text(known)
@@ -226,10 +259,11 @@ def check_older_version(cluster: Clusters, node: subprocess.Popen[bytes], last_w
     )  # fmt: skip
     cluster.pids.add(process.pid)
     try:
-        cluster.run("member", "add", "n4", "--config", str(joining), "--timeout", "3", code=None, **NEW)
+        cluster.run("member", "add", "n4", "--config", str(joining), "--timeout", "20", **NEW)
 
         def is_refused() -> bool:
-            return "too old for this cluster" in cluster.run("member", "list", "--config", str(config), **NEW).stdout
+            rows = cluster.run("member", "list", "--config", str(config), **NEW).stdout.splitlines()
+            return any(row.startswith("n4") and "too old for this cluster" in row for row in rows)
 
         eventually("the list of members says why it gets nothing", is_refused, 30)
     finally:
