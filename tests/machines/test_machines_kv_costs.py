@@ -1,0 +1,300 @@
+"""Random transactions, compared with a plain model that carries them out and counts what they cost.
+
+Each limit is then set to one less than the cost, which must be refused, and to the cost itself, which must pass.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import chain, product
+from operator import attrgetter, eq, gt, lt, ne
+from random import Random
+from typing import Any
+
+import pytest
+from kv_rig import KEYS, LEASES, History, inside, random_keys, random_range, size, written
+from msgspec.structs import replace
+
+from zraft.errors import InvalidRequest
+from zraft.machines.kv import commands, ranges, rehearsal, transactions
+from zraft.machines.kv.commands import (
+    Compact,
+    Condition,
+    Field,
+    Found,
+    KeyValue,
+    Operation,
+    Range,
+    Read,
+    Relation,
+    Remove,
+    Removed,
+    Transaction,
+    TransactionResult,
+    Write,
+    Written,
+)
+
+BYTES_PER_KEY, CHANGES_PER_KEY = 13, 3
+FIELDS = {
+    Field.VERSION: "version",
+    Field.CREATED: "create_revision",
+    Field.CHANGED: "mod_revision",
+    Field.LEASE: "lease",
+    Field.VALUE: "value",
+}
+RELATIONS = {Relation.EQUAL: eq, Relation.NOT_EQUAL: ne, Relation.GREATER: gt, Relation.LESS: lt}
+LIMITS = {
+    "operations": ([transactions], "OPERATIONS_MAX", "as many operations in a branch"),
+    "changed": ([rehearsal], "CHANGES_MAX", "this would change"),
+    "read": ([rehearsal, transactions], "READ_BYTES_MAX", "reads at most"),
+    "looked at": ([rehearsal], "KEYS_MAX", "looks at"),
+    "of a lease or condition": ([transactions], "CHANGES_MAX", "cannot have more|a condition on"),
+}
+"""By cost: where its limit is, and how it is refused."""
+
+
+def random_transaction(random: Random, history: History, depth: int = 0) -> Transaction:
+    def condition() -> Condition:
+        (key, end), field = random_keys(random), random.choice([*FIELDS])
+        operand = getattr(history.now.get(random.choice([key, *KEYS[:1]]), KeyValue(key, b"", 0, 0, 0)), FIELDS[field])
+        return Condition(key, field, random.choice([*RELATIONS]), operand, random.choice([None, end]))
+
+    def operation() -> Operation:
+        kind, key, previous = random.random(), random.choice(KEYS), random.random() < 0.5
+        if kind < 0.4:
+            keeps_value, keeps_lease = (key in history.now and random.random() < 0.25 for _ in range(2))
+            value = b"" if keeps_value else random.randbytes(random.randrange(7))
+            return Write(
+                key, value, 0 if keeps_lease else random.choice([0, *LEASES]), previous, keeps_value, keeps_lease
+            )
+        if kind < 0.55:
+            return Remove(key, random.choice([None, b"", random.choice(KEYS)]), previous)
+        return (
+            random_range(random, history)
+            if kind < 0.9 or depth == 2
+            else random_transaction(random, history, depth + 1)
+        )
+
+    conditions = [condition() for _ in range(random.choice([0, 0, 1, 1, 2, 3]))]
+    return Transaction(conditions, *([operation() for _ in range(random.randrange(5 - depth))] for _ in range(2)))
+
+
+def paths(operations: list[Operation]) -> Iterator[list[Operation]]:
+    """Yield each list of plain operations that can come of a branch."""
+    choices = [
+        [*paths(each.then), *paths(each.otherwise)] if type(each) is Transaction else [[each]] for each in operations
+    ]
+    return ([*chain(*chosen)] for chosen in product(*choices))
+
+
+def clashes(transaction: Transaction) -> bool:
+    """Return whether it could write a key twice, or write and remove it."""
+    for path in paths([transaction]):
+        keys = [step.key for step in path if type(step) is Write]
+        if len({*keys}) < len(keys) or any(inside(keys, step) for step in path if type(step) is Remove):
+            return True
+    return False
+
+
+def may_write_or_remove(transaction: Transaction) -> bool:
+    """Return whether a branch could write a key that it could also remove, which feature level 1 refuses."""
+    branches = [[*chain(*paths(branch))] for branch in (transaction.then, transaction.otherwise)]
+    return any(
+        inside([each.key for each in steps if type(each) is Write], step)
+        for steps in branches
+        for step in steps
+        if type(step) is Remove
+    )
+
+
+def operations_of(transaction: Transaction) -> int:
+    branches = (transaction.then, transaction.otherwise)
+    counts = [sum(1 + operations_of(each) if type(each) is Transaction else 1 for each in steps) for steps in branches]
+    return max(len(transaction.conditions), *counts)
+
+
+class Model:
+    """Carries out one transaction, and counts."""
+
+    def __init__(self, history: History, transaction: Transaction) -> None:
+        self.history, self.before, self.state = history, history.now, dict(history.now)
+        self.changed: list[bytes] = []
+        self.steps: list[Any] = []
+        self.read = self.looked_at = self.compared = 0
+        self.result = self.carry_out(transaction)
+        given = {(step.lease, step.key) for step in self.steps if type(step) is Write and step.lease}
+        had = {(entry.lease, key) for key, entry in self.before.items()}
+        keys = Counter(lease for lease, _ in had | given)
+        self.costs = {
+            "operations": operations_of(transaction),
+            "changed": len(self.changed),
+            "read": self.read,
+            "looked at": self.looked_at,
+            "of a lease or condition": max([self.compared, *(keys[lease] for lease, _ in given - had)]),
+        }
+
+    @property
+    def revision(self) -> int:
+        return self.history.revision + bool(self.changed)
+
+    def estimates(self) -> dict[str, int]:
+        """Return the costs at feature level 1, which counts each operation against the state before."""
+        changed = read = 0
+        for step in self.steps:
+            keys = inside(self.before, Range(step.key) if type(step) is Write else step)
+            if type(step) is Range:
+                read += size(self.found(self.history.at(step.revision), step)[: step.limit or None], step)
+                continue
+            changed += 1 if type(step) is Write else len(keys)
+            read += size(self.before[key] for key in keys if step.previous)
+            read += len(step.value) if type(step) is Write and Range in map(type, self.steps) else 0
+        return self.costs | {"changed": changed, "read": read, "looked at": 0}
+
+    def carry_out(self, transaction: Transaction) -> TransactionResult:
+        holds = all(map(self.is_true, transaction.conditions))
+        for at, condition in enumerate(transaction.conditions):
+            self.count(condition, transaction.conditions[:at])
+        does = {Transaction: self.carry_out, Range: self.range, Write: self.write, Remove: self.remove}
+        results = [does[type(step)](step) for step in (transaction.then if holds else transaction.otherwise)]
+        return TransactionResult(holds, results, self.revision, 3)
+
+    def count(self, condition: Condition, earlier: list[Condition]) -> None:
+        keys = inside(self.before, condition)
+        self.looked_at += sum(1 + size([self.before[key]]) // BYTES_PER_KEY for key in keys)
+        if all(map(self.is_true, earlier)):
+            self.compared = max(self.compared, len(keys))
+
+    def is_true(self, condition: Condition) -> bool:
+        found = [getattr(self.before[key], FIELDS[condition.field]) for key in inside(self.before, condition)]
+        if not found and condition.field is Field.VALUE:
+            return False
+        return all(RELATIONS[condition.relation](each, condition.operand) for each in found or [0])
+
+    def write(self, step: Write) -> Written:
+        previous = self.state.get(step.key) if step.previous else None
+        self.state[step.key] = written(self.state, step, self.history.revision + 1)
+        self.steps.append(step)
+        self.changed.append(step.key)
+        self.read += size([previous] if previous else [])
+        return Written(previous, self.revision)
+
+    def remove(self, step: Remove) -> Removed:
+        gone = [self.state.pop(key) for key in sorted(inside(self.state, step))]
+        self.steps.append(step)
+        self.changed += [entry.key for entry in gone]
+        self.looked_at += len(inside(self.before, step))
+        self.read += size(gone) if step.previous else 0
+        return Removed(len(gone), gone if step.previous else [], self.revision)
+
+    def found(self, state: dict[bytes, KeyValue], query: Range) -> list[KeyValue]:
+        if query.order is Field.KEY:
+            return self.history.shown(state, query)
+        found = self.history.shown(state, replace(query, descending=False))
+        return sorted(found, key=attrgetter(FIELDS[query.order]), reverse=query.descending)
+
+    def range(self, query: Range) -> Read:
+        state = self.history.at(query.revision) if query.revision else self.state
+        self.steps.append(query)
+        if query.revision:
+            later = sum(change.entry.mod_revision > query.revision for change in self.history.changes)
+            self.looked_at += 1 + (later + len(self.changed)) // CHANGES_PER_KEY
+        keys = [] if query.count_only else sorted(inside({*state, *self.before}, query), reverse=query.descending)
+        present = [key for key in keys if key in state]
+        is_plain = query.order is Field.KEY and query.changed == query.created == (0, 0)
+        if is_plain and 0 < query.limit < len(present):  # One more shows that there are more.
+            keys = keys[: keys.index(present[query.limit]) + 1]
+        self.looked_at += len(keys) + sum(size([state[key]]) // BYTES_PER_KEY for key in keys if key in state)
+        found = self.found(state, query)
+        entries, rest = found[: query.limit or None], found[query.limit or len(found) :]
+        self.read += size(entries, query)
+        following = rest[0].key + b"\0" * query.descending if rest and query.order is Field.KEY else None
+        count = 0 if query.uncounted else len(inside(state, query))
+        return Read(Found(entries, count, bool(rest), following, self.revision, 3))
+
+
+def refused(history: History, transaction: Transaction, why: str) -> None:
+    before = history.store.revision, dict(history.store.space.entries)
+    with pytest.raises(InvalidRequest, match=why):
+        history.apply(transaction)
+    assert (history.store.space.present_revision, history.store.space.entries) == before
+
+
+@pytest.mark.parametrize("level", [1, 2])
+@pytest.mark.parametrize("seed", range(5))
+def test_transaction_is_refused_just_beyond_each_limit(seed: int, level: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    def limit(name: str, value: int) -> None:
+        modules, constant, _ = LIMITS[name]
+        for module in modules:
+            patch.setattr(module, constant, value)
+
+    monkeypatch.setattr(rehearsal, "BYTES_PER_KEY", BYTES_PER_KEY)
+    monkeypatch.setattr(rehearsal, "CHANGES_PER_KEY", CHANGES_PER_KEY)
+    random = Random(seed)
+    history = History(random, level)
+    for _ in range(250):
+        history.change(random)
+        transaction = random_transaction(random, history)
+        if clashes(transaction) or (level == 1 and may_write_or_remove(transaction)):
+            refused(history, transaction, "cannot write a key twice")
+            continue
+        model = Model(history, transaction)
+        costs = model.costs if level == 2 else model.estimates()
+        with monkeypatch.context() as patch:
+            for name, cost in costs.items():
+                if cost:
+                    limit(name, cost - 1)
+                    refused(history, transaction, LIMITS[name][2])
+                limit(name, cost)
+            assert commands.decode_transaction(history.apply(transaction)) == model.result
+        history.record(model.state, model.changed)
+        assert history.store.revision == history.revision
+
+
+@pytest.mark.parametrize("limit", range(6))
+@pytest.mark.parametrize("keys_max", [3, 4, 5])
+def test_transaction_has_no_second_page(limit: int, keys_max: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    history = History(Random(0))
+    history.apply(Transaction([], [Write(b"k%d" % number) for number in range(4)], []))
+    monkeypatch.setattr(ranges, "LOOKED_AT_MAX", keys_max)
+    transaction, wanted = Transaction([], [Range(b"k", b"l", limit=limit)], []), min(limit or 4, 4)
+    if wanted > keys_max:
+        refused(history, transaction, "may also have more than 3 keys")
+    else:
+        assert len(commands.decode_transaction(history.apply(transaction)).results[0].found.entries) == wanted
+
+
+INVALID = {
+    "empty key to write": (Write(b""), "key is empty"),
+    "empty key to read": (Range(b"", b"z"), "key is empty"),
+    "empty key to remove": (Remove(b"", b""), "key is empty"),
+    "long key": (Write(bytes(commands.KEY_BYTES_MAX + 1)), "the key has"),
+    "long value": (Write(b"k", bytes(commands.VALUE_BYTES_MAX + 1)), "the value has"),
+    "value given and kept": (Write(b"k", b"1", keep_value=True), "cannot be given too"),
+    "lease given and kept": (Write(b"k", lease=1, keep_lease=True), "cannot be given too"),
+    "no value to keep": (Write(b"none", keep_value=True), "no such key"),
+    "no lease to keep": (Write(b"none", keep_lease=True), "no such key"),
+    "unknown lease": (Write(b"k", lease=99), "no lease 63"),
+    "future": (Range(b"k", revision=99), "in the future"),
+    "compacted": (Range(b"k", revision=2), "has been compacted"),
+    "condition on no key": (Transaction([Condition(b"", Field.VERSION, Relation.EQUAL, 0)], [], []), "is empty"),
+    "condition on the key": (Transaction([Condition(b"k", Field.KEY, Relation.EQUAL, 0)], [], []), "compares"),
+    "value and number": (Transaction([Condition(b"k", Field.VALUE, Relation.EQUAL, 0)], [], []), "compares"),
+    "version and bytes": (Transaction([Condition(b"k", Field.VERSION, Relation.EQUAL, b"")], [], []), "compares"),
+}
+
+
+@pytest.mark.parametrize("level", [1, 2])
+@pytest.mark.parametrize("case", INVALID)
+def test_invalid_operation_leaves_no_trace_of_the_others(case: str, level: int) -> None:
+    history, (step, why) = History(Random(0), level), INVALID[case]
+    history.apply(Transaction([], [Write(b"k")], []))
+    history.apply(Compact(3))
+    refused(history, Transaction([], [Range(b"k"), Transaction([], [step], [])], []), why)
+    if step != Remove(b"", b""):
+        refused(history, Transaction([], [Write(b"z"), step], []), why)
+
+
+def test_limits_are_those_of_the_documentation() -> None:
+    assert (transactions.OPERATIONS_MAX, transactions.CHANGES_MAX, rehearsal.CHANGES_MAX) == (128, 10_000, 10_000)
+    assert (rehearsal.READ_BYTES_MAX, ranges.LOOKED_AT_MAX, ranges.SORTED_MAX) == (1 << 20, 20_000, 10_000)
+    assert (rehearsal.KEYS_MAX, rehearsal.BYTES_PER_KEY, rehearsal.CHANGES_PER_KEY) == (50_000, 8 << 10, 8)
