@@ -15,7 +15,7 @@ def refused(reply: Reply | None, why: str) -> bool:
 def nothing_waits(node: VirtualNode) -> bool:
     own = node.replica.pending
     counts = (own.count, own._commands_waiting, own._queries_waiting, own._query_bytes_waiting)
-    return counts == (0, 0, 0, 0) and not own._batches_waiting
+    return counts == (0, 0, 0, 0) and not own._batches_waiting and not own._newest
 
 
 def test_requests_are_limited(
