@@ -3,17 +3,14 @@
 import itertools
 import os
 import signal
-import socket
 import subprocess
-import threading
 import time
 from collections.abc import Callable
-from contextlib import suppress
-from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 from promises_rig import LIMIT_S, ZRAFT, Cluster, Led, Place, figures, size, wait_for
+from relay import Relay
 
 pytestmark = [
     pytest.mark.processes,
@@ -44,48 +41,6 @@ class Line(NamedTuple):
     at_s: float
 
 
-class Relay:
-    """Stands between commands and nodes, and can cut them off from each other.
-
-    The commands see its sockets in place of those of the nodes, so they cannot learn another way to a node.
-    """
-
-    def __init__(self, directory: Path, cluster: Cluster) -> None:
-        self.cut = threading.Event()
-        directory.mkdir()
-        for node in cluster.config.nodes:
-            real = Path(node.client.removeprefix("ipc://"))
-            listener = socket.socket(socket.AF_UNIX)
-            listener.bind(str(directory / real.name))
-            listener.listen()
-            threading.Thread(target=self._accept, args=(listener, str(real)), daemon=True).start()
-        mount = 'mount --bind "$1" "$2" && shift 2 && exec "$@"'
-        self.command = ["unshare", "--mount", "sh", "-c", mount, "sh", str(directory), str(real.parent)]
-        """Runs the command that follows."""
-
-    def _accept(self, listener: socket.socket, real: str) -> None:
-        while True:
-            near, _ = listener.accept()
-            far = socket.socket(socket.AF_UNIX)
-            try:
-                far.connect(real)
-            except OSError:
-                near.close()
-                continue
-            for pair in ((near, far), (far, near)):
-                threading.Thread(target=self._pump, args=pair, daemon=True).start()
-
-    def _pump(self, source: socket.socket, target: socket.socket) -> None:
-        with suppress(OSError):  # The other end has gone.
-            while data := source.recv(1 << 16):
-                if self.cut.is_set():
-                    return  # Nothing arrives, and both ends stay open.
-                target.sendall(data)
-        if not self.cut.is_set():
-            for end in (source, target):
-                end.close()
-
-
 class Locks:
     """For each name a command that holds the lock, and one that waits."""
 
@@ -95,7 +50,7 @@ class Locks:
         self.told = place.path / "told"
         self.told.touch()
         self.errors = place.path / "errors"
-        self.relays = [Relay(place.path / f"relay{number}", cluster) for number in range(2)]
+        self.relays = [Relay(place.path / f"relay{number}", cluster.config) for number in range(2)]
         self.holding: dict[str, subprocess.Popen[bytes]] = {}
         self.waiting: dict[str, subprocess.Popen[bytes]] = {}
 
