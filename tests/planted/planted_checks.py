@@ -82,10 +82,28 @@ def _failed_seed(output: str) -> Finding | None:
 
 
 _HISTORIES = "tests/raft/test_raft_schedules.py"
+_LOCK_GUARD = "tests/coordination/test_coordination_guard.py"
 CHECKS = {
     "scenarios": Check(_pytest("tests/raft", "tests/test_paper.py", f"--ignore={_HISTORIES}"), _failed_test),
     "histories": Check(_pytest(_HISTORIES), _failed_test, {"ZRAFT_SEEDS": str(HISTORIES)}),
     "machines": Check(_pytest("tests/machines/test_machines_sessions.py", "tests/machines"), _failed_test),
+    "store": Check(
+        _pytest("tests/machines/test_machines_kv_pages.py", "tests/machines/test_machines_kv_costs.py"), _failed_test
+    ),
+    "access": Check(
+        _pytest("tests/gateway/test_gateway_access_model.py", "tests/gateway/test_gateway_access.py"), _failed_test
+    ),
+    "expiry": Check(
+        _pytest("tests/replica/test_replica_expiry_model.py", "tests/replica/test_replica_expiry.py"), _failed_test
+    ),
+    "pending": Check(
+        _pytest("tests/replica/test_replica_pending_model.py", "tests/replica/test_replica_limits.py"), _failed_test
+    ),
+    "watches": Check(
+        _pytest("tests/client/test_client_watches_model.py", "tests/client/test_client_watches.py"), _failed_test
+    ),
+    "leases": Check(_pytest("tests/client/test_client_locks.py", "tests/client/test_client_leases.py"), _failed_test),
+    "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
     "disk": Check(
         _pytest(
             "tests/storage/test_storage_filesystem.py",
@@ -119,6 +137,7 @@ CHECKS = {
         _failed_test,
     ),
     "supervisor": Check(_pytest("tests/cluster", "-m", "not processes"), _failed_test),
+    "coordination": Check(_pytest("tests/coordination", f"--ignore={_LOCK_GUARD}"), _failed_test),
     "simulator": Check([sys.executable, "tests/planted/planted_simulator.py", str(BUDGET_S)], _failed_seed),
 }
 """By name, the cheapest first."""
