@@ -1,5 +1,6 @@
 """Leases of a client, with a node that answers late, refuses or stays silent."""
 
+import threading
 from itertools import pairwise
 from typing import Any
 
@@ -66,6 +67,18 @@ def test_lease_is_revoked_once_however_it_has_ended(cluster: FakeStore, connect)
         lease.lose()
         lease.revoke()
         assert lease.number in client.leases.numbers()
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_loss_is_reported_to_the_event_of_a_lock(connect, is_lost: bool) -> None:
+    """Also one that has happened just before."""
+    lease, lost = connect().lease(600), threading.Event()
+    if is_lost:
+        lease.lose()
+    lease.report_loss_to(lost)
+    assert lost.is_set() == is_lost
+    lease.lose()
+    assert lost.is_set()
 
 
 def test_closed_client_loses_its_leases(cluster: FakeStore, connect) -> None:

@@ -1,5 +1,7 @@
 """Locks and elections, compared with a plain line; and holders that hear late of what has happened to their key."""
 
+import gc
+import time
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from random import Random
@@ -12,6 +14,7 @@ from fake_store import FAILS, FakeStore, fake_store
 from zraft import Client
 from zraft.client import locks
 from zraft.client.locks import Election
+from zraft.client.transactions import Delete
 from zraft.errors import InvalidRequest, Unavailable
 from zraft.machines.kv.commands import LEASE_TIMES, MACHINE
 
@@ -167,16 +170,16 @@ def test_turn_comes_though_no_watch_is_answered(
         assert waiting.result(PATIENCE_S)
 
 
-@pytest.mark.parametrize("ahead", [1, 2])
+@pytest.mark.parametrize("ahead", [0, 1, 2])
 def test_lost_place_is_no_turn(connect, threads, ahead: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The key of a program that waits is deleted. It takes none of those before it for its own, and leaves no lease."""
     monkeypatch.setattr(locks, "LOOK_S", 0.05)
     client = connect()
-    for number in range(ahead):
+    for number in range(2):
         client.kv.put(f"job/x{number}", b"")
     waiting = threads.submit(client.lock("job", 600).acquire)
     (lease,) = eventually("it is in line", lambda: [each.lease for each in client.kv.list("job/") if each.lease])
-    client.kv.delete(f"job/{lease:x}")
+    client.kv.transaction(then=[Delete(f"job/{lease:x}"), Delete(f"job/x{ahead}", end="job0")])
     with pytest.raises(Unavailable, match="the place in the line was lost"):
         waiting.result(PATIENCE_S)
     assert client.leases.numbers() == []
@@ -201,6 +204,45 @@ def test_object_that_gave_up_waiting_stays_taken(connect) -> None:
         assert not lock.acquire(0.01) and not lock.acquire(0) and not lock.lost.is_set()
         assert client.kv.put("any", b"") == before + 1, "neither has joined the line"
     assert lock.acquire(0) and not lock.lost.is_set()
+
+
+def test_lock_is_awaited_for_the_time_given(cluster: FakeStore, connect, threads) -> None:
+    first, second = (connect().lock("job", 600) for _ in range(2))
+    assert first.acquire()
+    for lock in (first, second):
+        began = time.monotonic()
+        assert not lock.acquire(0.1) and time.monotonic() - began >= 0.1
+    waiting = threads.submit(second.acquire, 600)
+    cluster.wait_for(lambda: len(cluster.store.space.entries) == 2)
+    first.release()
+    assert waiting.result(PATIENCE_S) and second.token > first.token
+
+
+@pytest.mark.long
+def test_lock_that_is_forgotten_is_still_lost(cluster: FakeStore, connect) -> None:
+    """The program has kept only its event."""
+    client = connect()
+    lock = client.lock("job", 600)
+    assert lock.acquire()
+    lost, (entry,) = lock.lost, client.kv.list("job/")
+    del lock
+    for _ in range(3):  # Each change brings a new query, for the watches that are left.
+        gc.collect()
+        with client.kv.watch("other") as other:
+            client.kv.put("other", b"")
+            assert other.take(PATIENCE_S)
+    client.kv.delete(entry.key)
+    assert lost.wait(PATIENCE_S)
+
+
+def test_released_lock_is_no_longer_watched(cluster: FakeStore, connect) -> None:
+    client = connect()
+    lock = client.lock("job", 600)
+    with lock:
+        turn = lock.turn
+    with client.kv.watch("other"):
+        cluster.wait_for(lambda: [query.ranges for query in cluster.watched()] == [[(b"other", b"other\0")]])
+    assert turn.lease.lost.is_set()
 
 
 def test_observer_skips_compacted_leaders(connect) -> None:

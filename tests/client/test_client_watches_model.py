@@ -1,10 +1,12 @@
 """The ranges of a query, compared with sets of keys; and many watches of one client, with the list of all changes."""
 
+import gc
+import os
 from itertools import pairwise, product
 from random import Random
 
 import pytest
-from awaiting import PATIENCE_S
+from awaiting import PATIENCE_S, eventually
 from fake_store import FakeStore, fake_store
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -207,7 +209,8 @@ def test_full_watch_is_left_out_until_half_is_read(
             full.append(slow.is_full)
         assert full == [False] * 4 + [True] * 3
         assert values(slow, 2) and slow.is_full
-        assert values(slow, 5) == [b"new"] * 5
+        assert values(slow, 1) and not slow.is_full
+        assert values(slow, 4) == [b"new"] * 4
 
 
 def test_watch_goes_on_at_another_node(cluster: FakeStore, connect) -> None:
@@ -240,3 +243,19 @@ def test_closed_client_ends_its_watches(cluster: FakeStore, connect) -> None:
     assert ([change.entry.value for change in watch], told) == ([b"1"], [False, True])
     with pytest.raises(Unavailable, match="closed"):
         client.kv.watch("a", start_revision=1)
+
+
+@pytest.mark.long
+def test_closed_client_leaves_no_descriptor_of_a_watch(cluster: FakeStore) -> None:
+    def descriptors() -> int:
+        gc.collect()  # A client keeps one until it is collected.
+        return len(os.listdir("/proc/self/fd"))
+
+    def use() -> None:
+        with Client(cluster.config) as client, client.kv.watch("a") as watch:
+            client.kv.put("a", b"1")
+            assert values(watch, 1) == [b"1"]
+
+    before = descriptors()
+    use()
+    eventually("the nodes have closed their ends too", lambda: descriptors() <= before)

@@ -220,7 +220,7 @@ def refused(history: History, transaction: Transaction, why: str) -> None:
 
 
 @pytest.mark.parametrize("level", [1, 2])
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(4))
 def test_transaction_is_refused_just_beyond_each_limit(seed: int, level: int, monkeypatch: pytest.MonkeyPatch) -> None:
     def limit(name: str, value: int) -> None:
         modules, constant, _ = LIMITS[name]

@@ -30,6 +30,7 @@ def test_pages_of_a_range_are_the_whole_range(seed: int, monkeypatch: pytest.Mon
     """Each page is within its limits, and ends only at one of them."""
     random = Random(seed)
     history = History(random)
+    monkeypatch.setattr(ranges, "SORTED_MAX", 0)  # It is no limit for the order of the keys.
     for _ in range(150):
         history.change(random)
         bytes_max, keys_max = random.choice([random.randint(1, 40), 999]), random.choice([1, 2, 3, 99])
@@ -162,7 +163,9 @@ def test_answers_to_a_watch_are_all_its_changes(seed: int, monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("back", [0, 1, 3])
-def test_watch_begins_at_a_known_or_later_revision(back: int) -> None:
+def test_watch_begins_at_a_known_or_later_revision(back: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A compaction counts at once, though its memory is freed later."""
+    monkeypatch.setattr("zraft.machines.kv.history.SWEPT_MAX", 1)
     history = History(Random(0))
     oldest, after = history.revision - back, history.revision + 1
     history.apply(Compact(oldest))
@@ -173,3 +176,12 @@ def test_watch_begins_at_a_known_or_later_revision(back: int) -> None:
         else:
             wanted = [change for change in history.changes if change.entry.mod_revision >= (first or after)]
             assert news == News(wanted, max(first, after), 0, 3)
+
+
+def test_watch_cannot_begin_before_the_history() -> None:
+    """After a leap, as after an upgrade, the present revision can be read, and its changes are unknown."""
+    history = History(Random(0))
+    history.store.leap(10)
+    present = history.store.revision
+    assert news_of(history, WatchRest(present, [(b"", b"")])) == News([], present, present + 1, 3)
+    assert news_of(history, WatchRest(present + 1, [(b"", b"")])) == News([], present + 1, 0, 3)

@@ -4,7 +4,8 @@ from random import Random
 from typing import Any, NamedTuple
 
 import pytest
-from test_replica_expiry import cluster, grant, keys, left_ms
+from test_replica_commands import standing
+from test_replica_expiry import LEASE, cluster, grant, keys, left_ms
 from test_replica_featurelevel import levels
 from virtual_cluster import ELECTION_MS, HEARTBEAT_MS, VirtualCluster, VirtualNode
 
@@ -174,15 +175,38 @@ def test_many_leases_end_in_entries_of_limited_size(
 
 @pytest.mark.parametrize("after_ms", [130, 150, 170])
 def test_lease_ends_between_two_heartbeats(cluster: VirtualCluster, after_ms: int) -> None:
+    """Also if the last entry is the end of another lease."""
+    leader = cluster.settled()
+    cluster.call(leader, Commands(0), cluster.batch(cluster.open_session(leader), Grant(1, 2)))
+    cluster.run(1_000)
     grant(cluster, 2)
     cluster.run(after_ms)
     assert left_ms(cluster) == 2_000
-    leader, renewed = cluster.led(), cluster.now
+    renewed = cluster.now
     cluster.run(after_ms)
     assert left_ms(cluster, renews=False) < 2_000
     cluster.run(after_ms)
     cluster.until(lambda: not keys(leader), "the keys are gone")
     assert 2_000 <= cluster.now - renewed <= 2_000 + COMMIT_MS
+
+
+def test_first_answer_of_a_new_leader_knows_the_leases(cluster: VirtualCluster) -> None:
+    """The question has waited for the election, and is answered in the turn in which the leader is established."""
+    grant(cluster, 5)
+    leader = cluster.settled()
+    successor = next(node for node in cluster.running if node is not leader)
+    standing(cluster, leader, successor)
+    reply = cluster.answered(cluster.read(successor, KeepAlive([LEASE]), machine=LEASE_TIMES))
+    assert decode_times(reply.result[0][1:]) == [5_000]
+
+
+@pytest.mark.parametrize("later_ms", range(5))
+def test_lease_is_known_as_soon_as_it_is_granted(cluster: VirtualCluster, later_ms: int) -> None:
+    leader = cluster.settled()
+    cluster.ask(leader, Commands(0), cluster.batch(cluster.open_session(leader), Grant(LEASE, 5)))
+    cluster.run(later_ms)
+    reply = cluster.answered(cluster.read(leader, KeepAlive([LEASE]), machine=LEASE_TIMES))
+    assert decode_times(reply.result[0][1:]) == [5_000 if leader.machines.leases else -1]
 
 
 def test_lease_ends_under_a_leader_that_lost_an_end(cluster: VirtualCluster) -> None:
