@@ -5,7 +5,7 @@ vanishes or hears no leader, the query goes to another one, and begins where the
 slowly costs its node nothing: while too much waits to be read, its watch is left out of the query, and gets the rest from
 the history of the store later.
 
-`Inquiry` decides, and uses no thread, socket or clock. `Watcher` drives it with a thread and a `watchlink`, and the simulator in
+`WatchQueries` decides, and uses no thread, socket or clock. `Watcher` drives it with a thread and a `watchlink`, and the simulator in
 virtual time. Both pass the changes on to a `Watch`, in which only a reader waits.
 """
 
@@ -41,7 +41,7 @@ _encode = commands.encode
 
 
 class Driver(Protocol):
-    """What a `Watch` needs of the driver of its `Inquiry`."""
+    """What a `Watch` needs of the driver of its `WatchQueries`."""
 
     def remove(self, watch: "Watch") -> None:
         """Forget a watch."""
@@ -177,7 +177,7 @@ def unpaused(watches: Iterable[Watch]) -> list[Watch]:
     return [watch for watch in watches if not watch.is_full]
 
 
-class Inquiry:
+class WatchQueries:
     """The queries for the watches of one client, and what their answers mean for each watch.
 
     Parameters
@@ -335,7 +335,7 @@ class Watcher:
 
     def _run(self) -> None:
         context: Context = zmq.Context()
-        inquiry = Inquiry(self)
+        queries = WatchQueries(self)
         link: WatchLink | None = None
         turn = 0
         watches: list[Watch] = []
@@ -350,9 +350,9 @@ class Watcher:
             if link is None:
                 endpoints = [*topology.endpoints.values()]
                 link = WatchLink(context, endpoints[turn % len(endpoints)], topology.cluster_id, self._bell)
-            if not _ask(link, inquiry, watches):
+            if not _ask(link, queries, watches):
                 link.close()
-                inquiry.disconnected()
+                queries.disconnected()
                 link, turn = None, turn + 1
                 if not turn % len(topology.endpoints):
                     self._sleep(AGAIN_S)
@@ -365,12 +365,12 @@ class Watcher:
             hear(self._bell)
 
 
-def _ask(link: WatchLink, inquiry: Inquiry, watches: list[Watch]) -> bool:
+def _ask(link: WatchLink, queries: WatchQueries, watches: list[Watch]) -> bool:
     """Ask for the next changes, and wait for them or for the bell; return False if another node should be asked."""
     try:
-        link.send(inquiry.ask(watches))
-        while inquiry.is_waiting and (reply := link.receive(SILENCE_S, hears_bell=inquiry.may_be_replaced)) is not None:
-            if (rest := inquiry.received(reply)) is not None:
+        link.send(queries.ask(watches))
+        while queries.is_waiting and (reply := link.receive(SILENCE_S, hears_bell=queries.may_be_replaced)) is not None:
+            if (rest := queries.received(reply)) is not None:
                 link.send(rest)
     except (Unavailable, ProtocolError):
         return False

@@ -1,6 +1,6 @@
-"""The watches of a simulated client: drives the product's `Inquiry` in virtual time, as `zraft.client.watches.Watcher` does."""
+"""The watches of a simulated client: drives the product's `WatchQueries` in virtual time, as `zraft.client.watches.Watcher` does."""
 
-from zraft.client.watches import SILENCE_S, Inquiry, Watch, unpaused
+from zraft.client.watches import SILENCE_S, Watch, WatchQueries, unpaused
 from zraft.errors import ProtocolError, Unavailable
 from zraft.simulation.clientprocess import ClientProcess, Timer
 from zraft.simulation.context import Context
@@ -30,7 +30,7 @@ class SimulatedWatcher:
         self._name = name.encode()
         self._random = context.random.of(f"watcher/{name}")
         self._codec = Codec(context.cluster_id, name, 1)
-        self._inquiry = Inquiry(self)
+        self._queries = WatchQueries(self)
         self._watches: dict[Watch, None] = {}
         self._node = self._random.choice(context.ids)
         self._left_at = 0
@@ -56,10 +56,10 @@ class SimulatedWatcher:
 
     def _ask(self) -> object:
         watches = unpaused(self._watches)
-        if not watches or not self._inquiry.may_be_replaced:
+        if not watches or not self._queries.may_be_replaced:
             return STALE
         self._bell.set(None)
-        self._send(self._inquiry.ask(watches))
+        self._send(self._queries.ask(watches))
         return None
 
     def _send(self, request: Queries) -> None:
@@ -70,8 +70,8 @@ class SimulatedWatcher:
 
     def _leave(self) -> None:
         """Ask any node after a while."""
-        self._inquiry.disconnected()
-        self._node, self._left_at = self._random.choice(self._context.ids), self._inquiry.number
+        self._queries.disconnected()
+        self._node, self._left_at = self._random.choice(self._context.ids), self._queries.number
         self._silence.set(None)
         self._bell.set(self._context.now + self._context.plan.client_timeout_ms)
 
@@ -80,12 +80,12 @@ class SimulatedWatcher:
             reply: Reply = self._codec.decode(frames, REPLY_KINDS).message
             if reply.id <= self._left_at:
                 return
-            rest = self._inquiry.received(reply)
+            rest = self._queries.received(reply)
         except (Unavailable, ProtocolError):
             self._leave()
             return
         if rest is not None:
             self._send(rest)
-        elif not self._inquiry.is_waiting:
+        elif not self._queries.is_waiting:
             self._silence.set(None)
             self._ask()
