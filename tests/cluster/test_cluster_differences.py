@@ -5,7 +5,6 @@ import json
 import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from pathlib import Path
 from threading import Event, Thread
 
 import pytest
@@ -20,13 +19,26 @@ from zraft.gateway.picture import Picture
 from zraft.monitor.feed import LiveFeed
 
 pytestmark = pytest.mark.processes
+BUG = """
+import os, sys
+
+if os.path.exists("faulty") and "--id n1" in " ".join(sys.orig_argv):
+    from zraft.machines.kv.store import KeyValueStore
+
+    put = KeyValueStore._put
+    KeyValueStore._put = lambda self, key, value: put(
+        self, b"lost" if key == b"loud" else key, b"wrong" if key == b"quiet" else value
+    )
+"""
+"""Stores the key ``loud`` under another name, which shows in the answer to its removal, and ``quiet`` with another value."""
 
 
 @pytest.fixture
 def faulty(clusters: Clusters) -> Clusters:
     """Start three nodes, of which n1 has the bug and leads."""
-    (clusters.place / "faulty").write_text("n1")
-    clusters.environment["PYTHONPATH"] += os.pathsep + str(Path(__file__).parent / "faulty_store")
+    (clusters.place / "faulty").touch()
+    (clusters.place / "sitecustomize.py").write_text(BUG)
+    clusters.environment["PYTHONPATH"] += f"{os.pathsep}{clusters.place}"
     clusters.environment["ZRAFT_STORAGE_SNAPSHOT_BYTES"] = str(1 << 20)
     clusters.say("up", "--nodes", "3", "--detach")
     clusters.remember()
