@@ -94,7 +94,9 @@ def test_readme_second_terminal(place: Path) -> None:
     (commands,) = [block for block in blocks("sh") if "kv put greeting" in block]
     lines = [line for line in commands.splitlines() if "activate" not in line and "monitor" not in line]
     assert len(lines) == len(commands.splitlines()) - 2
-    assert "hello" in run(place, "sh", "-e", "-c", "\n".join(lines)), "the value outlives the leader"
+    printed = run(place, "sh", "-e", "-c", "\n".join(lines))
+    assert "hello" in printed, "the value outlives the leader"
+    assert "all 3 nodes agree" in printed
 
 
 @pytest.mark.processes

@@ -110,7 +110,7 @@ def _wrapped(line: str) -> list[str]:
         return [line]
     from textwrap import wrap  # noqa: PLC0415 - most verdicts are short
 
-    return wrap(line, COLUMNS, initial_indent=line[: len(line) - len(line.lstrip())], subsequent_indent="    ")
+    return wrap(line, COLUMNS, subsequent_indent="    ")
 
 
 def _silent(config: Config, node: str | None) -> Unavailable:

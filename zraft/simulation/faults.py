@@ -37,6 +37,8 @@ WALL_JUMPS_MS = (1_000, 60_000, 3_600_000, 31_557_600_000, 315_576_000_000)
 """Wall time jumps forwards or back by one of these, from a second to ten years."""
 RECENT_NOTICES = 20
 """A notice that is sent again is one of so many newest ones."""
+RESTART_SPANS = 4
+"""Wrong addresses after a restart last so many times as long as other faults: for many elections."""
 VOTERS_MAX = 7
 OPERATOR = b"operator"
 """The client that asks for comparisons."""
@@ -146,9 +148,13 @@ class Nemesis:
         senders: list[Name] = [*context.ids, *context.clients]
         if kind == "stale_address":
             senders = [sender for sender in senders if chance(random, 0.5)]
+        undo = context.network.misdirect(senders, network.wrong_addresses(kind, context.ids, random))
         if chance(random, 0.5):
-            self._end_all("kill")
-        return self._undo_later(context.network.misdirect(senders, network.wrong_addresses(kind, context.ids, random)))
+            return self._undo_later(undo)
+        for node in self._simulation.nodes.values():  # They come back together, and so stand for election together.
+            if node.kill():
+                node.start_now()
+        return self._undo_later(undo, RESTART_SPANS)
 
     def _filter_kind(self) -> bool:
         links = self._context.network
@@ -316,8 +322,8 @@ class Nemesis:
     def _random_span_ms(self) -> float:
         return self._context.plan.election_upper_ms * log_uniform(self._random, 0.3, 6)
 
-    def _undo_later(self, undo: Callable[[], object]) -> bool:
-        """End a lasting fault after a random time. Return True, as the fault has happened."""
+    def _undo_later(self, undo: Callable[[], object], spans: int = 1) -> bool:
+        """End a lasting fault after a random time, or `spans` times as long. Return True, as the fault has happened."""
         self._undo.append(undo)
 
         def end() -> object:
@@ -327,7 +333,7 @@ class Nemesis:
             undo()
             return None
 
-        self._context.timeline.after(self._random_span_ms(), end)
+        self._context.timeline.after(spans * self._random_span_ms(), end)
         return True
 
 

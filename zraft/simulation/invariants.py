@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Any, NamedTuple, Protocol
 
+import msgspec
+
 from zraft.errors import StorageError
 from zraft.machines.state import Machines, Result
 from zraft.raft import invariants as core
@@ -29,6 +31,7 @@ from zraft.raft.messages import (
 from zraft.raft.progress import Progress
 from zraft.raft.ready import Write
 from zraft.raft.types import (
+    Ballot,
     Entry,
     EntryId,
     EntryKind,
@@ -187,6 +190,7 @@ class InvariantChecker:
             known = entries.get(id)
             if known is None:
                 entries[id] = (before, entry)
+                self._check_ballot(entry)
             elif known[0] != before or known[1] != entry:
                 raise Violation("I2", f"{process.id} has {entry} after {before}; another node has {known}")
             if entry.index != before.index + 1 or entry.term < before.term:
@@ -195,6 +199,15 @@ class InvariantChecker:
                 self.checked["I11"] += 1
                 check_membership_change(process.raft, entry)
             before = id
+
+    def _check_ballot(self, entry: Entry) -> None:
+        """Check that the votes which a new leader has counted were given to it."""
+        if entry.kind != EntryKind.NOOP:
+            return
+        ballot = msgspec.msgpack.decode(entry.data, type=Ballot)
+        given = {node for (node, _), disk in self.durables.items() if disk.votes.get(entry.term) == ballot.leader}
+        if others := sorted({*ballot.votes_for} - given):
+            raise Violation("I1", f"{ballot.leader} has won term {entry.term} with votes that {others} did not give it")
 
     def _check_truncation(self, process: Observed, first_removed: Index) -> None:
         self.checked["I9"] += 1
@@ -264,6 +277,12 @@ class InvariantChecker:
                 return  # Their term is not the sender's, but the next one.
         if message.term > durable.term:
             raise Violation("I7", f"{process.id} sends {message}; durable: {durable}")
+
+    def check_received(self, process: Observed, addressee: object, message: PeerMessage) -> None:
+        """Check a message that a node is about to handle."""
+        self.checked["I26"] += 1
+        if addressee != process.id:
+            raise Violation("I26", f"{process.id} handles {message}, which was sent to {addressee}")
 
     def check_findings(self, process: Observed, inquiry: Inquiry) -> None:
         """Check that a leader has found no difference. A true one would have been a violation of I4 before."""

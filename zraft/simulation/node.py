@@ -516,6 +516,7 @@ class Process:
             source, frames, damaged, addressee = self._from_peers.popleft()
             received = self._decode(frames, damaged, PEER_KINDS)
             if received is not None and self._addressee.accepts(str(addressee), str(source)):
+                self.checker.check_received(self, addressee, received.message)
                 self.replica.receive(str(source), received.message)
                 self._check_commit()
         return count

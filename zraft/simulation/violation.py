@@ -7,7 +7,7 @@ that does not exist yet.
 from typing import Final
 
 INVARIANTS: Final = {
-    "I1": "a term has at most one leader",
+    "I1": "a term has at most one leader, elected by votes that were given to it",
     "I2": "logs with a common entry are equal before it; a leader only appends; indexes have no gap, and terms never fall",
     "I3": "a new leader has every committed entry",
     "I4": "the same entries give the same results and the same state on every node",
@@ -30,6 +30,7 @@ INVARIANTS: Final = {
     "I23": "a leader script runs alone, under a committed lease of the term's leader, with a higher token than all before",
     "I24": "a leadership transfer ends by its deadline",
     "I25": "nodes with equal states never report a difference",
+    "I26": "a node handles only the messages that were sent to it",
     "L1": "after the last fault, a leader is elected in ten election timeouts, requests end, and nodes become equal",
     "L2": "a connected majority makes progress in twenty election timeouts, then changes its leader at most twice",
     "L3": "a leader whose disk stalls is replaced",
