@@ -22,7 +22,7 @@ def verify(
     config_file: ConfigFile = None,
     timeout: Annotated[
         float, Option("--timeout", min=0.001, max=TIMEOUT_S_MAX, metavar="SECONDS", help="Give up after this long.")
-    ] = 60.0,
+    ] = 120.0,
     as_json: AsJson = False,
 ) -> None:
     """Check that all nodes have the same state.

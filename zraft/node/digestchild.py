@@ -10,6 +10,8 @@ from zraft.raft.types import Index
 from zraft.storage.writequeue import Unsaved
 from zraft.wire.comparison import Digests
 
+NICENESS = 10
+"""Less than for a snapshot, since a person waits: beside a busy node, the child gets a tenth of a core, not a seventieth."""
 _RESULT_BYTES = 1 << 20
 """Room for the digests of thousands of machines. Only the pages that are written take memory."""
 _LENGTH_BYTES = 4
@@ -31,7 +33,7 @@ class ForkedDigester:
         self._at = at
         try:
             result = mmap.mmap(-1, _RESULT_BYTES)
-            self._running = SnapshotChild(lambda: _write(result, make())), result
+            self._running = SnapshotChild(lambda: _write(result, make()), NICENESS), result
         except OSError as error:
             self._failure = f"cannot start a process: {error.strerror}"
 

@@ -51,6 +51,8 @@ class SnapshotChild:
     ----------
     write
         Writes the snapshot; it sees the state as of the fork.
+    niceness
+        By how much the child lowers its priority.
 
     Attributes
     ----------
@@ -63,7 +65,7 @@ class SnapshotChild:
         The process cannot be started. None is left behind.
     """
 
-    def __init__(self, write: Callable[[], None]) -> None:
+    def __init__(self, write: Callable[[], None], niceness: int = NICENESS) -> None:
         assert threading.current_thread() is threading.main_thread(), (
             "only the main thread may fork the snapshot process"
         )
@@ -79,7 +81,7 @@ class SnapshotChild:
             node = os.getpid()
             self.pid = os.fork()
             if self.pid == 0:
-                _run(write, node, self._message)
+                _run(write, node, niceness, self._message)
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, before)
         try:
@@ -133,12 +135,12 @@ def _name(number: int) -> str:
         return f"signal {number}"
 
 
-def _run(write: Callable[[], None], node: int, message: mmap.mmap) -> NoReturn:
+def _run(write: Callable[[], None], node: int, niceness: int, message: mmap.mmap) -> NoReturn:
     """Run the child: call `write`, and exit."""
     code = BROKEN
     try:
         gc.disable()
-        _detach(node)
+        _detach(node, niceness)
         write()
         code = 0
     except MemoryError:
@@ -152,7 +154,7 @@ def _run(write: Callable[[], None], node: int, message: mmap.mmap) -> NoReturn:
         os._exit(code)
 
 
-def _detach(node: int) -> None:
+def _detach(node: int, niceness: int) -> None:
     """Release everything inherited from the node, except its state."""
     for fd in map(int, os.listdir("/proc/self/fd")):
         with suppress(OSError):  # One of them was the descriptor of the listing, which is closed.
@@ -160,7 +162,7 @@ def _detach(node: int) -> None:
     for _ in range(3):  # Or the snapshot file would get one of these numbers, and stray output would end up in it.
         os.open(os.devnull, os.O_RDWR)
     linux.die_with_parent(node)
-    os.nice(NICENESS)
+    os.nice(niceness)
     signal.set_wakeup_fd(-1)
     for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
         signal.signal(number, signal.SIG_IGN if number in STOPPING else signal.SIG_DFL)

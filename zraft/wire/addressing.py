@@ -72,10 +72,11 @@ def failures() -> list[str]:
 
 def was_sent_back(socket: Socket) -> bool:
     """Return whether a connection to a peer has reached another node. Only such a node sends anything on it."""
-    has_any = sockets.waits(socket)
-    while sockets.waits(socket):
+    count = 0
+    while count < sockets.MESSAGES_MAX and sockets.waits(socket):
         sockets.receive(socket)
-    return has_any
+        count += 1
+    return count > 0
 
 
 def renew_peer(socket: Socket) -> bool:
