@@ -24,7 +24,6 @@ Empty chunks are left out.
 import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from copy import copy
-from hashlib import sha256
 from operator import itemgetter
 from random import Random
 from struct import Struct
@@ -34,6 +33,7 @@ import msgspec
 
 from zraft.errors import ConfigError, InvalidRequest, StorageError, ZraftError
 from zraft.machines import failures, featurelevel
+from zraft.machines.digest import digest_of
 from zraft.machines.kv.keyspace import KeySpace
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied, Errand, Evolving, Lease, Numbering, Observer, Proactive, StateMachine
@@ -359,16 +359,13 @@ class Machines:
         return write_snapshot(head, self.sessions.copy(), parts)
 
     def digests(self, names: Container[str] = ()) -> Digests:
-        """Return the SHA-256 of the snapshot of each of these machines, or of all; that takes as long as a snapshot."""
+        """Return the digest of the snapshot of each of these machines, or of all; that takes as long as a snapshot."""
         found, failed = {}, []
         for name, machine in sorted(self._machines.items()):
             if names and name not in names:
                 continue
             try:
-                digest = sha256()
-                for chunk in machine.snapshot():
-                    digest.update(chunk)
-                found[name] = digest.digest()
+                found[name] = digest_of(machine.snapshot())
             except BaseException as error:  # noqa: BLE001 - the other machines can still be compared
                 failures.reraise_ctrl_c(error)
                 failed.append(f"{name} ({failures.describe_error(error)})")

@@ -122,7 +122,7 @@ class Verification(msgspec.Struct, frozen=True):
     nodes: tuple[NodeId, ...]
     """All members."""
     digests: dict[str, dict[NodeId, str]]
-    """By machine and node: the SHA-256 of the state, in hexadecimal."""
+    """By machine and node: the digest of the state, in hexadecimal."""
     differences: tuple[Difference, ...]
     not_compared: dict[NodeId, str]
     """For each node of which a digest is missing: why."""
