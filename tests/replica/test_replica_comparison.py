@@ -321,6 +321,20 @@ def test_state_that_shows_in_no_answer_is_found(
     assert read(cluster, odd, "own") == Outcome.REFUSED and cluster.led(other_than=odd.id)
 
 
+def test_late_digests_of_an_earlier_order_do_not_count(
+    cluster: VirtualCluster, leader: VirtualNode, follower: VirtualNode
+) -> None:
+    verify(cluster)
+    sent = [effect[2] for effect in follower.effects if effect[0] == "send" and isinstance(effect[2], Report)]
+    late = next(report for report in sent if report.digests is not None)
+    command(cluster, b"both")
+    cluster.isolate(follower.id)
+    cluster.call(leader, VerifyRequest(0, leader.machines.index, 30_000))
+    leader.replica._verifier.receive(follower.id, late, cluster.now)
+    found = verify(cluster)
+    assert not found.differences and list(found.not_compared) == [follower.id]
+
+
 def test_digests_are_of_one_entry_under_load(cluster: VirtualCluster, leader: VirtualNode, session: int) -> None:
     cluster.put(leader, session, b"before")
     cluster.ask(leader, VerifyRequest(0, 0, 1_000))
