@@ -30,6 +30,8 @@ class FakeStore(FakeCluster):
         self.nodes = {name: WatchedNode(node) for name, node in self.nodes.items()}
         self.is_telling = True
         """Whether watches are answered."""
+        self.is_telling_rest = True
+        """Whether they are answered after the first part of a revision, too."""
         self.kept_alive: list[tuple[float, list[int]]] = []
         """When each keep-alive was answered, and its leases."""
         self.start()
@@ -84,6 +86,8 @@ class WatchedNode(FakeNode):
 
     def _tell(self, router: zmq.Socket, client: bytes, *, always: bool) -> None:
         (id, query), space = self.waiting[client], self.cluster.store.space
+        if query.known and not self.cluster.is_telling_rest:
+            return
         news = changes.read(space, query, 1)
         if always or news.changes or news.compacted or news.next <= space.revision:
             del self.waiting[client]

@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from random import Random
+from threading import Event
 from typing import NamedTuple
 
 import pytest
@@ -46,6 +47,10 @@ class Line:
         self.places: list[Place] = []
         self.values: dict[bytes, bytes] = {}
         self.seen, self.leads = self.observer.observe(), None
+        self.unseen: list[bytes | None] = []
+        """The leaders that the observer has yet to read."""
+        self.ended: list[Event] = []
+        """The `lost` of each turn that is over."""
         assert next(self.seen) is None
 
     def check(self) -> None:
@@ -59,9 +64,14 @@ class Line:
             assert (first.election.token, first.election.lost.is_set()) == (first.token, False)
         assert not any(each.campaign.done() for each in self.places[1:])
         assert self.observer.leader() == leads
+        assert all(lost.is_set() for lost in self.ended)
         if leads != self.leads:
-            assert self.threads.submit(next, self.seen).result(PATIENCE_S) == leads
+            self.unseen.append(leads)
             self.leads = leads
+
+    def observe(self) -> None:
+        while self.unseen:
+            assert self.threads.submit(next, self.seen).result(PATIENCE_S) == self.unseen.pop(0)
 
     def join(self) -> None:
         if not self.idle:
@@ -99,6 +109,7 @@ class Line:
             assert first.election.lost.wait(PATIENCE_S) and not first.election.proclaim(b"too late")
         first.election.resign()
         assert first.election.lost.is_set()
+        self.ended.append(first.election.lost)
         self.idle.append(first.election)
 
 
@@ -116,9 +127,12 @@ def test_candidates_lead_in_the_order_of_their_line(
     for _ in range(50):
         line.random.choice([*[line.join] * 3, line.leave, line.leave, line.proclaim, line.give_up])()
         line.check()
+        if line.random.random() < 0.3:
+            line.observe()
     while line.places:
         line.leave()
         line.check()
+    line.observe()
 
 
 @pytest.mark.parametrize("meanwhile", ["nothing", "put", "deleted", "put again", "no answer"])

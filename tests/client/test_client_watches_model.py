@@ -225,6 +225,28 @@ def test_watch_goes_on_at_another_node(cluster: FakeStore, connect) -> None:
         assert values(watch, 1) == [b"2"]
 
 
+@pytest.mark.parametrize("meanwhile", ["new watch", "node ends"])
+def test_revision_in_parts_outlasts_an_interruption(
+    cluster: FakeStore, connect, meanwhile: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only its first part has arrived by then."""
+    monkeypatch.setattr(changes, "NEWS_BYTES_MAX", 30)
+    kv, wanted = connect().kv, [b"%d" % number for number in range(10)]
+    cluster.leader, cluster.is_telling_rest = "n2", False
+    opened = [kv.watch(prefix="a/")]
+    kv.transaction(then=[Put(b"a/" + value, value) for value in wanted])
+    cluster.wait_for(lambda: any(query.known for query in cluster.watched()))
+    if meanwhile == "new watch":
+        opened.append(kv.watch("a/next"))
+    else:
+        cluster.stop(next(name for name, node in cluster.nodes.items() if node.waiting))
+        cluster.leader = next(name for name, node in cluster.nodes.items() if node.thread)
+    cluster.is_telling_rest = True
+    assert values(opened[0], len(wanted)) == wanted
+    kv.put("a/next", b"next")
+    assert all(values(watch, 1) == [b"next"] for watch in opened)
+
+
 def test_watch_leaves_a_silent_node(cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watches, "SILENCE_S", 0.1)
     kv = connect().kv

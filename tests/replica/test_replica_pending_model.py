@@ -9,6 +9,7 @@ from test_replica_limits import nothing_waits
 from virtual_cluster import HEARTBEAT_MS, VirtualCluster, VirtualNode
 
 from zraft.machines.kv.commands import MACHINE, Get, Put, decode_entry, encode
+from zraft.raft.messages import AppendEntries
 from zraft.replica import pending
 from zraft.wire.requests import Commands, From, OpenSession, Outcome, Queries, TransferRequest
 
@@ -140,6 +141,27 @@ def test_limited_requests_wait_for_an_election(
         5 - waiting
     )
     assert nothing_waits(candidate)
+
+
+def test_stale_read_passes_a_read_that_waits_for_the_log(
+    cluster: VirtualCluster, leader: VirtualNode, follower: VirtualNode, session: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The follower gets no entries. It has learnt the index of the other read when it is cut off."""
+    receive = follower.replica.receive
+    monkeypatch.setattr(
+        follower.replica,
+        "receive",
+        lambda source, message: isinstance(message, AppendEntries) or receive(source, message),
+    )
+    assert cluster.answered(cluster.put(leader, session, b"k")).outcome == Outcome.DONE
+    waits = cluster.ask(follower, query(From.ANY, b"k"))
+    cluster.until(lambda: follower.replica.pending._confirmed, "the read is confirmed")
+    cluster.isolate(follower.id)
+    assert cluster.call(follower, query(From.STALE, b"k")).outcome == Outcome.DONE
+    assert cluster.answer(waits) is None
+    monkeypatch.undo()
+    cluster.heal()
+    assert cluster.answered(waits).outcome == Outcome.DONE
 
 
 def test_later_requests_do_not_prolong_the_waiting(
