@@ -19,7 +19,8 @@ def test_requests_of_the_page_are_answered(gateway: Gateway) -> None:
         answers.append(json.loads(done.stdout))
     assert answers[0]["data"]["state"] in ("LEADER", "FOLLOWER")
     assert [each["_name"] for each in answers[1]["data"]] == ["n1", "n2", "n3"]
-    assert answers[2]["data"]["1"]["_name"] == answers[3]["data"]["leader"]
+    leaders = {term: each["_name"] for term, each in answers[2]["data"].items()}
+    assert leaders and leaders.get("1") == answers[3]["data"]["leader"], "the first election may have had no winner"
     (topic,) = answers[5]["TopicRecord"]["records"]
     assert topic == {"name": "Topic Name -1", "topicUUID": answers[4]}
 

@@ -150,7 +150,7 @@ def test_connections_of_clients_are_counted(ends: Ends) -> None:
     for client in clients:
         client.send_multipart(hello(1))
     station.until("all are connected", lambda: len(station.asked) == 5)
-    assert station.transport.client_connections == 5
+    eventually("another thread has counted them", lambda: station.transport.client_connections == 5)
     for client in clients[:3]:
         client.close()
     eventually("three have left", lambda: station.transport.client_connections == 2)
