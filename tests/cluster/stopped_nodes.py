@@ -119,9 +119,10 @@ class Place:
             self.config.cluster_id if cluster_id is None else cluster_id,
             draft,
         )
-        for piece in machines.snapshot():
+        pieces = list(machines.snapshot())
+        for piece in pieces:
             new.write(piece)
-        assert new.finish() == describe_snapshot(draft, machines.snapshot())
+        assert new.finish() == describe_snapshot(draft, pieces)
         return self.path / name
 
 

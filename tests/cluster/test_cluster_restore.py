@@ -1,6 +1,7 @@
 """A new cluster from a saved snapshot: equal state on all nodes, and no term, index or revision used twice."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -121,6 +122,33 @@ def test_restore_refuses_damaged_file(stopped: Place, offset: int, contents: Cal
 def test_restore_refuses_missing_file(stopped: Place) -> None:
     with pytest.raises(NotFound, match="nowhere: no such file"):
         restored(stopped, stopped.path / "nowhere")
+
+
+class Stamped:
+    """Its snapshots have other bytes each time, as those of `gzip.compress` have each second."""
+
+    stamps = count()
+
+    def apply(self, command: bytes, at: object) -> bytes:
+        return command
+
+    def query(self, query: bytes) -> bytes:
+        return query
+
+    def snapshot(self) -> Iterator[bytes]:
+        return iter([b"%d" % next(self.stamps)])
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        list(chunks)
+
+
+def test_restore_of_a_machine_whose_snapshots_vary(stopped: Place) -> None:
+    mounted = f'machines: {{own: "{__name__}:Stamped"}}\n'
+    stopped.write_config("0123456789abcdef", mounted)
+    file = stopped.save(log(9))
+    stopped.write_config(NEW, mounted)
+    snapshot = restored(stopped, file)
+    assert [started(stopped, node)[1].base for node in VOTERS] == [snapshot.last] * 3
 
 
 def test_restore_refuses_unmounted_machine(stopped: Place, contents: Callable[[], dict[str, bytes]]) -> None:

@@ -18,14 +18,14 @@ def begin_anew(node: VirtualNode, disk_id: str) -> None:
     """Do what ``zraft cluster recover`` does to a node that is down, with the state that it has applied."""
     machines: Machines = node.machines
     raft = node.replica.raft
-    snapshot = new_cluster_snapshot(
+    snapshot, pieces = new_cluster_snapshot(
         machines, {node.id: disk_id}, {}, term=raft.term, index=raft.log.last_index, keeps_sessions=True
     )
     node.fs = CrashFS()
     create_from_snapshot(
         node.fs,
         snapshot,
-        machines.snapshot,
+        pieces,
         cluster_id=CLUSTER_ID,
         node=node.id,
         disk_id=disk_id,

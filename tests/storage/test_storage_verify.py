@@ -286,9 +286,7 @@ def with_snapshot(size: int = 700_000) -> tuple[CrashFS, str]:
     fs = CrashFS()
     data = bytes(range(256)) * (size // 256)
     snapshot = describe_snapshot(Draft(EntryId(4, 400), 9, MEMBERSHIP), [data])
-    create_from_snapshot(
-        fs, snapshot, lambda: [data], cluster_id=CLUSTER_ID, node=NODE, disk_id=DISK_ID, segment_bytes=8_192
-    )
+    create_from_snapshot(fs, snapshot, [data], cluster_id=CLUSTER_ID, node=NODE, disk_id=DISK_ID, segment_bytes=8_192)
     return fs, "snapshots/0000000000000400-4.snap"
 
 
@@ -363,7 +361,7 @@ def test_misplaced_snapshot_is_reported() -> None:
     fs.visible["snapshots/0000000000000500-4.snap"] = fs.visible[path].copy()
     other = describe_snapshot(Draft(EntryId(9, 900), 9, MEMBERSHIP), [b"x"])
     stranger = CrashFS()
-    create_from_snapshot(stranger, other, lambda: [b"x"], cluster_id=7, node=NODE, disk_id=DISK_ID, segment_bytes=8_192)
+    create_from_snapshot(stranger, other, [b"x"], cluster_id=7, node=NODE, disk_id=DISK_ID, segment_bytes=8_192)
     fs.visible["snapshots/0000000000000900-9.snap"] = stranger.visible["snapshots/0000000000000900-9.snap"]
     fs.visible["snapshots/saving.part"] = fs.visible[path].copy()
     fs.visible["snapshots/0000000000000300-4.snap.damaged"] = fs.visible[path].copy()

@@ -377,7 +377,7 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
     highest = EntryId(max([each.term for each in found] + [end.term for end in ends]), max(end.index for end in ends))
     disk_id = secrets.token_hex(16)
     endpoints = {node: at for node, at in plan.membership.endpoints.items() if node == chosen.node}
-    snapshot = new_cluster_snapshot(
+    snapshot, pieces = new_cluster_snapshot(
         machines,
         {chosen.node: disk_id},
         endpoints,
@@ -389,7 +389,7 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
         create_from_snapshot(
             fs,
             snapshot,
-            machines.snapshot,
+            pieces,
             cluster_id=config.cluster_id,
             node=chosen.node,
             disk_id=disk_id,
@@ -498,7 +498,7 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
     machines.restore(saved.pieces())
     disk_ids = {node: str(verify(OsFileSystem(at, writable=False)).disk_id) for node, at in written.items()}
     disk_ids = disk_ids or {node: secrets.token_hex(16) for node in places}
-    snapshot = new_cluster_snapshot(machines, disk_ids, {}, term=0, index=0, keeps_sessions=False)
+    snapshot, pieces = new_cluster_snapshot(machines, disk_ids, {}, term=0, index=0, keeps_sessions=False)
     if written:
         _finish_restore(config, places, written, snapshot)
         return snapshot
@@ -507,7 +507,7 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
             create_from_snapshot(
                 stack.enter_context(datadirectory.beside(place, RESTORING)),
                 snapshot,
-                machines.snapshot,
+                pieces,
                 cluster_id=config.cluster_id,
                 node=node,
                 disk_id=disk_ids[node],
@@ -554,8 +554,10 @@ def new_cluster_snapshot(
     term: Term,
     index: Index,
     keeps_sessions: bool,
-) -> Snapshot:
-    """Advance the state by `LEAP`; return the snapshot a cluster starts from, with the bytes of `Machines.snapshot`.
+) -> tuple[Snapshot, list[bytes]]:
+    """Advance the state by `LEAP`; return the snapshot a cluster starts from, and its data.
+
+    The data is taken once, since a user's machine may give other bytes each time: gzip puts the time into them.
 
     Parameters
     ----------
@@ -573,4 +575,5 @@ def new_cluster_snapshot(
     membership = Membership(tuple(disk_ids), disk_ids=dict(disk_ids), endpoints=dict(endpoints))
     last = EntryId(max(term, machines.term) + LEAP, max(index, machines.index) + LEAP)
     machines.leap(last, membership, LEAP, keeps_sessions=keeps_sessions)
-    return describe_snapshot(Draft(last, machines.time_ms, membership), machines.snapshot())
+    pieces = list(machines.snapshot())
+    return describe_snapshot(Draft(last, machines.time_ms, membership), pieces), pieces

@@ -86,7 +86,7 @@ def _describe_loss(last: EntryId) -> str:
 def create_from_snapshot(
     fs: FileSystem,
     snapshot: Snapshot,
-    pieces: Callable[[], Iterable[bytes]],
+    pieces: Iterable[bytes],
     *,
     cluster_id: int,
     node: NodeId,
@@ -105,7 +105,7 @@ def create_from_snapshot(
     snapshot
         As `describe_snapshot` returns it.
     pieces
-        Returns its data, in pieces of any size.
+        Its data, in pieces of any size.
     cluster_id, node, disk_id
         The owner of the directory. The membership of `snapshot` should contain the node with that `disk_id`.
     segment_bytes
@@ -123,7 +123,7 @@ def create_from_snapshot(
         if not storage.recovered.blank:
             raise StorageError(f"{fs}: contains a log already; move it away, or name another directory")
         offset = 0
-        for data in _in_chunks(pieces()):
+        for data in _in_chunks(pieces):
             storage.receive(InstallSnapshot(snapshot.last.term, snapshot, offset, data))
             offset += len(data)
         if storage.take_news()[-1:] != [Stored(snapshot, snapshot.size)]:
