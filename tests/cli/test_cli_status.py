@@ -7,6 +7,7 @@ import sys
 import time
 from pathlib import Path
 
+import msgspec
 import pytest
 
 import zraft
@@ -21,7 +22,7 @@ pytestmark = pytest.mark.processes
 KEYS = [
     "node", "endpoint", "role", "term", "leader", "voted_for", "commit_index", "last_applied", "last_index",
     "election_timer_ms", "election_timeout_ms", "healthy", "uptime_s", "pid",
-    "version", "python", "feature_level", "http",
+    "version", "python", "feature_level", "http", "warnings",
 ]  # fmt: skip
 
 
@@ -38,7 +39,7 @@ def test_status_json_has_documented_keys_and_all_nodes(start, cluster_file):
     done = run("--json", "--config", str(cluster_file), cwd=Path("/"))
     assert (done.returncode, done.stderr) == (0, "")
     answer = json.loads(done.stdout)
-    assert list(answer) == ["cluster", "nodes", "office", "verdict"] and answer["cluster"] == "watched"
+    assert list(answer) == ["cluster", "nodes", "office", "verdict", "differences"] and answer["cluster"] == "watched"
     assert answer["verdict"]["level"] == "NO LEADER" and not answer["verdict"]["serves"]
     assert [list(node) for node in answer["nodes"]] == [KEYS] * 3
     first, second, third = answer["nodes"]
@@ -62,6 +63,7 @@ def test_status_json_has_documented_keys_and_all_nodes(start, cluster_file):
         "",
         0,
         None,
+        [],
     ]
     for node, name in ((second, "n2"), (third, "n3")):
         assert (node["node"], node["endpoint"], node["healthy"]) == (
@@ -126,6 +128,13 @@ def test_status_of_a_node_has_the_last_output_of_its_script():
     assert block(status)[-1] == (
         "  leader script     failed, exit code 32 (term 3, 2.0s ago): mount: \\x1b[2J no such device"
     )
+
+
+def test_status_table_has_each_warning_once(watched):
+    status = Status("n1", "ipc://n1.c", "follower", 3, "n2", None, 8, 8, 9, 120, 731, True, 12.5, 4_321)
+    warnings = {"n1": ["of two", "of one"], "n2": [], "n3": ["of two"]}
+    answers = {node: msgspec.structs.replace(status, node=node, warnings=own) for node, own in warnings.items()}
+    assert table(watched, answers, colour=False)[4:] == ["warning: n1 n3: of two", "warning: n1: of one"]
 
 
 def test_status_table_has_colours_only_on_request(watched):

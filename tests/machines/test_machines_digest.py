@@ -1,7 +1,9 @@
 """Equal states have equal digests, and others have others, whichever way a machine writes its snapshot."""
 
+import gzip
 import os
 import pickle
+import zlib
 from collections import OrderedDict, defaultdict, deque
 from dataclasses import dataclass
 from datetime import date
@@ -37,7 +39,13 @@ def containing_itself(name: str) -> Seat:
     return seat
 
 
-@pytest.mark.parametrize("data", [b"", b"{}", b"\x80\x04 is no pickle", pickle.dumps(1) + b"and more"])
+@pytest.mark.parametrize(
+    "data",
+    [
+        *(b"", b"{}", b"\x80\x04 is no pickle", pickle.dumps(1) + b"and more"),
+        *(b"x^2 is not compressed", zlib.compress(b"cut short")[:-1], zlib.compress(b"whole") + b"and more"),
+    ],
+)
 def test_other_snapshots_count_by_their_bytes(data: bytes) -> None:
     for cut in range(len(data) + 1):
         assert digest_of([data[:cut], b"", data[cut:]]) == sha256(data).digest()
@@ -96,6 +104,24 @@ def test_damaged_pickles_have_a_digest() -> None:
         damaged = bytearray(whole)
         damaged[random.randrange(len(whole))] = random.randrange(256)
         assert len(digest_of([bytes(damaged)])) == 32
+
+
+def test_compressed_snapshots_count_by_their_content() -> None:
+    content = Random(1).randbytes(50_000)
+    ways = [
+        [gzip.compress(content, mtime=1)],
+        [gzip.compress(content[:20_000], mtime=2), gzip.compress(content[20_000:])],
+        *([zlib.compress(content, level)] for level in (1, 4, 6, 9)),
+    ]
+    assert {digest_of(chunks) for chunks in ways} == {digest_of([content])}
+    assert digest_of([gzip.compress(pickle.dumps({0, 8}))]) == pickled({8, 0})
+
+
+def test_depth_has_no_limit() -> None:
+    def nested(depth: int) -> bytes:
+        return digest_of([b"\x80\x04N" + pickle.TUPLE1 * depth + pickle.STOP])
+
+    assert nested(5_000) != nested(5_001) and nested(2) == pickled(((None,),))
 
 
 def test_what_is_shared_is_read_once() -> None:

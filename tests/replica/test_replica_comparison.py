@@ -1,6 +1,7 @@
 """Nodes compare their answers and their states; one that differs from a majority stands back."""
 
 import json
+import pickle
 from collections.abc import Iterable, Iterator
 from types import SimpleNamespace
 
@@ -202,7 +203,7 @@ def test_without_a_majority_all_warn_and_go_on(quirks: str) -> None:
     cluster.until(lambda: len(known(cluster)) == len(quirks), "all know", SOON_MS)
     (found,) = {each for differences in known(cluster).values() for each in differences}
     assert (len(found.groups), found.majority, found.nodes) == (len({*quirks}), (), cluster.ids)
-    assert "no majority agrees" in found.text and "snapshot save" in found.cure
+    assert "no majority agrees" in found.text and found.cure.startswith("before any restart, save")
     cluster.run(5_000)
     assert cluster.settled() is leader and all(read(cluster, node, "own") == Outcome.DONE for node in cluster.running)
 
@@ -275,6 +276,29 @@ def test_words_of_a_refusal_do_not_count(cluster: VirtualCluster) -> None:
     command(cluster, b"refuse")
     cluster.run(5_000)
     assert not known(cluster)
+
+
+@pytest.mark.parametrize("size", [1, checksums.PICKLES_MAX // 2, checksums.PICKLES_MAX])
+def test_pickled_answers_count_by_their_values(cluster: VirtualCluster, follower: VirtualNode, size: int) -> None:
+    """Only on one node are two equal strings two objects, as after a restart. That may take its answer past the limit."""
+    text = "ab".ljust(size)
+    for node in cluster.running:
+        answer = pickle.dumps([text, text.encode().decode() if node is follower else text])
+        own(node).apply = lambda command, at, answer=answer: answer
+    command(cluster, b"equal")
+    cluster.run(5_000)
+    assert not known(cluster) and not cluster.led().replica._verifier._referee._findings
+    for node in cluster.running:
+        own(node).apply = lambda command, at, node=node: pickle.dumps([node is follower])
+    entry = command(cluster, b"other")
+    assert cluster.until(lambda: known(cluster).get(follower.id), "it knows", SOON_MS)[0].at == entry
+
+
+def test_node_that_cannot_compare_an_answer_is_not_outvoted() -> None:
+    sums = Checksums(0)
+    for size in (1, checksums.PICKLES_MAX):
+        sums.add("own", Result(Outcome.DONE, [b"\0" + pickle.dumps(bytes(size))]))
+    assert sums.of(1) and not sums.of(2)
 
 
 def test_checksums_are_sent_once(cluster: VirtualCluster, follower: VirtualNode) -> None:

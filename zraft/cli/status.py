@@ -34,6 +34,7 @@ _KEYS = (
         "python",
         "feature_level",
         "http",
+        "warnings",
     ),
 )
 _HEADERS = (
@@ -144,15 +145,14 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
         known: dict[str, Any] = msgspec.to_builtins(answer) if answer is not None else {}
         shown = {key: known.get(key) for key in _KEYS}
         shown |= {"node": name, "endpoint": config.node(name).client, "healthy": known.get("healthy", False)}
-        shown["warnings"] = known.get("warnings", [])
         if with_log:
             shown["log"] = known.get("log", [])
         nodes.append(shown)
     lease = _lease(answers)
     whole = {"cluster": config.cluster.name, "nodes": nodes, "office": lease and msgspec.to_builtins(lease)}
-    whole["differences"] = msgspec.to_builtins(differences(answers.values()))
     if verdict is not None:
         whole["verdict"] = {**verdict._asdict(), "serves": verdict.serves}
+    whole["differences"] = msgspec.to_builtins(differences(answers.values()))
     return ascii_json(msgspec.json.format(msgspec.json.encode(whole), indent=2))
 
 
@@ -160,11 +160,11 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     """Return the table of all nodes, followed by the script lease and the warnings."""
     whole = {name: _with_removal(answer, answers.values()) for name, answer in answers.items()}
     rows = [_line(name, config.node(name).client, answer) for name, answer in whole.items()]
+    warned = {name: answer.warnings for name, answer in answers.items() if answer is not None}
     warnings = {
-        f"{name}: {one_line(warning)}": None
-        for name, answer in answers.items()
-        if answer is not None
-        for warning in answer.warnings
+        f"{' '.join(name for name in warned if warning in warned[name])}: {one_line(warning)}": None
+        for own in warned.values()
+        for warning in own
     }
     lease = _lease(answers)
     scripts = [] if lease is None else lease_lines(lease)

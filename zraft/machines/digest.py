@@ -1,22 +1,28 @@
-"""The digest of the snapshot of one state machine, by which nodes compare their states.
+"""The digest of what a state machine has written, by which nodes compare their states.
 
-Equal states should give equal snapshots. A user's pickle does not: it has a set in the order of its hashes, and records
-whether two equal strings are one object, which a restart changes. So a pickle counts by the values that it describes.
+Equal states should give equal bytes. Two common ways to write them do not:
 
-It is never loaded, since the bytes of a snapshot may come from a client. `pickletools` only takes it apart.
+* A pickle has a set in the order of its hashes, and records whether two equal strings are one object, which a restart
+  changes. So it counts by the values that it describes. It is never loaded, since its bytes may come from a client:
+  `pickletools` only takes it apart.
+* gzip records the time, and builds of zlib compress differently. So compressed data counts by its content.
 """
 
 import re
+import zlib
 from collections.abc import Iterable, Iterator
 from hashlib import sha256
-from io import BytesIO
+from io import DEFAULT_BUFFER_SIZE, SEEK_CUR, BytesIO
 from itertools import chain
 from pickletools import OpcodeInfo, genops, markobject
 
 import msgspec
 
-_PICKLE = re.compile(rb"\x80[\x02-\x05]")
+PICKLE = re.compile(rb"\x80[\x02-\x05]")
 """How the protocols of Python 3 begin."""
+_COMPRESSED = re.compile(rb"\x1f\x8b|\x78[\x01\x5e\x9c\xda]")
+"""How the streams of gzip and zlib begin."""
+_EITHER_HEADER = 32 + zlib.MAX_WBITS
 _CHANGES = frozenset({"APPEND", "APPENDS", "SETITEM", "SETITEMS", "ADDITEMS", "BUILD"})
 """The operations that add to a value."""
 _SETS = frozenset({"EMPTY_SET", "FROZENSET"})
@@ -39,25 +45,41 @@ def digest_of(snapshot: Iterable[bytes]) -> bytes:
     head = b""
     while len(head) <= 1 and (chunk := next(chunks, None)) is not None:
         head += chunk
-    if _PICKLE.match(head):
-        head = b"".join([head, *chunks])
-        if (values := _read_pickles(head)) is not None:
-            return _digest_of_value(_Value("", None, values))
+    if _COMPRESSED.match(head):
+        head = _decompressed(b"".join([head, *chunks]))
+    if PICKLE.match(head):
+        return digest_of_pickles(b"".join([head, *chunks]))
     digest = sha256()
     for chunk in chain([head], chunks):
         digest.update(chunk)
     return digest.digest()
 
 
-def _read_pickles(data: bytes) -> list[_Value] | None:
-    """Return the values of one pickle or several in a row; None if `data` is something else."""
+def digest_of_pickles(data: bytes) -> bytes:
+    """Return the digest of the values of one pickle or several in a row; of the bytes if they are something else."""
     file, values = BytesIO(data), []
     try:
         while file.tell() < len(data):
             values.append(_read(genops(file)))
     except (ValueError, LookupError):
-        return None
-    return values
+        return sha256(data).digest()
+    return _digest_of_value(_Value("", None, values))
+
+
+def _decompressed(data: bytes) -> bytes:
+    """Return the content of one stream of gzip or zlib, or of several in a row; `data` if it is something else."""
+    file, content = BytesIO(data), []
+    while file.tell() < len(data):
+        stream = zlib.decompressobj(_EITHER_HEADER)
+        try:
+            while not stream.eof and (piece := file.read(DEFAULT_BUFFER_SIZE)):
+                content.append(stream.decompress(piece))
+        except zlib.error:
+            return data
+        if not stream.eof:
+            return data
+        file.seek(-len(stream.unused_data), SEEK_CUR)
+    return b"".join(content)
 
 
 def _read(operations: Iterator[tuple[OpcodeInfo, object, int | None]]) -> _Value:
@@ -83,12 +105,18 @@ def _read(operations: Iterator[tuple[OpcodeInfo, object, int | None]]) -> _Value
     return value
 
 
-def _digest_of_value(value: _Value) -> bytes:
-    if not value.digest:
-        value.digest = _CONTAINS_ITSELF
-        parts = list(map(_digest_of_value, value.parts))
-        if value.operation in _SETS:
-            parts.sort()
-        argument = hex(value.argument) if isinstance(value.argument, int) else ascii(value.argument)
-        value.digest = sha256(b"".join([f"{value.operation} {argument}\n".encode(), *parts])).digest()
-    return value.digest
+def _digest_of_value(whole: _Value) -> bytes:
+    """Give each value its digest, after those of its parts. A pickle may be nested deeper than Python's calls."""
+    waiting = [(whole, False)]
+    while waiting:
+        value, has_parts = waiting.pop()
+        if has_parts or not value.parts:
+            parts = [part.digest for part in value.parts]
+            if value.operation in _SETS:
+                parts.sort()
+            argument = hex(value.argument) if isinstance(value.argument, int) else ascii(value.argument)
+            value.digest = sha256(b"".join([f"{value.operation} {argument}\n".encode(), *parts])).digest()
+        elif not value.digest:
+            value.digest = _CONTAINS_ITSELF
+            waiting += [(value, True), *((part, False) for part in value.parts if not part.digest)]
+    return whole.digest

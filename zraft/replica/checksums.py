@@ -5,6 +5,8 @@ from collections.abc import Iterator
 
 import msgspec
 
+from zraft.machines.digest import PICKLE, digest_of_pickles
+from zraft.machines.registry import DESCRIBERS
 from zraft.machines.state import Result
 from zraft.raft.types import Index
 from zraft.wire.requests import Answer
@@ -13,18 +15,28 @@ KEPT_MAX = 1 << 16
 """So many checksums are kept at least, and sent at most: over ten seconds of the busiest cluster, in 256 KiB."""
 SIZE = 4
 """Bytes of one checksum."""
+PICKLES_MAX = 512
+"""Bytes of pickled answers to one entry that are compared. They count by their values, which takes up to 2 ms for so many."""
 _DONE = int(Answer.DONE)
 _NO_ANSWERS = bytes(SIZE)
+_UNKNOWN = b"\xff" * SIZE
+"""The checksum of answers that cannot be compared. It differs from none."""
 _encode = msgspec.msgpack.Encoder().encode
 
 
-def checksum_of(result: Result) -> bytes:
-    """Return the checksum of the answers to one batch.
+def checksum_of(result: Result, *, may_pickle: bool = False) -> bytes:
+    """Return the checksum of the answers to one batch; `may_pickle` if they are those of a user's machine.
 
     Of a refusal it covers only that it is one. Its words may quote an exception, which versions of Python word differently.
     """
     answers = result.value if isinstance(result.value, list) else ()
     results = [answer if answer[0] == _DONE else None for answer in answers]
+    if may_pickle:
+        pickles = {place: each for place, each in enumerate(results) if each and PICKLE.match(each, 1)}
+        if sum(map(len, pickles.values())) > PICKLES_MAX:
+            return _UNKNOWN
+        for place, answer in pickles.items():
+            results[place] = digest_of_pickles(answer[1:])
     return zlib.crc32(_encode(results), result.outcome).to_bytes(SIZE)
 
 
@@ -50,15 +62,16 @@ class Checksums:
 
     def add(self, machine: str, result: Result) -> None:
         """Add the next entry; `machine` is empty if it has no commands."""
-        self._sums += checksum_of(result) if machine else _NO_ANSWERS
+        self._sums += checksum_of(result, may_pickle=machine not in DESCRIBERS) if machine else _NO_ANSWERS
         self._machines.append(machine)
         if len(self._machines) == 2 * KEPT_MAX:
             del self._sums[: KEPT_MAX * SIZE], self._machines[:KEPT_MAX]
             self.first += KEPT_MAX
 
     def of(self, index: Index) -> bytes:
-        """Return the checksum of one entry; empty if it is not here."""
-        return self._between(index, index) if index >= self.first else b""
+        """Return the checksum of one entry; empty if it is not known."""
+        found = self._between(index, index) if index >= self.first else b""
+        return b"" if found == _UNKNOWN else found
 
     def after(self, index: Index) -> tuple[Index, bytes]:
         """Return the newest checksums after an entry, and the entry with which they begin."""
@@ -74,8 +87,9 @@ class Checksums:
         if theirs == ours:
             return
         pairs = zip(memoryview(ours).cast("I"), memoryview(theirs).cast("I"), strict=True)
+        unknown = int.from_bytes(_UNKNOWN)
         for index, (own, other) in enumerate(pairs, begin):
-            if own != other and (machine := self._machines[index - self.first]):
+            if own != other and unknown not in (own, other) and (machine := self._machines[index - self.first]):
                 yield index, machine
 
     def _between(self, first: Index, last: Index) -> bytes:

@@ -212,13 +212,6 @@ def difference_of(finding: Finding) -> Difference | None:
     groups = groups_of(finding.values)
     if len(groups) < 2:  # noqa: PLR2004
         return None
-    if finding.majority:
-        nodes = sorted(finding.values.keys() - {*finding.majority})
-        cure = ", then ".join(f"zraft member replace {node}" for node in nodes)
-    else:
-        cure = "choose the node whose state is to stay: zraft snapshot save --node NODE, then zraft snapshot restore"
-    if finding.machine not in DESCRIBERS:
-        cure = f"make its class deterministic and equal on all nodes (zraft help state-machines); then {cure}"
     return Difference(
         finding.machine,
         finding.seen_in,
@@ -226,5 +219,20 @@ def difference_of(finding: Finding) -> Difference | None:
         finding.at,
         tuple(groups),
         finding.majority,
-        cure,
+        _cure(finding),
     )
+
+
+def _cure(finding: Finding) -> str:
+    """Return the steps that end a difference. A restart may replay the log to another state, so saving comes first."""
+    steps = []
+    if finding.machine not in DESCRIBERS:
+        steps.append(
+            "make its class deterministic, its snapshot too, and equal on all nodes (zraft help state-machines)"
+        )
+    if finding.majority:
+        steps += (f"zraft member replace {node}" for node in sorted(finding.values.keys() - {*finding.majority}))
+    else:
+        save = "before any restart, save the state that is to stay: zraft snapshot save --node NODE"
+        steps = [save, *steps, "zraft snapshot restore, if the nodes still differ"]
+    return "; then ".join(steps)
