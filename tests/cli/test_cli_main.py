@@ -317,4 +317,4 @@ def test_frequent_commands_load_few_modules(tmp_path: Path, words: list[str]) ->
     own = found - loaded(LOADED_BY_LIBRARIES, tmp_path)
     assert "zraft.client.status" in own
     assert not own & {"typer", "click", "loguru", "asyncio", "inspect", "hashlib", "socket", "subprocess", "shutil"}
-    assert len(own) <= 63, sorted(own)
+    assert len(own) <= 65, sorted(own)

@@ -26,6 +26,7 @@ from zraft.raft.messages import (
 )
 from zraft.raft.types import Entry, EntryId, EntryKind, Membership, Snapshot
 from zraft.wire.codec import PEER_KINDS, REQUEST_KINDS, Codec
+from zraft.wire.comparison import ANSWERS, Digests, Finding, Inquiry, Report
 from zraft.wire.requests import (
     CALLS_MAX,
     BackupRequest,
@@ -43,6 +44,7 @@ from zraft.wire.requests import (
     RecentEvents,
     StatusRequest,
     TransferRequest,
+    VerifyRequest,
 )
 from zraft.wire.scriptlease import SECRET_BYTES, Notice
 
@@ -135,6 +137,8 @@ def peer_messages(cluster_id: int, source: str) -> list[list[bytes]]:
         InstallSnapshot(1_000, Snapshot(EntryId(900, 900), 5, Membership(("n1",)), 9, b"sum"), 0, b"data"),
         InstallSnapshotResponse(1_000, EntryId(900, 900), 4, "disk"),
         Notice(1_000, bytes(SECRET_BYTES), ("n1",)),
+        Inquiry(1_000, 900, (900,), 900, (Finding("kv", ANSWERS, 899, 900, {"n1": b"sum"}, ("n1",)),)),
+        Report(1_000, 900, b"sums", {900: b"sum"}, Digests(900, {"kv": b"sum"}), (), {"kv": 900}, True),
     ]
     assert {type(message) for message in messages} == set(PEER_KINDS.values())
     return [Codec(cluster_id, source, NODE_BOOT).encode(message) for message in messages]
@@ -159,6 +163,7 @@ def client_messages(cluster_id: int) -> list[list[bytes]]:
         MembershipChange(1, promote=("n9",)),
         HooksPause(1, True),
         CountersRequest(1),
+        VerifyRequest(1, 900, 1_000),
     ]
     assert {Commands, *map(type, requests)} == set(REQUEST_KINDS.values())
     return [codec.encode(Commands(1), batch), *map(codec.encode, requests)]

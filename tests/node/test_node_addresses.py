@@ -109,7 +109,9 @@ def test_status_shows_each_node_in_its_own_row(rotated: Addresses) -> None:
 )
 def test_command_for_one_node_takes_no_other(rotated: Addresses, words: tuple[str, ...]) -> None:
     done = rotated.zraft(*words, code=3)
-    assert not done.stdout and "the address of n2 has led to n3" in done.stderr
+    assert "the address of n2 has led to n3" in done.stderr
+    from_its_file = [line for line in done.stdout.splitlines() if words[0] == "events" and line.split()[1] == "n2"]
+    assert done.stdout.splitlines() == from_its_file
 
 
 def test_transfer_reaches_the_true_leader(rotated: Addresses) -> None:
