@@ -13,6 +13,7 @@ from zraft.errors import ProtocolError
 from zraft.raft.messages import Heartbeat, Message, PreVote
 from zraft.raft.types import EntryId
 from zraft.wire.codec import PEER_KINDS, REPLY_KINDS, REQUEST_KINDS, Codec, cluster_of
+from zraft.wire.comparison import Inquiry, Report
 from zraft.wire.counters import Counters, ProcessUse
 from zraft.wire.requests import (
     BATCH_BYTES_MAX,
@@ -55,7 +56,7 @@ def test_cluster_of_accepts_short_header(junk: list[bytes]) -> None:
 
 
 def test_every_message_has_its_own_kind() -> None:
-    assert set(PEER_KINDS.values()) == {*Message.__args__, Notice}
+    assert set(PEER_KINDS.values()) == {*Message.__args__, Notice, Inquiry, Report}
     assert set(REQUEST_KINDS.values()) == set(Request.__args__)
     assert len(PEER_KINDS) + len(REQUEST_KINDS) + len(REPLY_KINDS) == len(set(KINDS.values()))
 
