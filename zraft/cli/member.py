@@ -23,6 +23,7 @@ from zraft.client.members import absolute
 from zraft.client.status import ask_all, newest, other_node_at
 from zraft.cluster import resize
 from zraft.cluster.control import listens
+from zraft.cluster.launch import patience_s
 from zraft.config import Config
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.raft.types import Endpoints, NodeId, Role
@@ -191,7 +192,7 @@ def replace(
     with _client(config, timeout) as client:
         _check_members(client, [old], replaced_by=new)
         if is_to_start:
-            endpoints = resize.start(config, new, timeout).endpoints
+            endpoints = resize.start(config, new, patience_s(config)).endpoints
             print(f"zraft: note: once {new} is a voter, stop {old} with: zraft cluster remove {old}", file=sys.stderr)
         if new is None or endpoints is None:
             started = resize.start_without_data(config, old, timeout)

@@ -286,7 +286,7 @@ def _tell_what_runs(settings: Config, left_s: float) -> None:
 
 
 def patience_s(settings: Config) -> float:
-    """Return how long a command waits for nodes to stop, including the time for their scripts."""
+    """Return how long a command waits for nodes to start or to stop, including the time for their scripts."""
     return settings.hooks.stopping_ms / 1_000 + 2 * _EXIT_MARGIN_S
 
 

@@ -139,7 +139,7 @@ def start_without_data(settings: Config, node: NodeId, timeout_s: float) -> str:
             return ""
         directory = settings.data_directory(node)
         aside = set_aside(directory) if directory.exists() else None
-        message = supervisor.ask("start", node, timeout_s=timeout_s).message
+        message = supervisor.ask("start", node, timeout_s=patience_s(settings)).message
     if differs:
         _await_loss(settings, node, timeout_s)
     bad = "differing" if differs else "damaged"
