@@ -1,5 +1,6 @@
 """Settings and markers for all tests."""
 
+import signal
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,12 @@ settings.register_profile("planted", settings.get_profile("zraft"), phases=[Phas
 FAST = ("raft", "config", "test_paper.py")
 """The tests of the protocol core: virtual time, no port, half a minute for all of them."""
 NOT_QUICK = ("processes", "alone", "long", "thorough")
+
+
+def pytest_configure() -> None:
+    """Let Ctrl-C reach the processes that tests start. A shell's ``&`` ignores SIGINT, and children inherit that."""
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:

@@ -128,7 +128,9 @@ def test_removed_node_logs_it_and_starts_no_election(three: NodeRig, client: Cli
     assert (now.leader, now.term) == (leader.leader, leader.term)
     status = three.status(gone)
     assert status is not None
-    assert status["role"] == "learner"
+    # After a restart it does not know that its removal is committed, so it may ask for pre-votes (thesis §4.2.2).
+    assert status["role"] in ("learner", "pre_candidate")
+    assert status["term"] <= leader.term
     client.members.add(gone, endpoints(three.place, gone))
     until_voting(client, *left, gone)
 

@@ -96,7 +96,7 @@ def test_events_are_published_and_kept(rig: Make) -> None:
     one = rig(nodes=1)
     one.up()
     subscriber = one.context.socket(zmq.SUB)
-    subscriber.subscribe(b"n1/")
+    subscriber.subscribe(b"n1/status")
     subscriber.connect(one.config.node("n1").events)
     assert subscriber.poll(10_000)  # A status comes every second.
     topic, _ = subscriber.recv_multipart()

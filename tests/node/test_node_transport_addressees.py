@@ -162,7 +162,8 @@ def test_addressee_that_is_no_text_is_refused(ends: Ends) -> None:
 def test_warnings_are_bounded_and_end() -> None:
     now, lines = [0.0], []
     door = Addressee("n3", lambda: now[0], lines.append)
-    for now[0] in range(0, 25_000, 100):
+    for time_ms in range(0, 25_000, 100):
+        now[0] = time_ms
         assert not door.accepts("n2", "n1")
     assert len(lines) == 3 and door.warnings() == lines[:1] and door.mistaken_for() == ["n2"]
     assert not door.accepts("n2", "client-7", is_client=True)
