@@ -31,6 +31,19 @@ def test_whole_cluster_is_ok() -> None:
     assert verdict() == (Level.OK, "n2 leads, for 12 min.  5 of 5 nodes up: 2 more may fail.", "")
 
 
+@pytest.mark.parametrize("role", ["follower", "pre_candidate"])
+def test_voter_without_its_data_does_not_count(role: str) -> None:
+    assert verdict(n2=status("n2", lost_data=["n4"]), n4=status("n4", role=role)) == (
+        Level.DEGRADED,
+        "n2 leads, for 12 min.  5 of 5 nodes up: 1 more may fail.",
+        "n4 has lost its data: zraft member replace n4",
+    )
+
+
+def test_voter_without_its_data_that_is_down_is_missing_once() -> None:
+    assert verdict("n4", n2=status("n2", lost_data=["n4"])) == verdict("n4")
+
+
 def test_ok_says_what_the_leader_script_does() -> None:
     done = status("n2", script=ScriptRun("done", 4, 10_000, "exit code 0"))
     assert verdict(n2=done)[2] == "leader script on n2: ended well, 10 s ago (exit code 0)"

@@ -139,6 +139,7 @@ def test_replaced_node_without_data_votes_again(three: Clusters, load: Load) -> 
     three.say("start", lost)
     warning = f"{lost} has lost its data: zraft member replace {lost}"
     eventually("it is seen", lambda: warning in three.run("status").stdout)
+    eventually("it does not count", lambda: "3 of 3 nodes up: none may fail" in three.run("status").stdout)
     lines(three, "member", "replace", lost)
     eventually("it votes again", lambda: lost in voters(three))
     eventually("all is well", lambda: warning not in three.run("status").stdout)
@@ -163,6 +164,22 @@ def test_printed_repair_of_damaged_data_works(three: Clusters, load: Load) -> No
     assert f"its damaged data, which is now in {log.parent}.aside-1" in three.run(*command).stderr
     eventually("it votes again", lambda: damaged in voters(three))
     load.check()
+
+
+SLOW_START = """
+import sys, time
+
+if "n4" in sys.orig_argv and "node" in sys.orig_argv:
+    time.sleep(4)
+"""
+
+
+def test_replacement_may_take_longer_to_start_than_a_request_may_take(clusters: Clusters) -> None:
+    (clusters.place / "sitecustomize.py").write_text(SLOW_START)
+    clusters.environment["PYTHONPATH"] += f":{clusters.place}"
+    clusters.ready("--nodes", "3", "--leader-script", "/bin/true", "--follower-script", "/bin/true")
+    lines(clusters, "member", "replace", "n2", "n4", "--timeout", "4")
+    eventually("n4 takes the place of n2", lambda: sorted(voters(clusters)) == ["n1", "n3", "n4"])
 
 
 def test_remove_refuses_to_lose_quorum(three: Clusters) -> None:

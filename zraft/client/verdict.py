@@ -32,7 +32,7 @@ class Level(StrEnum):
     OK = "OK"
     """All nodes are up, and the leader script does its work."""
     DEGRADED = "DEGRADED"
-    """The cluster serves, but a node is missing, cut off or not healthy, or nodes differ."""
+    """The cluster serves, but a node is missing, cut off, without its data or not healthy, or nodes differ."""
     FAILING = "FAILING"
     """The cluster serves, but its leader script fails."""
     NO_LEADER = "NO LEADER"
@@ -127,8 +127,9 @@ def judge(
 
 def _serving(nodes: _Nodes, leader: Status, who: str) -> Verdict:
     """Return the verdict on a cluster that serves, and whose leader script does not fail."""
-    cut = [name for name in nodes.up if _is_cut_off(nodes.known[name], leader)]
-    spare = len(nodes.up) - len(cut) - nodes.majority
+    blank = [name for name in nodes.up if name in leader.lost_data]
+    cut = [name for name in nodes.up if name not in blank and _is_cut_off(nodes.known[name], leader)]
+    spare = len(nodes.up) - len(blank) - len(cut) - nodes.majority
     if cut:
         rest = [name for name in nodes.up if name not in cut]
         undo = "; zraft cluster heal" if any(nodes.known[name].cut_off_from for name in nodes.up) else ""
@@ -137,6 +138,8 @@ def _serving(nodes: _Nodes, leader: Status, who: str) -> Verdict:
     text = f"{who}  {len(nodes.up)} of {_count(nodes.voters)} up: {_may_fail(spare)}."
     if nodes.down:
         return Verdict(Level.DEGRADED, text, _about_down(nodes))
+    if blank:
+        return Verdict(Level.DEGRADED, text, f"{blank[0]} has lost its data: zraft member replace {blank[0]}")
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
         return Verdict(Level.DEGRADED, text, f"{_are(ill)} not healthy: zraft status {ill[0]}")
     waits = leader.office.waits_for if leader.office is not None else ""

@@ -400,6 +400,7 @@ class Replica:
             role_s=round((self._environment.clock.now_ms() - self._role_since) / 1_000, 1),
             script=self.lease_holder.last_run(),
             differences=list(self.comparison.differences.values()),
+            lost_data=sorted(role.reconfiguration.lost) if isinstance(role, Leader) else [],
             **self._host.health(),
         )
 

@@ -359,6 +359,8 @@ class Status(msgspec.Struct, frozen=True):
     """Nodes whose messages have arrived here lately, from other nodes."""
     differences: list[Difference] | None = None
     """The machines in which it differs from other nodes; None from a version before 0.4.0, which does not compare."""
+    lost_data: list[NodeId] = []
+    """Of a leader: the members that have come back without their data. They do not count for a majority."""
 
 
 class Member(msgspec.Struct, frozen=True):
