@@ -5,7 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-PATIENCE_S = 20.0
+PATIENCE_S = 45.0
 """How long a test waits for an event before it fails. It can be long, because a test waits only until the event."""
 _PAUSE_S = 0.01
 

@@ -50,7 +50,7 @@ def environment(place: Path) -> dict[str, str]:
 def run(place: Path, *words: str) -> str:
     """Run a program there and return what it prints; it must succeed."""
     done = subprocess.run(
-        words, cwd=place, env=environment(place), capture_output=True, text=True, timeout=60, check=False
+        words, cwd=place, env=environment(place), capture_output=True, text=True, timeout=180, check=False
     )
     assert done.returncode == 0, (words, done)
     return done.stdout

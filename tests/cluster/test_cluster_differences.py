@@ -137,13 +137,15 @@ def test_wrong_state_is_found_kept_and_cured(faulty: Clusters) -> None:
     assert faulty.run("verify", code=5).stdout.startswith("n1 differs from n2 n3 in the state of the machine kv")
 
     faulty.say("stop", "n2")
+    with client_of(faulty) as client:
+        eventually("n2 is missed", lambda: not all(each.answers for each in client.members.list().members))
     assert "too few other voters" in faulty.run("member", "replace", "n1", "--timeout", "30", code=2).stderr
     faulty.say("start", "n2")
     eventually(
         "it is replaced", lambda: faulty.run("member", "replace", "n1", "--timeout", "30", code=None).returncode == 0
     )
     faulty.remember()
-    assert faulty.run("verify").stdout.startswith("all 3 nodes agree")
+    eventually("n1 has caught up", lambda: faulty.run("verify", code=None).stdout.startswith("all 3 nodes agree"))
     eventually("all is well", lambda: status(faulty)["verdict"]["level"] == "OK")
     assert faulty.run("kv", "get", "quiet", "--node", "n1", "--from-follower").stdout == "1"
     assert (faulty.directory / "data" / "n1.aside-1").is_dir()

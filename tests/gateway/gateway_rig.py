@@ -5,6 +5,7 @@ import json
 import signal
 import subprocess
 import threading
+from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 from awaiting import PATIENCE_S, eventually
@@ -41,7 +42,10 @@ class Gateway:
             text=True,
         )
         threading.Thread(target=self._read, daemon=True).start()
-        line = eventually("it tells its address", lambda: next((x for x in self.lines if "://" in x), None))
+        with ExitStack() as on_error:
+            on_error.callback(self.process.kill)
+            line = eventually("it tells its address", lambda: next((x for x in self.lines if "://" in x), None))
+            on_error.pop_all()
         self.url: str = line.split()[-1]
         self.host, port = self.url.rpartition("//")[2].rsplit(":", 1)
         self.port = int(port)

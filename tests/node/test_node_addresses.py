@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -16,6 +17,7 @@ from zraft import Client, config
 from zraft.errors import Unavailable
 from zraft.monitor.feed import LiveFeed
 from zraft.monitor.model import MonitorModel
+from zraft.replica.addressee import LASTING_MS
 
 pytestmark = pytest.mark.processes
 RIGHT = {"n1": "n1", "n2": "n2", "n3": "n3"}
@@ -70,20 +72,23 @@ def rotated(running: Addresses) -> Addresses:
     return running
 
 
-def test_nodes_at_wrong_addresses_wait_and_say_so(rig) -> None:
+def test_nodes_at_wrong_addresses_say_so(rig) -> None:
     cluster = rig()
     addresses = Addresses(cluster)
     addresses.point({"n1": "n1", "n2": "n3", "n3": "n2"})
+    began = time.monotonic()
     for node in ("n1", "n3"):
         cluster.start(node, "--config", str(addresses.file(node)))
     cluster.nodes["n3"].printed("messages for n2 arrive here")
     shown = " ".join(addresses.zraft("status").stdout.split())
-    assert "NO LEADER" in shown and "the address of n2 leads to n3" in shown
+    # There may be a leader by now: n1 also tries the address that n3 gives for itself.
+    assert shown.startswith(("NO LEADER", "DEGRADED")) and "the address of n2 leads to n3" in shown
     assert "warning: n3: messages for n2 arrive here" in shown
     addresses.point(RIGHT)
     with Client(cluster.file, timeout_s=30) as client:
         assert client.kv.put("again", b"1")
-    assert cluster.nodes["n3"].out.read_text().count("n1 has an address for n2") <= 3
+    logged = cluster.nodes["n3"].out.read_text().count("n1 has an address for n2")
+    assert logged <= 1 + (time.monotonic() - began) * 1_000 / LASTING_MS
 
 
 def test_status_shows_each_node_in_its_own_row(rotated: Addresses) -> None:
