@@ -174,7 +174,7 @@ if "n4" in sys.orig_argv and "node" in sys.orig_argv:
 """
 
 
-def test_replacement_may_take_longer_to_start_than_a_request_may_take(clusters: Clusters) -> None:
+def test_replacement_may_be_slow_to_start(clusters: Clusters) -> None:
     (clusters.place / "sitecustomize.py").write_text(SLOW_START)
     clusters.environment["PYTHONPATH"] += f":{clusters.place}"
     clusters.ready("--nodes", "3", "--leader-script", "/bin/true", "--follower-script", "/bin/true")
