@@ -100,6 +100,9 @@ limits:
   # How much memory each node uses for the changes of the past, which `zraft kv watch` and `--revision` need. The oldest
   # changes are forgotten first.
   history_bytes_max: 67108864
+  # The quota: how much keys, values, leases and the catalog may take. Beyond it, writes that grow the store are refused;
+  # reads and deletes go on. A node needs several times as much memory: `zraft help limits` has the rule.
+  store_bytes_max: 1073741824
 
 # A leader writes these into the log when the next session starts or ends.
 sessions:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from zraft.errors import InvalidRequest, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
     from zraft.machines.machine import Applied, StateMachine
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 __all__ = [
     "Applied",
     "AsyncClient",

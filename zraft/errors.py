@@ -12,6 +12,7 @@ code  meaning, the same for every command
 3     unavailable: no cluster or no quorum; nothing was changed
 4     outcome unknown: the command may or may not have happened
 5     storage has failed or is damaged, or nodes differ
+6     the store is full; nothing was changed
 130   interrupted by Ctrl-C
 ====  =======================================================
 """
@@ -33,9 +34,13 @@ class NotFound(ZraftError):
 
 
 class InvalidRequest(ZraftError):
-    """The request can never succeed, for example because a key is empty or a value is too large."""
+    """The request can never succeed, for example because a key is empty or a value is too large. Nothing was changed.
+
+    The store raises a subclass where there is one. Its `code` stays, while the words of a message may change.
+    """
 
     exit_code = 2
+    code = "invalid"
 
 
 class Compacted(InvalidRequest):
@@ -45,10 +50,69 @@ class Compacted(InvalidRequest):
     """
 
     exit_code = 1
+    code = "compacted"
 
     def __init__(self, message: str, revision: int) -> None:
         super().__init__(message)
         self.revision = revision
+
+    def __reduce__(self) -> tuple[type["Compacted"], tuple[str, int]]:
+        return type(self), (str(self), self.revision)
+
+
+class FutureRevision(InvalidRequest):
+    """The key-value store has not come to that revision yet."""
+
+    code = "future_revision"
+
+
+class LeaseNotFound(InvalidRequest):
+    """There is no lease with that number: it has run out, or was revoked."""
+
+    code = "lease_not_found"
+
+
+class LeaseExists(InvalidRequest):
+    """There is a lease with that number already."""
+
+    code = "lease_exists"
+
+
+class KeyNotFound(InvalidRequest):
+    """The value or the lease of a key is to be kept, and there is no such key."""
+
+    code = "key_not_found"
+
+
+class EmptyKey(InvalidRequest):
+    """A key has no bytes."""
+
+    code = "empty_key"
+
+
+class DuplicateKey(InvalidRequest):
+    """A transaction writes a key twice, or writes and removes it."""
+
+    code = "duplicate_key"
+
+
+class TooManyOperations(InvalidRequest):
+    """A transaction has too many conditions or operations."""
+
+    code = "too_many_operations"
+
+
+class TooLarge(InvalidRequest):
+    """A key, a value, a time to live, or what a request reads is beyond its limit."""
+
+    code = "too_large"
+
+
+class StoreFull(ZraftError):
+    """The write would grow the store beyond its quota, and nothing was changed. It succeeds once there is room."""
+
+    exit_code = 6
+    code = "store_full"
 
 
 class ConfigError(ZraftError):
@@ -74,6 +138,12 @@ class OutcomeUnknown(ZraftError):
     """The request was sent but not answered: it was carried out once or not at all."""
 
     exit_code = 4
+
+
+class AnswerTooLong(OutcomeUnknown):
+    """The command was carried out, but its state machine has answered with more than a node can send."""
+
+    code = "answer_too_long"
 
 
 class SessionExpired(ZraftError):

@@ -11,6 +11,7 @@ from fake_cluster import SERVE, FakeCluster, FakeNode
 from zraft.linux import boot_ms
 from zraft.machines.kv import changes, commands
 from zraft.machines.machine import Applied
+from zraft.machines.work import finish
 from zraft.wire.requests import Answer, Outcome, Queries, Reply
 
 FAILS = Reply(0, Outcome.INVALID, None, None, "not now")
@@ -88,7 +89,7 @@ class WatchedNode(FakeNode):
         (id, query), space = self.waiting[client], self.cluster.store.space
         if query.known and not self.cluster.is_telling_rest:
             return
-        news = changes.read(space, query, 1)
+        news = finish(changes.read(space, query, 1))
         if always or news.changes or news.compacted or news.next <= space.revision:
             del self.waiting[client]
             router.send_multipart([client, *self.codec.encode(msgspec.structs.replace(done([news]), id=id))])

@@ -71,7 +71,7 @@ def test_second_caller_leaves_the_loop_to_the_first_thread(cluster: FakeCluster,
     second: list[object] = []
     thread = threading.Thread(target=lambda: second.append(get(client, reader)))
     thread.start()
-    eventually("the second call is submitted", lambda: client._connection.reads)
+    eventually("the second call is submitted", lambda: client._connection.queue_of("kv", From.LEADER))
     go.set()
     thread.join(WAIT_S)
     assert second == [held.result()]

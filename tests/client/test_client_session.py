@@ -162,9 +162,9 @@ def test_commands_for_other_machines_form_another_batch(talk: Talk) -> None:
 
 def test_deferred_queries_precede_newer_ones(talk: Talk) -> None:
     calls = [Call("m", b"%d" % number, 100.0, bytes) for number in range(4)]
-    talk.session.reads.extend(calls[:3])
+    talk.session.queue_of("m", From.LEADER).extend(calls[:3])
     id, _ = talk.send()
-    talk.session.reads.append(calls[3])
+    talk.session.queue_of("m", From.LEADER).append(calls[3])
     deferred = bytes([Answer.DEFERRED])
     talk.receive(id, Outcome.DONE, [*done(b"a"), deferred, deferred])
     id, request = talk.send()
@@ -195,7 +195,7 @@ def test_has_new_reports_calls_that_can_be_sent(talk: Talk) -> None:
     talk.send()
     talk.write(b"2")
     assert not talk.session.has_new, "the call waits for the batch under way"
-    talk.session.reads.append(Call("m", b"3", 100.0, bytes))
+    talk.session.queue_of("m", From.LEADER).append(Call("m", b"3", 100.0, bytes))
     assert talk.session.has_new
 
 
@@ -265,7 +265,7 @@ def test_nodes_are_asked_in_turn_without_a_leader() -> None:
 class TestReadsThatAnyNodeMayAnswer:
     def ask(self, talk: Talk, source: From, query: bytes = b"q") -> Call:
         call = Call("m", query, 100.0, bytes, source)
-        talk.session.any_node_reads.append(call)
+        talk.session.queue_of("m", From.ANY).append(call)
         return call
 
     def test_followers_are_preferred(self, talk: Talk) -> None:

@@ -14,10 +14,11 @@ from hypothesis import strategies as st
 from zraft import Client
 from zraft.client import watches
 from zraft.client.transactions import Delete, Put
-from zraft.client.watches import Watch, merged, widened
+from zraft.client.watches import Watch, widened
 from zraft.errors import Compacted, Unavailable
 from zraft.machines.kv import changes, commands
 from zraft.machines.kv.commands import Change, KeyValue
+from zraft.machines.kv.rangeindex import merged
 
 cluster = pytest.fixture(fake_store)
 Ranges = list[tuple[bytes, bytes]]
@@ -213,7 +214,8 @@ def test_full_watch_is_left_out_until_half_is_read(
         assert values(slow, 4) == [b"new"] * 4
 
 
-def test_watch_goes_on_at_another_node(cluster: FakeStore, connect) -> None:
+def test_watch_goes_on_at_another_node(cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(watches, "first_node", lambda: 0)
     kv = connect().kv
     cluster.leader = "n2"
     with kv.watch("a") as watch:

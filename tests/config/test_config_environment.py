@@ -17,6 +17,7 @@ SAMPLES = {
     "limits.value_bytes_max": ("1000", 1_000),
     "limits.key_bytes_max": ("100", 100),
     "limits.history_bytes_max": ("0", 0),
+    "limits.store_bytes_max": ("4096", 4096),
     "sessions.ttl_ms": ("1000", 1_000),
     "sessions.count_max": ("7", 7),
     "cluster.faults": ("disabled", "disabled"),

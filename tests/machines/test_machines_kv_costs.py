@@ -15,7 +15,7 @@ from kv_rig import KEYS, LEASES, History, inside, random_keys, random_range, siz
 from msgspec.structs import replace
 
 from zraft.errors import InvalidRequest
-from zraft.machines.kv import commands, ranges, rehearsal, transactions
+from zraft.machines.kv import branches, commands, ranges, rehearsal, transactions
 from zraft.machines.kv.commands import (
     Compact,
     Condition,
@@ -44,7 +44,7 @@ FIELDS = {
 }
 RELATIONS = {Relation.EQUAL: eq, Relation.NOT_EQUAL: ne, Relation.GREATER: gt, Relation.LESS: lt}
 LIMITS = {
-    "operations": ([transactions], "OPERATIONS_MAX", "as many operations in a branch"),
+    "operations": ([branches], "OPERATIONS_MAX", "as many operations in a branch"),
     "changed": ([rehearsal], "CHANGES_MAX", "this would change"),
     "read": ([rehearsal, transactions], "READ_BYTES_MAX", "reads at most"),
     "looked at": ([rehearsal], "KEYS_MAX", "looks at"),
@@ -295,6 +295,6 @@ def test_invalid_operation_leaves_no_trace_of_the_others(case: str, level: int) 
 
 
 def test_limits_are_those_of_the_documentation() -> None:
-    assert (transactions.OPERATIONS_MAX, transactions.CHANGES_MAX, rehearsal.CHANGES_MAX) == (128, 10_000, 10_000)
-    assert (rehearsal.READ_BYTES_MAX, ranges.LOOKED_AT_MAX, ranges.SORTED_MAX) == (1 << 20, 20_000, 10_000)
+    assert (branches.OPERATIONS_MAX, transactions.CHANGES_MAX, rehearsal.CHANGES_MAX) == (128, 10_000, 10_000)
+    assert (rehearsal.READ_BYTES_MAX, ranges.LOOKED_AT_MAX, transactions.SORTED_MAX) == (1 << 20, 20_000, 10_000)
     assert (rehearsal.KEYS_MAX, rehearsal.BYTES_PER_KEY, rehearsal.CHANGES_PER_KEY) == (50_000, 8 << 10, 8)

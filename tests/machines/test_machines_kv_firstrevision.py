@@ -3,6 +3,7 @@
 from zraft.machines.kv.changes import read
 from zraft.machines.kv.commands import WatchRest
 from zraft.machines.kv.keyspace import KeySpace
+from zraft.machines.work import finish
 
 
 def put(space: KeySpace) -> None:
@@ -14,7 +15,7 @@ def test_nothing_came_before_the_first_change_of_a_new_store() -> None:
     space = KeySpace()
     space.keep_history()
     put(space)
-    news = read(space, WatchRest(1, [(b"", b"")]), term=1)
+    news = finish(read(space, WatchRest(1, [(b"", b"")]), term=1))
     assert (len(news.changes), news.next, news.compacted) == (1, 3, 0)
 
 
@@ -23,4 +24,4 @@ def test_first_change_of_an_older_store_is_not_known() -> None:
     put(space)
     space.keep_history()
     put(space)
-    assert read(space, WatchRest(1, [(b"", b"")]), term=1).compacted == 2
+    assert finish(read(space, WatchRest(1, [(b"", b"")]), term=1)).compacted == 2

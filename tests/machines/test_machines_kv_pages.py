@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from zraft.errors import InvalidRequest
 from zraft.machines.kv import changes, commands, ranges
 from zraft.machines.kv.commands import Change, Compact, Field, Found, KeyValue, News, Range, WatchRest
+from zraft.machines.work import finish
 
 SEEDS = range(8)
 ORDERS = {
@@ -30,7 +31,7 @@ def test_pages_of_a_range_are_the_whole_range(seed: int, monkeypatch: pytest.Mon
     """Each page is within its limits, and ends only at one of them."""
     random = Random(seed)
     history = History(random)
-    monkeypatch.setattr(ranges, "SORTED_MAX", 0)  # It is no limit for the order of the keys.
+    monkeypatch.setattr(commands, "EXAMINED_MAX", 0)  # It is no limit for the order of the keys.
     for _ in range(150):
         history.change(random)
         bytes_max, keys_max = random.choice([random.randint(1, 40), 999]), random.choice([1, 2, 3, 99])
@@ -67,11 +68,11 @@ def test_sorted_range_begins_the_sorted_list(seed: int, monkeypatch: pytest.Monk
         state, bytes_max = history.at(query.revision), random.choice([random.randint(1, 40), 999])
         count = len(inside(state, query))
         monkeypatch.setattr(ranges, "PAGE_BYTES_MAX", bytes_max)
-        monkeypatch.setattr(ranges, "SORTED_MAX", count - 1)
+        monkeypatch.setattr(commands, "EXAMINED_MAX", count - 1)
         if not query.count_only:
             with pytest.raises(InvalidRequest, match="can be sorted"):
                 read(history, query)
-            monkeypatch.setattr(ranges, "SORTED_MAX", count)
+            monkeypatch.setattr(commands, "EXAMINED_MAX", count)
         field = attrgetter(ORDERS[query.order])
         wanted = history.shown(state, replace(query, descending=False))
         wanted.sort(key=lambda entry, field=field, state=state: field(state[entry.key]), reverse=query.descending)
@@ -98,7 +99,7 @@ def test_only_known_revisions_can_be_read() -> None:
 
 
 def news_of(history: History, query: WatchRest) -> News:
-    return commands.decode_news(commands.encode(changes.read(history.store.space, query, 3)))
+    return commands.decode_news(commands.encode(finish(changes.read(history.store.space, query, 3))))
 
 
 def entries(some: list[Change]) -> list[KeyValue]:

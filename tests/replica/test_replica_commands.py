@@ -15,6 +15,7 @@ from zraft.wire.requests import (
     Answer,
     CloseSession,
     Commands,
+    Header,
     OpenSession,
     Outcome,
     Queries,
@@ -27,7 +28,7 @@ def test_command_is_answered_after_apply(cluster: VirtualCluster, leader: Virtua
     leader.effects.clear()
     asked = cluster.put(leader, session, b"k", b"v")
     index = leader.replica.raft.log.last_index + 1
-    assert cluster.answered(asked) == Reply(asked, Outcome.DONE, [b"\x00\x02"], leader.id)
+    assert cluster.answered(asked) == Reply(asked, Outcome.DONE, [b"\x00\x02"], leader.id, "", Header(2, leader.term))
     assert journal(leader, asked) == [f"apply {index}", "reply"]
     assert leader.replica.raft.log.entry(index).kind == EntryKind.COMMAND
 
@@ -44,7 +45,7 @@ def test_batch_is_applied_and_answered_in_order(cluster: VirtualCluster, leader:
     reply = cluster.call(leader, Commands(0), batch)
     assert reply.outcome == Outcome.DONE
     kinds = [answer[0] for answer in reply.result]
-    assert kinds == [Answer.DONE, Answer.INVALID, Answer.INVALID, Answer.DONE, Answer.DONE]
+    assert kinds == [Answer.DONE, Answer.EMPTY_KEY, Answer.INVALID, Answer.DONE, Answer.DONE]
     assert b"the key is empty" in reply.result[1]
     assert leader.machines.store.revision == 4
 

@@ -22,7 +22,7 @@ LEASE = 0x1234
 @pytest.fixture
 def cluster() -> VirtualCluster:
     made = VirtualCluster().start()
-    made.until(lambda: levels(made) == [2, 2, 2], "all nodes have level 2")
+    made.until(lambda: levels(made) == [3, 3, 3], "all nodes have level 3")
     return made
 
 

@@ -51,7 +51,7 @@ def test_options_of_leader_apply_on_every_node() -> None:
         cluster.settled()
         session = cluster.open_session(leader)
         answer = put(cluster, leader, session, b"key", b"value")
-        assert answer[0] == (Answer.DONE if options is LARGE else Answer.INVALID)
+        assert answer[0] == (Answer.DONE if options is LARGE else Answer.TOO_LARGE)
         expected = (*options["sessions"].values(), *options["limits"].values())
         state(cluster)
         assert {limits_of(node) for node in cluster.nodes.values()} == {expected}
@@ -70,7 +70,7 @@ def test_old_writes_survive_replay_under_new_options() -> None:
     leader = restart(cluster, SMALL)
     assert leader.machines.store.revision == 4
     assert len(leader.machines.sessions) == 3, "no session has begun or ended under the new options"
-    assert put(cluster, leader, sessions[0], b"long key", b"1")[0] == Answer.INVALID
+    assert put(cluster, leader, sessions[0], b"long key", b"1")[0] == Answer.TOO_LARGE
     cluster.open_session(leader)
     assert len(leader.machines.sessions) == 1
     leader = restart(cluster, LARGE)
@@ -93,5 +93,5 @@ def test_current_limits_are_not_proposed_again() -> None:
 
 def test_client_cannot_set_limits(cluster: VirtualCluster, leader: VirtualNode, session: int) -> None:
     reply = cluster.call(leader, Commands(0), cluster.batch(session, SetLimits(1, 1)))
-    assert [answer[0] for answer in reply.result] == [Answer.INVALID]
+    assert [answer[0] for answer in reply.result] == [Answer.TOO_LARGE]
     assert limits_of(leader)[2:] == (4_096, 1 << 20)

@@ -1,13 +1,14 @@
 """Reads see every write acknowledged before them, and do not delay others."""
 
-import pytest
+from itertools import count
+
 from replies import journal, value_in
 from virtual_cluster import VirtualCluster, VirtualNode
 
 from zraft.machines.kv.commands import Get, List, encode
 from zraft.raft.messages import Heartbeat
 from zraft.raft.types import Role
-from zraft.replica import pending
+from zraft.replica.budget import BUDGET_MS, by_clock
 from zraft.wire.requests import Answer, From, Outcome, Queries
 
 
@@ -63,12 +64,14 @@ def test_read_at_start_of_term_waits_for_no_op(cluster: VirtualCluster) -> None:
     assert f"apply {noop}" in journal(leader, read)
 
 
-def test_reads_are_answered_for_limited_time_per_turn(
-    cluster: VirtualCluster, leader: VirtualNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    clock = leader.replica._environment.clock
-    ticks = iter(range(1_000_000))
-    monkeypatch.setattr(pending, "ANSWERING_MS_MAX", 3)
+def let_time_pass(node: VirtualNode, step_ms: int) -> None:
+    """Have each look at a budget take so long."""
+    replica = node.replica
+    replica._budget = by_clock(count(0, step_ms).__next__)
+    replica._worker = replica._new_worker()
+
+
+def test_reads_are_answered_for_limited_time_per_turn(cluster: VirtualCluster, leader: VirtualNode) -> None:
     asked = [cluster.read(leader, List(b"")) for _ in range(20)]
     leader.effects.clear()
     sizes: list[int] = []
@@ -79,11 +82,9 @@ def test_reads_are_answered_for_limited_time_per_turn(
         sizes.append(len(replies))
         return sum(sizes) == 20
 
-    answer_reads = leader.replica.pending.answer_reads
-    # Each look at the clock takes a millisecond.
-    leader.replica.pending.answer_reads = lambda _: answer_reads(lambda: clock.now_ms() + next(ticks))  # type: ignore[method-assign]
+    let_time_pass(leader, BUDGET_MS // 4)
     cluster.until(turned, "all of them answered")
-    assert max(sizes) == 3
+    assert 1 < max(sizes) < 10
     assert all(cluster.answer(id) for id in asked)
 
 
@@ -137,8 +138,6 @@ def test_read_in_turn_of_lost_leadership_goes_to_new_leader(cluster: VirtualClus
 
 
 def test_slow_queries_of_one_request_are_deferred(cluster: VirtualCluster, leader: VirtualNode) -> None:
-    ticks = iter(range(0, 1_000_000, pending.ANSWERING_MS_MAX // 2))
-    answer_reads = leader.replica.pending.answer_reads
-    leader.replica.pending.answer_reads = lambda _: answer_reads(lambda: next(ticks))  # type: ignore[method-assign]
+    let_time_pass(leader, BUDGET_MS // 2)
     reply = cluster.call(leader, Queries(0, "kv", [encode(List(b""))] * 5))
     assert [answer[0] for answer in reply.result] == [Answer.DONE] * 2 + [Answer.DEFERRED] * 3

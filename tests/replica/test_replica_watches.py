@@ -28,7 +28,7 @@ ALL = [(b"", b"")]
 @pytest.fixture
 def cluster() -> VirtualCluster:
     made = VirtualCluster().start()
-    made.until(lambda: levels(made) == [2, 2, 2], "all nodes have level 2")
+    made.until(lambda: levels(made) == [3, 3, 3], "all nodes have level 3")
     made.settled()
     return made
 
@@ -96,6 +96,8 @@ def test_answered_query_leaves_no_deadline(cluster: VirtualCluster) -> None:
     watch(cluster, leader, Watch(0, ALL))
     cluster.run(100)
     assert news(cluster, watch(cluster, leader, Watch(2, ALL))).changes
+    assert leader.replica.pending.watches.deadline > cluster.now
+    cluster.run(5_100)
     assert leader.replica.pending.watches.deadline == inf
 
 

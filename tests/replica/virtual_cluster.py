@@ -20,6 +20,7 @@ from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.state import Machines, Result
+from zraft.machines.work import Work
 from zraft.raft.messages import Message
 from zraft.raft.state import Settings
 from zraft.raft.types import Entry, Index, Membership, NodeId, Role, Term
@@ -52,10 +53,10 @@ class Watched(Machines):
         super().__init__(machines, **{"ttl_ms": 60_000, **options.get("sessions", {})})
         self._node = node
 
-    def apply(self, entry: Entry, *, batch: Batch | None = None) -> Result:
+    def applying(self, entry: Entry, *, batch: Batch | None = None) -> Work[Result]:
         self._node.effects.append(("apply", entry))
         self._node.cluster.check_applied(entry)
-        return super().apply(entry, batch=batch)
+        return super().applying(entry, batch=batch)
 
 
 PROGRAMS = {"leader": Program(("/leader",)), "follower": Program(("/follower",), 10)}

@@ -150,7 +150,7 @@ def _hold_with(guard: "_Guard", lock: Lock, wait_s: float | None, signals: Signa
     while not waiting.is_over.is_set():
         got = signals.take()
         if got is not None and got.number != signal.SIGCHLD:
-            waiting.given_up.set()
+            lock.give_up(waiting.given_up)
             waiting.join()
             lock.release()
             return 128 + got.number

@@ -24,7 +24,7 @@ from zraft.config import Config, Limits
 from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import Change, Found, KeyValue, Range, TransactionResult
 from zraft.raft.types import NodeId
-from zraft.wire.requests import From
+from zraft.wire.requests import From, Header
 
 Result = TypeVar("Result")
 
@@ -108,6 +108,11 @@ class AsyncClient:
     def timeout_s(self) -> float:
         """How long each call may take before it fails."""
         return self._client.timeout_s
+
+    @property
+    def header(self) -> Header | None:
+        """The store's revision and the term of the newest answer."""
+        return self._client.header
 
     async def command(self, machine: str, command: bytes, read: Callable[[bytes], Any] = bytes) -> Any:
         """Have a state machine apply `command`, exactly once; return the result."""
@@ -195,7 +200,11 @@ class AsyncKeyValueClient:
         self, *, when: Iterable[Compare] = (), then: Iterable[Step] = (), otherwise: Iterable[Step] = ()
     ) -> TransactionResult:
         """Carry out `then` if all conditions in `when` hold, and `otherwise` if not; in one revision, all or nothing."""
-        return await in_thread(self._kv.transaction, when=when, then=then, otherwise=otherwise)
+        return await result_of(self._kv.submit_transaction(when=when, then=then, otherwise=otherwise))
+
+    async def revision(self) -> int:
+        """Return the store's present revision."""
+        return await in_thread(self._kv.revision)
 
     async def read(self, query: Range, *, from_follower: bool = False, stale: bool = False) -> Found:
         """Return the entries of a range, all as of one revision."""
@@ -213,16 +222,16 @@ class AsyncKeyValueClient:
         initial: bool = False,
         start_revision: int = 0,
         previous: bool = False,
+        end: str | bytes | None = None,
+        puts: bool = True,
+        deletes: bool = True,
     ) -> "AsyncWatch":
         """Return an iterator for ``async for`` over the changes of `key`, or of all keys that begin with `prefix`.
 
         Without `start_revision`, it begins with the first ``await``.
         """
-        return AsyncWatch(
-            lambda: self._kv.watch(
-                key, prefix=prefix, initial=initial, start_revision=start_revision, previous=previous
-            )
-        )
+        watch = functools.partial(self._kv.watch, key, prefix=prefix, end=end, puts=puts, deletes=deletes)
+        return AsyncWatch(lambda: watch(initial=initial, start_revision=start_revision, previous=previous))
 
 
 class _Once(Generic[Result]):
@@ -309,6 +318,10 @@ class AsyncWatch:
             if watch.is_closed:
                 raise StopAsyncIteration
             await self._news.wait()
+
+    async def progress(self) -> int:
+        """Return a revision up to which all changes have arrived, as `Watch.progress` does."""
+        return await in_thread((await self._begun()).progress)
 
     async def close(self) -> None:
         """Stop watching."""
@@ -406,7 +419,7 @@ class _AsyncCandidate:
         try:
             return await result_of(joining)
         except asyncio.CancelledError:
-            given_up.set()
+            self._candidate.give_up(given_up)
             begin(self._give_back, joining)
             raise
 

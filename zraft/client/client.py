@@ -145,7 +145,7 @@ class Client:
         """All watches of this client."""
         from zraft.client.watches import Watcher  # noqa: PLC0415
 
-        return Watcher(lambda: self._connection.topology)
+        return Watcher(lambda: self._connection.topology, self.kv.revision, self._timeout_s)
 
     @functools.cached_property
     def leases(self) -> "LeaseKeeper":
@@ -195,6 +195,11 @@ class Client:
         """How long each call may take before it fails."""
         return self._timeout_s
 
+    @property
+    def header(self) -> requests.Header | None:
+        """The store's revision and the term of the newest answer; each future has those of its own answer as `header`."""
+        return self._connection.header
+
     def submit_command(self, machine: str, command: bytes, read: Callable[[bytes], Any] = bytes) -> "Future[Any]":
         """Have a state machine apply `command`, exactly once; return a future. For state machines of your own.
 
@@ -224,7 +229,7 @@ class Client:
             Which nodes may answer. LEADER and ANY are linearizable; STALE is not.
         """
         call = self._call(machine, query, read, source)
-        self._connection.submit(call, self._queue_of(source))
+        self._connection.submit(call, self._connection.queue_of(machine, source))
         return call
 
     def command(self, machine: str, command: bytes, read: Callable[[bytes], Any] = bytes) -> Any:
@@ -235,10 +240,7 @@ class Client:
         self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes, source: From = From.LEADER
     ) -> Any:
         """Like `submit_query`, but wait for the result and return it."""
-        return self._perform(self._call(machine, query, read, source), self._queue_of(source))
-
-    def _queue_of(self, source: From) -> deque[Call]:
-        return self._connection.reads if source == From.LEADER else self._connection.any_node_reads
+        return self._perform(self._call(machine, query, read, source), self._connection.queue_of(machine, source))
 
     def _perform(self, call: Call, queue: deque[Call]) -> Any:
         if self._connection.is_inside_loop:

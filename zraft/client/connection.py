@@ -63,10 +63,6 @@ class Connection:
         self._session = ClientSession(patience_s)
         self.writes: deque[Call] = self._session.writes
         """The queue of commands, for `submit` and `perform`."""
-        self.reads: deque[Call] = self._session.reads
-        """The queue of queries for the leader."""
-        self.any_node_reads: deque[Call] = self._session.any_node_reads
-        """The queue of queries that any node may answer."""
         self._context: Context = zmq.Context()
         self._loop: EventLoop | None = None
         self._alarm = Alarm()
@@ -83,6 +79,15 @@ class Connection:
         self._has_ended = False
         """Set by the I/O thread when no thread reads the queues any more."""
         self._io_thread = threading.Thread(target=self._run, name="zraft-client", daemon=True)
+
+    def queue_of(self, machine: str, source: requests.From) -> deque[Call]:
+        """Return the queue for a query."""
+        return self._session.queue_of(machine, source)
+
+    @property
+    def header(self) -> requests.Header | None:
+        """That of the newest answer."""
+        return self._session.header
 
     def start(self) -> None:
         """Connect to the nodes and start the I/O thread."""

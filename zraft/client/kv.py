@@ -2,13 +2,14 @@
 
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from zraft.client.session import Caller, NextQuery
 from zraft.client.transactions import Compare, Put, Step, checked, encoded, end_of_prefix, number, raw
-from zraft.errors import InvalidRequest
+from zraft.errors import EmptyKey, InvalidRequest, TooLarge
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Field, Found, KeyValue, Range, TransactionResult
 from zraft.wire.requests import From
@@ -34,7 +35,8 @@ class KeyValueClient:
 
     Every method raises these errors of `zraft.errors`:
 
-    * `InvalidRequest` for a key or value that the cluster never accepts.
+    * `InvalidRequest` for a key or value that the cluster never accepts; a subclass with a `code` where there is one.
+    * `StoreFull` for a write that would grow the store beyond its quota.
     * `Unavailable` if nothing happened.
     * `OutcomeUnknown` and `SessionExpired`, only for commands.
 
@@ -159,11 +161,21 @@ class KeyValueClient:
     ) -> TransactionResult:
         """Carry out `then` if all conditions in `when` hold, and `otherwise` if not; in one revision, all or nothing.
 
-        A transaction has up to 128 conditions, and as many operations in each branch. It reads up to 1 MiB.
+        A transaction has up to 128 conditions, and as many operations in each branch. It reads up to 17 MiB.
         """
         command = encoded(when, then, otherwise)
         result: TransactionResult = self._client.command(_MACHINE, command, commands.decode_transaction)
         return result
+
+    def submit_transaction(
+        self, *, when: Iterable[Compare] = (), then: Iterable[Step] = (), otherwise: Iterable[Step] = ()
+    ) -> "Future[TransactionResult]":
+        """Like `transaction`, but return a future at once."""
+        return self._client.submit_command(_MACHINE, encoded(when, then, otherwise), commands.decode_transaction)
+
+    def revision(self) -> int:
+        """Return the store's present revision; linearizable."""
+        return self.read(Range(b"\0", count_only=True, uncounted=True)).revision
 
     def read(self, query: Range, *, from_follower: bool = False, stale: bool = False) -> Found:
         """Return the entries of a range, all as of one revision, however many there are.
@@ -194,6 +206,9 @@ class KeyValueClient:
         initial: bool = False,
         start_revision: int = 0,
         previous: bool = False,
+        end: str | bytes | None = None,
+        puts: bool = True,
+        deletes: bool = True,
     ) -> "Watch":
         """Return an iterator over the changes of `key`, or of all keys that begin with `prefix`; close it when done.
 
@@ -207,26 +222,22 @@ class KeyValueClient:
             Begin with the changes of this revision, which must still be known; 0 for what changes from this call on.
         previous
             Also return each entry as it was before.
+        end
+            Watch all keys from `key` on up to this one, which does not belong to them; empty for no end.
+        puts, deletes
+            False leaves out the changes of that kind.
         """
-        if (key is None) == (prefix is None):
-            raise InvalidRequest("a watch needs either a key or prefix=")
+        start, end = _watched(key, prefix, end)
         if number(start_revision, "start_revision") and initial:
             raise InvalidRequest(
                 "initial= begins with what is there now, and start_revision= earlier; give one of them"
             )
-        start = raw(prefix if key is None else key)  # type: ignore[arg-type]
-        if not start and prefix is None:
-            raise InvalidRequest('the key is empty; prefix="" watches all keys')
-        if len(start) > commands.KEY_BYTES_HIGHEST:
-            raise InvalidRequest(
-                f"no key is longer than {commands.KEY_BYTES_HIGHEST:,} bytes, and this has {len(start):,}"
-            )
-        end = end_of_prefix(start) if key is None else start + b"\0"
         watcher = self._client.watcher
+        begin = partial(watcher.watch, start, end, previous=previous, puts=puts, deletes=deletes)
         if start_revision and watcher.is_in_use:
-            return watcher.watch(start, end, start_revision, previous=previous)
+            return begin(start_revision)
         found = self.read(Range(start, end, count_only=not initial))  # Raises an error if the store cannot be watched.
-        watch = watcher.watch(start, end, start_revision or found.revision + 1, previous=previous)
+        watch = begin(start_revision or found.revision + 1)
         watch.begin_with(found.entries)
         return watch
 
@@ -263,8 +274,27 @@ class KeyValueClient:
         found = raw(key)
         limits = self._client.limits
         if limits is not None and not (0 < len(found) <= limits.key_bytes_max and len(value) <= limits.value_bytes_max):
-            raise InvalidRequest(commands.why_invalid(found, value, limits.key_bytes_max, limits.value_bytes_max))
+            commands.check_entry(found, value, limits.key_bytes_max, limits.value_bytes_max)
         return found
+
+
+def _watched(key: str | bytes | None, prefix: str | bytes | None, end: str | bytes | None) -> tuple[bytes, bytes]:
+    """Return the first key of a watch, and its end."""
+    if (key is None) == (prefix is None):
+        raise InvalidRequest("a watch needs either a key or prefix=")
+    if key is None and end is not None:
+        raise InvalidRequest("end= is the end of the keys from a key on, and a prefix has its own; give one of them")
+    start = raw(prefix if key is None else key)  # type: ignore[arg-type]
+    if not start and prefix is None and end is None:
+        raise EmptyKey('the key is empty; prefix="" watches all keys')
+    length = max(len(start), len(raw(end or b"")))
+    if length > commands.KEY_BYTES_HIGHEST:
+        raise TooLarge(f"no key is longer than {commands.KEY_BYTES_HIGHEST:,} bytes, and this has {length:,}")
+    if end is None:
+        return start, end_of_prefix(start) if key is None else start + b"\0"
+    if b"" < raw(end) <= start:
+        raise InvalidRequest("the end of a watch must come after its key; an empty end is the end of all keys")
+    return start, raw(end)
 
 
 def _check_value(value: object) -> None:

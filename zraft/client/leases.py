@@ -11,10 +11,11 @@ import secrets
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
+from math import inf
 from types import TracebackType
 from typing import NamedTuple, Protocol, Self
 
-from zraft.client.session import Caller
+from zraft.client.session import Call, Caller
 from zraft.client.transactions import number_of
 from zraft.errors import InvalidRequest, ZraftError
 from zraft.machines.kv import commands
@@ -23,6 +24,8 @@ from zraft.system.clock import boot_ms
 
 RENEWALS = 5
 """How often a lease is kept alive within its time to live."""
+EARLY_MS_PER_S = 1_000 / RENEWALS / 2
+"""A lease that is half due comes along with one that is due. So leases fall into step, and one request renews them all."""
 AGAIN_MS = 200.0
 """How long to wait after a keep-alive that has failed."""
 CLOCK_DRIFT_MAX = 0.1
@@ -70,6 +73,10 @@ class Lease:
         self.on_renewal: Callable[[], None] | None = None
         self.turn: object = None
         """The turn of a lock that the lease stands for."""
+        self.on_news: Callable[[], None] | None = None
+        """As `on_renewal`, for that turn."""
+        self.revision = 0
+        """The store's revision at the last keep-alive."""
         self.was_given_up = False
         """Whether it is no longer kept alive, though it was not revoked."""
         self.confirmed_ms = 0.0
@@ -85,8 +92,13 @@ class Lease:
         self.confirmed_ms = sent_ms
         self.valid_until_ms = sent_ms + self.ttl_s * 1_000 * (1 - CLOCK_DRIFT_MAX) / (1 + CLOCK_DRIFT_MAX)
         self.renew_ms = sent_ms + self.ttl_s * 1_000 / RENEWALS
-        if self.on_renewal is not None:
-            self.on_renewal()
+        self.tell()
+
+    def tell(self) -> None:
+        """Call those who wait for a keep-alive or for the loss."""
+        for call in (self.on_renewal, self.on_news):
+            if call is not None:
+                call()
 
     @property
     def is_to_be_revoked(self) -> bool:
@@ -137,9 +149,11 @@ class Renewals:
 
     def due(self, now: float) -> KeepAlive | None:
         """Return the keep-alive to send now, if any. Leases that do not fit into it come after its answer."""
-        due = [lease for lease in self._leases if lease.renew_ms <= now][: commands.CHANGES_MAX]
+        due = [lease for lease in self._leases if lease.renew_ms <= now]
         if not due or self._asked is not None:
             return None
+        due += [lease for lease in self._leases if now < lease.renew_ms <= now + lease.ttl_s * EARLY_MS_PER_S]
+        del due[commands.CHANGES_MAX :]
         self._asked = due, now
         return KeepAlive([lease.number for lease in due])
 
@@ -149,7 +163,7 @@ class Renewals:
         times += [each.renew_ms for each in self._leases if self._asked is None]
         return min(times, default=None)
 
-    def answered(self, left_ms: list[int] | None, now: float) -> None:
+    def answered(self, left_ms: list[int] | None, now: float, revision: int = 0) -> None:
         """Take in the answer to the keep-alive under way: how long each lease lasts, or None if it has failed."""
         assert self._asked is not None, "no keep-alive is under way"
         (leases, sent_ms), self._asked = self._asked, None
@@ -158,6 +172,7 @@ class Renewals:
                 lease.renew_ms = now + AGAIN_MS
             return
         for lease, left in zip(leases, left_ms, strict=True):
+            lease.revision = revision
             if left < 0:
                 self._lose(lease)
             else:
@@ -196,8 +211,7 @@ class Renewals:
     def _lose(self, lease: Lease) -> None:
         self._leases.pop(lease, None)
         lease.lost.set()
-        if lease.on_renewal is not None:
-            lease.on_renewal()
+        lease.tell()
 
 
 class LeaseView(NamedTuple):
@@ -225,6 +239,8 @@ class LeaseKeeper:
         self._renewals = Renewals()
         self._changed = threading.Condition()
         self._thread: threading.Thread | None = None
+        self._wakes_ms = inf
+        """When that thread looks at the leases next."""
         self._is_closed = False
 
     # -- leases of other programs ------------------------------------------------------------------------------------------
@@ -268,7 +284,8 @@ class LeaseKeeper:
             if self._thread is None:
                 self._thread = threading.Thread(target=self._run, name="zraft-leases", daemon=True)
                 self._thread.start()
-            self._changed.notify()
+            if lease.renew_ms < self._wakes_ms:
+                self._changed.notify()
         return lease
 
     def is_known(self, lease: Lease) -> bool:
@@ -310,6 +327,7 @@ class LeaseKeeper:
                 if (question := self._renewals.due(now)) is not None and not self._ask(question):
                     return
                 at = self._renewals.wakes_at()
+                self._wakes_ms = inf if at is None else at
                 self._changed.wait(None if at is None else max(0.0, at - boot_ms()) / 1_000)
 
     def _ask(self, question: KeepAlive) -> bool:
@@ -323,6 +341,7 @@ class LeaseKeeper:
 
     def _answered(self, future: "Future[list[int]]") -> None:
         with self._changed:
+            header = future.header if isinstance(future, Call) else None
             failed = future.cancelled() or future.exception() is not None
-            self._renewals.answered(None if failed else future.result(), boot_ms())
+            self._renewals.answered(None if failed else future.result(), boot_ms(), header.revision if header else 0)
             self._changed.notify()

@@ -1,7 +1,7 @@
 """Locks and elections: programs that stand in a line, and take turns.
 
 The line is a set of keys, one for each program that waits, which goes with the lease of the program. The oldest key has
-its turn. The others each watch the key before their own, so the end of one turn wakes one program only. The keys are laid
+its turn. The others each watch the key before their own, so the end of one turn wakes one program only, and none asks anything meanwhile. The keys are laid
 out as etcd's clients do: the name, a slash, and the lease in hexadecimal.
 
 The revision in which a program's key was created is its token. It rises with each turn. Send it along with everything that
@@ -15,7 +15,7 @@ import time
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from math import inf
 from types import TracebackType
 from typing import Protocol, Self
@@ -29,7 +29,7 @@ from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, Tran
 from zraft.system.clock import boot_ms
 
 LOOK_S = 0.5
-"""How often a program that waits looks at the line itself. The node that tells it of changes may be out of touch."""
+"""How often a call that waits for another call of the same object looks whether that has lost its turn; it asks no node."""
 
 
 class Member(Protocol):
@@ -46,8 +46,8 @@ class Member(Protocol):
 class Place(ABC):
     """A place in the line for `name`: what to ask the store, and what its answers mean.
 
-    A driver sends `joining`, and then `looking` until `has_turn`. Between two looks it waits for `watch_before`, and for `LOOK_S`
-    at most. From then on, the lease counts as lost as soon as the key has gone.
+    A driver sends `joining`, and then `looking` until `has_turn`. Between two looks it waits for `watch_before`.
+    From the first look on, the lease counts as lost as soon as the key has gone. In the end it calls `end`, or `leave` without a turn.
 
     Attributes
     ----------
@@ -65,7 +65,7 @@ class Place(ABC):
         self._looked_at = 0
         """The revision at which it was."""
         self._own: Watch | None = None
-        """The changes of this program's key, once it has its turn."""
+        """The changes of this program's key."""
 
     def joining(self, value: bytes) -> Nested:
         """Return the transaction that joins the line."""
@@ -96,17 +96,29 @@ class Place(ABC):
             The lease was lost while waiting, or the key was deleted.
         """
         own, *before = [entry.key for entry in found.entries] or [b""]
-        if own != self.key or self.lease.lost.is_set() or self.lease.valid_until_ms <= now_ms:
-            raise Unavailable("the place in the line was lost: no node answered for too long, or its key was deleted")
-        if not before:
+        self.check_lease(now_ms, has_key=own == self.key)
+        if self._own is None:
             self._watch_own_key(found.revision + 1)
+        if not before:
             return True
         (self.behind,), self._looked_at = before, found.revision
         return False
 
-    def watch_before(self, wake: Callable[[], None]) -> Watch:
-        """Watch the key before this one, and call `wake` when it may have gone; the caller closes the watch."""
+    def check_lease(self, now_ms: float, *, has_key: bool = True) -> None:
+        """Raise `Unavailable` if the place in the line is lost."""
+        if not has_key or self.lease.lost.is_set() or self.lease.valid_until_ms <= now_ms:
+            raise Unavailable("the place in the line was lost: no node answered for too long, or its key was deleted")
+
+    @contextmanager
+    def watch_before(self, wake: Callable[[], None]) -> Iterator[None]:
+        """Watch the key before this one during a block, and call `wake` when it may have gone, or when the lease is lost."""
         changes = self._watch(self.behind, self._looked_at + 1)
+
+        def look_at_lease() -> None:
+            if self.lease.lost.is_set():
+                wake()
+            elif self.lease.revision >= changes.next:  # Something has changed, and the node of the watch may hang.
+                changes.ask_again()
 
         def look() -> None:
             if changes.is_closed:  # By a compaction, or with its client.
@@ -116,18 +128,31 @@ class Place(ABC):
                 if _shows_removal(changes):
                     wake()
 
-        changes.on_change = look
-        look()  # Something may have come before.
-        return changes
+        changes.on_change, self.lease.on_news = look, look_at_lease
+        try:
+            look()  # Something may have come before.
+            look_at_lease()
+            yield
+        finally:
+            changes.on_change = self.lease.on_news = None
+            changes.close()
+
+    def leave(self) -> None:
+        """Leave the line without a turn."""
+        self._unwatch()
+        self.lease.revoke()
 
     def end(self) -> None:
         """Leave the line, so that the next one has its turn."""
-        if self._own is not None:
-            self._own.on_change = None
-            self._own.close()
+        self._unwatch()
         if self.lease.is_to_be_revoked:
             self._submit_delete(self.key)  # Revoking does not remove it if it was put again without the lease.
         self.lease.revoke()
+
+    def _unwatch(self) -> None:
+        if self._own is not None:
+            self._own.on_change = None
+            self._own.close()
 
     def _watch_own_key(self, revision: int) -> None:
         """Count the lease as lost as soon as another program deletes the key, since the next turn then begins."""
@@ -186,10 +211,12 @@ class Turn(Place):
     def __init__(self, kv: KeyValueClient, name: str | bytes, lease: Lease, value: bytes = b"") -> None:
         super().__init__(name, lease)
         self._kv = kv
+        self.woken = threading.Event()
+        """Makes `wait` look again."""
         self.joined(_transact(kv, self.joining(value)))
 
     def wait(self, timeout_s: float | None, given_up: threading.Event) -> bool:
-        """Wait until all who came before have gone; return False if that takes too long, or if the event is set.
+        """Wait until all who came before have gone; return False if that takes too long, or if the event is set, and then `woken`.
 
         Raises
         ------
@@ -198,11 +225,14 @@ class Turn(Place):
         """
         until = inf if timeout_s is None else time.monotonic() + timeout_s
         while not self.has_turn(self._kv.read(self.looking()), boot_ms()):
+            self.woken.clear()
             if time.monotonic() >= until or given_up.is_set():
                 return False
-            looks_at, has_gone = min(until, time.monotonic() + LOOK_S), threading.Event()
-            with self.watch_before(has_gone.set):
-                has_gone.wait(looks_at - time.monotonic())
+            with self.watch_before(self.woken.set):
+                self.woken.wait(None if until == inf else min(until - time.monotonic(), threading.TIMEOUT_MAX))
+            if given_up.is_set():
+                return False
+            self.check_lease(boot_ms())
         return True
 
     def _watch(self, key: bytes, revision: int) -> Watch:
@@ -250,6 +280,8 @@ class _Candidate:
         """Whether a call has the place."""
         self._is_in_block = False
         """Whether the turn is that of a ``with`` block, which will end it."""
+        self._in_line: Turn | None = None
+        """The place of the call that waits in the line."""
         self.turn: Turn | None = None
         self.token = 0
         self.lost = threading.Event()
@@ -261,7 +293,7 @@ class _Candidate:
     def join(
         self, value: bytes, timeout_s: float | None, given_up: threading.Event, *, in_block: bool = False
     ) -> Turn | None:
-        """Wait for a turn; return None, and leave the line, if it does not come in time, or if `given_up` is set."""
+        """Wait for a turn; return None, and leave the line, if it does not come in time, or after `give_up`."""
         until = inf if timeout_s is None else time.monotonic() + timeout_s
         if not self._take_place(until, given_up):
             return None
@@ -275,6 +307,14 @@ class _Candidate:
         finally:
             if turn is None:
                 self._give_place()
+
+    def give_up(self, given_up: threading.Event) -> None:
+        """End the waiting of the call of `join` that has this event."""
+        given_up.set()
+        with self._changed:
+            self._changed.notify_all()
+        if (waiting := self._in_line) is not None:
+            waiting.woken.set()
 
     def end(self, turn: Turn | None) -> None:
         """End a turn, so that the next one comes; do nothing if it has ended."""
@@ -320,16 +360,17 @@ class _Candidate:
         if self.lost.is_set():
             self.lost = threading.Event()
         lease = self._client.lease(self._ttl_s)
+        turn, is_held = None, False
         try:
-            turn = Turn(self._client.kv, self._name, lease, value)
+            turn = self._in_line = Turn(self._client.kv, self._name, lease, value)
             self.has_joined = True
             is_held = turn.wait(None if until == inf else max(0.0, until - time.monotonic()), given_up)
-        except BaseException:
-            lease.revoke()
-            raise
+        finally:
+            self._in_line = None
+            if not is_held:
+                (lease.revoke if turn is None else turn.leave)()
         if not is_held:
             self.behind = turn.behind
-            lease.revoke()
             return None
         lease.report_loss_to(self.lost)
         return turn

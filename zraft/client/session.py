@@ -3,7 +3,10 @@
 It uses no socket, thread or clock. `connection` passes in times and replies, and sends what is due.
 
 A client has at most one batch of commands under way. Commands submitted in the meantime form the next batch. Reads are
-batched in the same way, next to the commands; so are reads that any node may answer, apart from the other reads.
+batched in the same way, next to the commands; so are reads that any node may answer, apart from the other reads. Keep-alives have a lane of their own
+too, so that no other call of a program can cost it a lease.
+
+A node may defer the rest of a batch, without carrying it out. These calls go first into the next batch.
 
 A batch whose calls have all timed out is abandoned, and the next batch gets a higher sequence number. The replicated
 state never applies a batch older than the newest of its session. So the abandoned batch was either applied before the
@@ -24,12 +27,12 @@ from zraft.client.future import QuickFuture
 from zraft.client.route import Route
 from zraft.client.topology import Topology
 from zraft.config import Limits
-from zraft.errors import InvalidRequest, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
-from zraft.machines.kv.commands import UNKNOWN_COMMAND, UNKNOWN_QUERY
+from zraft.errors import Compacted, InvalidRequest, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
+from zraft.machines.kv.commands import LEASE_TIMES, UNKNOWN_COMMAND, UNKNOWN_QUERY
 from zraft.raft.types import NodeId
 from zraft.wire import requests
 from zraft.wire.codec import Codec
-from zraft.wire.requests import Answer, From, Outcome
+from zraft.wire.requests import REFUSALS, Answer, From, Header, Outcome
 
 if TYPE_CHECKING:
     from zraft.client.watches import Watcher
@@ -40,6 +43,8 @@ BATCH_BYTES_MAX = 1 << 20
 BACKOFF_LOWER_S, BACKOFF_UPPER_S = 0.005, 0.1
 """The first and the longest pause after a refusal. It keeps clients from flooding a cluster without a leader."""
 _RANDOM = Random()  # noqa: S311 - only for the length of pauses
+_DONE = int(Answer.DONE)
+_DEFERRED = bytes([Answer.DEFERRED])
 _HINTS_MAX = 2
 """How many hints to follow in a row without a pause. Two nodes may name each other as leader for a while."""
 _encode = msgspec.msgpack.Encoder().encode
@@ -117,6 +122,8 @@ class Call(QuickFuture[Any]):
         For a query: which nodes may answer it.
     """
 
+    header: Header | None = None
+    """Revision and term with which the node has answered, also for an error; None from a version before 0.6.0."""
     _instead: Callable[[str], NextQuery | None] | None = None
     """Of the `NextQuery` under way."""
 
@@ -128,7 +135,7 @@ class Call(QuickFuture[Any]):
         read: Callable[[bytes], Any],
         source: From = From.LEADER,
     ) -> None:
-        super().__init__()
+        QuickFuture.__init__(self)
         self.source = source
         self.machine = machine
         self.payload = payload
@@ -157,25 +164,25 @@ class Call(QuickFuture[Any]):
         """
         try:
             kind = answer[0]
-            value = self.read(answer[1:]) if kind == Answer.DONE else answer[1:].decode("utf-8", "replace")
+            value = self.read(answer[1:]) if kind == _DONE else answer[1:].decode("utf-8", "replace")
         except (msgspec.MsgspecError, TypeError, IndexError, ValueError, AttributeError) as error:
             self.set_exception(unreadable(f"the node's answer cannot be read: {error}"))
             return True
         except Exception as error:  # noqa: BLE001 - `read` may be the user's function: its errors go to the caller
             self.set_exception(error)
             return True
-        if kind == Answer.DONE:
+        if kind == _DONE:
             if type(value) is NextQuery:
                 self.payload, self._instead = value.payload, value.instead
                 return False
-            self.set_result(value)
+            self._finish(value, None)
         elif kind == Answer.DEFERRED:
             return False
         elif self._instead is not None and (other := self._instead(value)) is not None:
             self.payload, self._instead = other.payload, other.instead
             return False
         else:
-            self.set_exception(_refusal_error(value, node))
+            self.set_exception(_refusal_error(kind, value, node))
         return True
 
     def fail_queued(self, error: ZraftError) -> None:
@@ -283,6 +290,14 @@ class PendingRequest:
         return self.calls[self.expired :]
 
 
+class _Lane:
+    """Queries that wait for each other: one request of them is under way at a time."""
+
+    def __init__(self) -> None:
+        self.queue: deque[Call] = deque()
+        self.request: PendingRequest | None = None
+
+
 class ClientSession:
     """All calls of one client: those in queues, and those in requests under way.
 
@@ -301,18 +316,20 @@ class ClientSession:
         """Chooses the node to ask; replaced once the nodes are known."""
         self.writes: deque[Call] = deque()
         """Commands that wait for a batch. Any thread appends; only the thread that runs the event loop removes."""
-        self.reads: deque[Call] = deque()
-        """Queries for the leader, used in the same way."""
-        self.any_node_reads: deque[Call] = deque()
-        """Queries that any node may answer, used in the same way."""
+        self._keep_alives, self._reading, self._reading_any = self._lanes = _Lane(), _Lane(), _Lane()
+        """For keep-alives, for other queries to the leader, and for those that any node may answer. Used as `writes` is."""
+        self._renewed_by: NodeId | None = None
+        """The node that has answered the last keep-alive."""
+        self.header: Header | None = None
+        """That of the newest answer."""
+        self._batch_count_max = BATCH_COUNT_MAX
+        """Lower after commands were deferred, since each batch is written to the log whole."""
         self._session: int | None = None
         """The id of the replicated session, once it is open."""
         self._sequence = 0
         """Sequence number of the newest batch of the session."""
         self._opening: PendingRequest | None = None
         self._writing: PendingRequest | None = None
-        self._reading: PendingRequest | None = None
-        self._reading_any: PendingRequest | None = None
         self._closing: PendingRequest | None = None
         self._taken: list[Call] = []
         """Calls that have left a queue and may not be in a request yet."""
@@ -324,6 +341,12 @@ class ClientSession:
         """Set the nodes of the cluster, and its name for error messages. Nothing can be sent before this."""
         self.route = Route(nodes, self._patience_s, cluster)
 
+    def queue_of(self, machine: str, source: From) -> deque[Call]:
+        """Return the queue for a query."""
+        if source != From.LEADER:
+            return self._reading_any.queue
+        return self._keep_alives.queue if machine == LEASE_TIMES else self._reading.queue
+
     # Sending
 
     def due(self, now: float) -> Iterator[PendingRequest]:
@@ -333,10 +356,9 @@ class ClientSession:
                 self._opening = self._opening or PendingRequest(requests.OpenSession(0), random=self._random)
             else:
                 self._writing = self._next_batch()
-        if self.reads and self._reading is None:
-            self._reading = self._next_queries(self.reads)
-        if self.any_node_reads and self._reading_any is None:
-            self._reading_any = self._next_queries(self.any_node_reads)
+        for lane in self._lanes:
+            if lane.queue and lane.request is None:
+                lane.request = self._next_queries(lane.queue)
         for request in self._pending():
             if request.current is None and request.retry_at <= now:
                 yield request
@@ -348,8 +370,12 @@ class ClientSession:
 
     def order(self, request: PendingRequest, now: float) -> list[NodeId]:
         """Return the nodes to send `request` to, best first."""
-        order = self.route.order_for_any if request is self._reading_any else self.route.order
-        return order(now, request.avoid)
+        if request is self._reading_any.request:
+            return self.route.order_for_any(now, request.avoid)
+        order = self.route.order(now, request.avoid)
+        if request is self._keep_alives.request and request.avoid is None:
+            order.sort(key=lambda node: node != self._renewed_by)  # A busy leader is silent to other requests only.
+        return order
 
     def sent(self, request: PendingRequest, id: int, node: NodeId, now: float) -> None:
         """Record that an attempt was handed to ZeroMQ."""
@@ -369,15 +395,21 @@ class ClientSession:
         return min(times, default=None)
 
     def _pending(self) -> list[PendingRequest]:
-        slots = (self._opening, self._writing, self._reading, self._reading_any, self._closing)
+        slots: tuple[PendingRequest | None, ...] = (
+            self._keep_alives.request,
+            self._opening,
+            self._writing,
+            self._reading.request,
+        )
+        slots += (self._reading_any.request, self._closing)
         return [request for request in slots if request is not None]
 
     @property
     def _queues(self) -> tuple[deque[Call], ...]:
-        return (self.writes, self.reads, self.any_node_reads)
+        return (self.writes, self._keep_alives.queue, self._reading.queue, self._reading_any.queue)
 
     def _next_batch(self) -> PendingRequest | None:
-        calls = self._take(self.writes)
+        calls = self._take(self.writes, self._batch_count_max)
         if not calls:
             return None
         assert self._session is not None, "a batch needs a session"
@@ -387,18 +419,18 @@ class ClientSession:
         return PendingRequest(requests.Commands(0), _encode(batch), calls, random=self._random)
 
     def _next_queries(self, queue: deque[Call]) -> PendingRequest | None:
-        calls = self._take(queue)
+        calls = self._take(queue, BATCH_COUNT_MAX)
         if not calls:
             return None
         queries = requests.Queries(0, calls[0].machine, [call.payload for call in calls], calls[0].source)
         return PendingRequest(queries, None, calls, random=self._random)
 
-    def _take(self, queue: deque[Call]) -> list[Call]:
+    def _take(self, queue: deque[Call], count_max: int) -> list[Call]:
         """Remove and return the calls of the next batch: for one machine and source, within the limits."""
         calls = self._taken = []
         size = 0
         machine, source = queue[0].machine, queue[0].source
-        while queue and len(calls) < BATCH_COUNT_MAX:
+        while queue and len(calls) < count_max:
             call = queue[0]
             size += len(call.payload)
             if call.machine != machine or call.source != source or (size > BATCH_BYTES_MAX and calls):
@@ -416,7 +448,8 @@ class ClientSession:
         if request is None:
             return
         del request.attempts[reply.id]
-        if request is self._reading_any:
+        self.header = reply.header or self.header
+        if request is self._reading_any.request:
             self._received_any(request, node, reply, now)
             return
         if reply.outcome in (Outcome.REFUSED, Outcome.UNKNOWN):
@@ -426,8 +459,11 @@ class ClientSession:
         request.unresolved -= 1
         if request is self._writing:
             self._settle_batch(request, node, reply)
-        elif request is self._reading:
-            self._settle_queries(request, node, reply, self.reads)
+        elif request is self._reading.request:
+            self._settle_queries(request, node, reply, self._reading.queue)
+        elif request is self._keep_alives.request:
+            self._renewed_by = node
+            self._settle_queries(request, node, reply, self._keep_alives.queue)
         elif request is self._opening:
             self._opened(request, reply, now)
         else:
@@ -447,7 +483,7 @@ class ClientSession:
     def _received_any(self, request: PendingRequest, node: NodeId, reply: requests.Reply, now: float) -> None:
         request.unresolved -= 1
         if reply.outcome != Outcome.REFUSED:
-            self._settle_queries(request, node, reply, self.any_node_reads)
+            self._settle_queries(request, node, reply, self._reading_any.queue)
             return
         self.route.refused_any(node, reply.message)
         if request.current == reply.id:
@@ -469,9 +505,16 @@ class ClientSession:
             else:
                 self.writes.extendleft(reversed(waiting))
         elif reply.outcome == Outcome.DONE and _is_answer_list(reply.result, len(request.calls)):
+            deferred, header = [], reply.header
             for call, answer in zip(waiting, reply.result[request.expired :], strict=True):
-                if not call.settle(answer, OutcomeUnknown, node):
+                call.header = header
+                if answer == _DEFERRED:
+                    deferred.append(call)
+                elif not call.settle(answer, OutcomeUnknown, node):
                     call.set_exception(OutcomeUnknown(_invalid_answer(reply)))
+            self.writes.extendleft(reversed(deferred))
+            taken = reply.result.index(_DEFERRED) if reply.result[-1] == _DEFERRED else self._batch_count_max
+            self._batch_count_max = min(max(1, 2 * taken), BATCH_COUNT_MAX)
         elif reply.outcome == Outcome.INVALID:
             _fail_all(waiting, lambda: InvalidRequest(reply.message))
         else:
@@ -482,6 +525,8 @@ class ClientSession:
         """Settle the queries of `request`; put those that need another answer back at the head of `queue`."""
         waiting = request.waiting()
         if reply.outcome == Outcome.DONE and _is_answer_list(reply.result, len(request.calls)):
+            for call in waiting:
+                call.header = reply.header
             answered = zip(waiting, reply.result[request.expired :], strict=True)
             unfinished = [call for call, answer in answered if not call.settle(answer, Unavailable, node)]
             queue.extendleft(reversed(unfinished))
@@ -498,8 +543,8 @@ class ClientSession:
         request.attempts.clear()
         self._opening = None if request is self._opening else self._opening
         self._writing = None if request is self._writing else self._writing
-        self._reading = None if request is self._reading else self._reading
-        self._reading_any = None if request is self._reading_any else self._reading_any
+        for lane in self._lanes:
+            lane.request = None if request is lane.request else lane.request
         self._closing = None if request is self._closing else self._closing
 
     # Connections
@@ -540,7 +585,7 @@ class ClientSession:
                     request.retry(now)
         if self._writing:
             self._expire_batch(self._writing, now)
-        for reading in (self._reading, self._reading_any):
+        for reading in [lane.request for lane in self._lanes]:
             if reading and not reading.expire(now, unavailable):
                 self._finish(reading)
         # Calls under way were submitted before the queued ones, and fail first.
@@ -583,13 +628,13 @@ class ClientSession:
         """Whether `due` would form a batch or open a session for calls submitted since it last ran."""
         if self.writes and self._writing is None and (self._session is not None or self._opening is None):
             return True
-        return bool(self.reads and self._reading is None) or bool(self.any_node_reads and self._reading_any is None)
+        return any(lane.queue and lane.request is None for lane in self._lanes)
 
     def sends_at_once(self, queue: deque[Call]) -> bool:
         """Whether a call that joins `queue` now is sent now, and not with the next batch."""
         if queue is self.writes:
             return self._writing is None
-        return (self._reading if queue is self.reads else self._reading_any) is None
+        return any(lane.queue is queue and lane.request is None for lane in self._lanes)
 
     @property
     def is_closing(self) -> bool:
@@ -603,7 +648,7 @@ class ClientSession:
         if self._writing:
             unknown = self._writing.unresolved > 0
             _fail_all(self._writing.waiting(), lambda: _closed_under_way_error() if unknown else _closed_error())
-        for reading in (self._reading, self._reading_any):
+        for reading in [lane.request for lane in self._lanes]:
             if reading:
                 _fail_all(reading.waiting(), _closed_error)
         self.fail_queued()
@@ -635,7 +680,7 @@ class ClientSession:
             if not call.done():
                 call.set_exception(_interrupted_error())
         fresh = ClientSession(self._patience_s, self._random)
-        fresh.writes, fresh.reads, fresh.any_node_reads = self._queues
+        fresh.writes, fresh._keep_alives.queue, fresh._reading.queue, fresh._reading_any.queue = self._queues
         for queue in fresh._queues:
             for call in [call for call in queue if call.done()]:
                 queue.remove(call)
@@ -652,13 +697,16 @@ def _fail_all(calls: list[Call], make_error: Callable[[], ZraftError]) -> None:
         call.set_exception(make_error())
 
 
-def _refusal_error(reason: str, node: NodeId | None) -> InvalidRequest:
+def _refusal_error(code: int, reason: str, node: NodeId | None) -> ZraftError:
     """Return the error for a refusal. Newer nodes name the members that lag; an older one does not know that it does."""
     if reason in (UNKNOWN_COMMAND, UNKNOWN_QUERY) and node is not None:
         reason += (
             f", or {node} runs an older version; this needs zraft 0.2 or later on all nodes: see zraft status {node}"
         )
-    return InvalidRequest(reason)
+    if code == Answer.COMPACTED:
+        oldest = reason.rpartition(" ")[2]
+        return Compacted(reason, int(oldest) if oldest.isdecimal() else 0)
+    return REFUSALS.get(code, InvalidRequest)(reason)
 
 
 def _unavailable_error(route: Route) -> Unavailable:

@@ -5,7 +5,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from zraft.errors import InvalidRequest
+from zraft.errors import InvalidRequest, TooManyOperations
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Condition, Field, Operation, Range, Relation, Remove, Transaction, Write
 
@@ -156,8 +156,18 @@ def encoded(when: Iterable[Compare], then: Iterable[Step], otherwise: Iterable[S
     return commands.encode(_transaction(when, then, otherwise))
 
 
-def _transaction(when: Iterable[Compare], then: Iterable[Step], otherwise: Iterable[Step]) -> Transaction:
-    return Transaction([*map(_condition, when)], [*map(_operation, then)], [*map(_operation, otherwise)])
+def _transaction(
+    when: Iterable[Compare], then: Iterable[Step], otherwise: Iterable[Step], depth: int = 0
+) -> Transaction:
+    if depth > commands.OPERATIONS_MAX:
+        raise TooManyOperations(
+            f"a transaction has at most {commands.OPERATIONS_MAX} operations in a branch, nested ones included"
+        )
+    return Transaction(
+        [*map(_condition, when)],
+        [_operation(step, depth) for step in then],
+        [_operation(step, depth) for step in otherwise],
+    )
 
 
 def _condition(each: Compare) -> Condition:
@@ -181,11 +191,11 @@ def span(key: str | bytes, end: str | bytes | None, *, prefix: bool) -> tuple[by
     return raw(key) or b"\0", end_of_prefix(raw(key)) if end is None else raw(end)
 
 
-def _operation(step: Step) -> Operation:
+def _operation(step: Step, depth: int) -> Operation:
     if isinstance(step, Range):
         return checked(step)
     if isinstance(step, Nested):
-        return _transaction(*step)
+        return _transaction(*step, depth + 1)
     if not isinstance(step, Put | Delete | Get):
         raise InvalidRequest(
             f"a transaction needs lists of Put, Delete, Get, Range or Nested, not of {type(step).__name__}"

@@ -5,15 +5,20 @@ vanishes or hears no leader, the query goes to another one, and begins where the
 slowly costs its node nothing: while too much waits to be read, its watch is left out of the query, and gets the rest from
 the history of the store later.
 
+A change costs by the watches that it concerns: an index finds them, and all others only share the progress of their `_Group`.
+
 `WatchQueries` decides, and uses no thread, socket or clock. `Watcher` drives it with a thread and a `watchlink`, and the simulator in
 virtual time. Both pass the changes on to a `Watch`, in which only a reader waits.
 """
 
 import os
+import secrets
 import threading
+import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
+from math import inf
 from types import TracebackType
 from typing import Protocol, Self
 
@@ -25,18 +30,23 @@ from zraft.client.watchlink import WatchLink, hear
 from zraft.errors import Compacted, ProtocolError, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, Change, KeyValue, News
+from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
 from zraft.system.descriptors import Bell, is_readable
 from zraft.wire.requests import From, Outcome, Queries, Reply
 from zraft.wire.sockets import Context
 
 SILENCE_S = 7.0
 """A node answers within 5 s, also if there is nothing new. One that is silent for longer is left."""
+ANSWER_S = 1.0
+"""A node answers at once when its query is replaced. One that has not within this time is left."""
 AGAIN_S = 0.1
 """How long to wait before the next node is asked, after all have failed."""
 QUERY_BYTES_MAX = 1 << 20
 """The keys of a query have so many bytes at most."""
 BEHIND_MAX, BEHIND_BYTES_MAX = 10_000, 16 << 20
 """So many changes, or changes of this size, may wait to be read; then a watch pauses until half of them are."""
+REGROUP_SHARE = 8
+"""Closed watches stay in the query until they and the changes since are an eighth of its watches: forming it anew costs by all."""
 _encode = commands.encode
 
 
@@ -47,7 +57,13 @@ class Driver(Protocol):
         """Forget a watch."""
 
     def wake(self) -> None:
-        """Form the query again."""
+        """Form the query again, since a watch has begun or goes on."""
+
+    def ask_again(self) -> None:
+        """Send the query again, so that the node says how far it has come."""
+
+    def catch_up(self, watch: "Watch") -> int:
+        """Do what `Watch.progress` says."""
 
 
 class Watch:
@@ -59,11 +75,23 @@ class Watch:
         Called by another thread whenever `take` has something new to say; it must be short.
     """
 
-    def __init__(self, watcher: Driver, start: bytes, end: bytes, first: int, *, previous: bool) -> None:
+    def __init__(
+        self,
+        watcher: Driver,
+        start: bytes,
+        end: bytes,
+        first: int,
+        *,
+        previous: bool,
+        puts: bool = True,
+        deletes: bool = True,
+    ) -> None:
         self._watcher = watcher
         self.start, self.end, self.previous = start, end, previous
-        self.next = first
-        """The first revision whose changes have not arrived yet."""
+        self._shows = {False: puts, True: deletes}
+        """By `Change.removed`: whether such changes are wanted."""
+        self._next = first
+        self._group: _Group | None = None
         self.on_change: Callable[[], None] | None = None
         self._waiting: deque[Change] = deque()
         self._waiting_bytes = 0
@@ -73,6 +101,34 @@ class Watch:
         """Whether nothing more will come."""
         self.is_full = False
         """Whether too many changes wait to be read."""
+
+    @property
+    def next(self) -> int:
+        """The first revision whose changes have not arrived yet."""
+        group = self._group
+        return self._next if group is None else max(self._next, group.next)
+
+    def progress(self) -> int:
+        """Return the store's present revision, as soon as all changes up to it have arrived; `take` then has them at once.
+
+        It is an earlier one if the watch has ended, or if so many changes wait to be read that it pauses.
+
+        Raises
+        ------
+        Unavailable
+            No node has answered within the time that each call may take.
+        """
+        return self._watcher.catch_up(self)
+
+    def ask_again(self) -> None:
+        """Have the node say how far it has come, and return at once. If it does not, the watch goes on at another node."""
+        self._watcher.ask_again()
+
+    def join(self, group: "_Group | None") -> None:
+        """Share the progress of a group from now on, or of none."""
+        with self._changed:
+            self._next = self.next
+            self._group = None if self.is_closed else group
 
     def __iter__(self) -> Iterator[Change]:
         return self
@@ -118,16 +174,18 @@ class Watch:
     def begin_with(self, entries: list[KeyValue]) -> None:
         """Return these entries first, as if they had just been written."""
         with self._changed:
-            self._waiting.extendleft(Change(entry, False, None) for entry in reversed(entries))
+            self._waiting.extendleft(Change(entry, False, None) for entry in reversed(entries) if self._shows[False])
             self._waiting_bytes = sum(map(_size, self._waiting))
             self._tell()
 
     def add(self, changes: list[Change], next_revision: int) -> None:
         """Take in what the node has told, unless this watch is closed; called by the thread of the `Watcher`."""
+        first = self.next
         own = [
             change
             for change in changes
-            if change.entry.mod_revision >= self.next
+            if change.entry.mod_revision >= first
+            and self._shows[change.removed]
             and self.start <= change.entry.key
             and (change.entry.key < self.end or not self.end)
         ]
@@ -138,7 +196,7 @@ class Watch:
                 return
             self._waiting.extend(own)
             self._waiting_bytes += sum(map(_size, own))
-            self.next = max(self.next, next_revision)
+            self._next = max(first, next_revision)
             self.is_full = self.is_full or self._fullness() > 1
             if own:
                 self._tell()
@@ -148,6 +206,7 @@ class Watch:
         with self._changed:
             if not self.is_closed:
                 self._failure, self.is_closed = failure, True
+                self.join(None)
                 self._tell()
 
     def _fullness(self) -> float:
@@ -172,9 +231,36 @@ def _size(change: Change) -> int:
     return len(change.entry.key) + len(change.entry.value) + (len(change.previous.value) if change.previous else 0)
 
 
-def unpaused(watches: Iterable[Watch]) -> list[Watch]:
-    """Return the watches that belong into the next query."""
-    return [watch for watch in watches if not watch.is_full]
+class _Group:
+    """The watches of one query, which does not keep them alive.
+
+    Attributes
+    ----------
+    next : int
+        The changes before this revision have arrived for all of them.
+    """
+
+    def __init__(self, watches: list[Watch]) -> None:
+        self._members = [weakref.ref(watch) for watch in watches]
+        self.next = min((watch.next for watch in watches), default=0)
+        self.ranges = msgspec.Raw(_encode(widened(merged((watch.start, watch.end) for watch in watches))))
+        self.previous = any(watch.previous for watch in watches)
+        self._index = RangeIndex[int]()
+        for number, watch in enumerate(watches):
+            self._index.add(stem_of(watch.start, watch.end), number)
+
+    def __len__(self) -> int:
+        return len(self._members)
+
+    def watches(self) -> list[Watch]:
+        """Return those that still exist."""
+        return [watch for member in self._members if (watch := member()) is not None]
+
+    def concerned(self, changes: list[Change]) -> Iterator[tuple[Watch, list[Change]]]:
+        """Yield each watch that some changes may concern, with those."""
+        for places, numbers in self._index.groups([change.entry.key for change in changes]):
+            found = [changes[at] for at in places]
+            yield from ((watch, found) for number in numbers if (watch := self._members[number]()) is not None)
 
 
 class WatchQueries:
@@ -190,9 +276,15 @@ class WatchQueries:
         self._driver = driver
         self.number = 0
         """Of the newest query."""
-        self._query = commands.Watch(0, [])
-        """The newest query."""
-        self._asked: dict[int, list[Watch]] = {}
+        self.is_outdated = False
+        """Set when a watch has begun, has paused or goes on."""
+        self._group = _Group([])
+        """The watches of the next query."""
+        self._count = 0
+        """How many watches there were when that was formed, paused ones included."""
+        self._passed_on = 0
+        """How many changes have arrived since."""
+        self._asked: dict[int, _Group] = {}
         """The watches of each query that is not answered yet."""
         self._parts: list[Change] = []
         """What has arrived of a revision that comes in parts."""
@@ -207,15 +299,30 @@ class WatchQueries:
         """Whether `ask` may be called now. A revision that comes in parts is read to its end first."""
         return not self._parts
 
-    def ask(self, watches: list[Watch]) -> Queries:
-        """Return the request for the next changes of these watches; it replaces the one that waits."""
+    @property
+    def awaits_replaced(self) -> bool:
+        """Whether a query was replaced, and is not answered yet."""
+        return len(self._asked) > self.is_waiting
+
+    def must_regroup(self, count: int) -> bool:
+        """Return whether to call `regroup` before `ask`, if there are so many watches now."""
+        closed = self._count - count
+        return self.is_outdated or (closed > 0 and REGROUP_SHARE * (closed + self._passed_on) >= self._count)
+
+    def regroup(self, watches: list[Watch]) -> None:
+        """Ask for these watches from now on, except for those that pause. The caller clears `is_outdated` before it lists them."""
+        asked = [watch for watch in watches if not watch.is_full]
+        for watch in self._group.watches():
+            watch.join(None)
+        self._group, self._count, self._passed_on = _Group(asked), len(watches), 0
+        for watch in asked:
+            watch.join(self._group)
+
+    def ask(self) -> Queries | None:
+        """Return the request for the next changes, which replaces the one that waits; None if no watch wants any."""
         assert self.may_be_replaced, "a revision has arrived only in part"
-        query = commands.Watch(
-            min(watch.next for watch in watches),
-            widened(merged([(watch.start, watch.end) for watch in watches])),
-            any(watch.previous for watch in watches),
-        )
-        return self._request(query, [*watches])
+        group = self._group
+        return self._request((group.next, group.ranges, group.previous), group) if len(group) else None
 
     def received(self, reply: Reply) -> Queries | None:
         """Pass on the changes of a reply; if they are only a part of a revision, return the request for the rest.
@@ -225,37 +332,50 @@ class WatchQueries:
         Unavailable, ProtocolError
             Another node must be asked.
         """
-        watches = self._asked.pop(reply.id, [])
+        group = self._asked.pop(reply.id, None)
         news = _read_news(reply)
+        if group is None:
+            return None
+        self._asked = {number: each for number, each in self._asked.items() if number > reply.id}  # Others are lost.
         if reply.id != self.number:
             # It says how far the watches of a replaced query have come. Without that, a compaction would end them.
             if not news.part:
-                self._pass_on(news, watches)
+                self._pass_on(news, group)
             return None
         if news.part:
             self._parts += news.part
-            rest = commands.WatchRest(news.next, self._query.ranges, self._query.previous, len(self._parts))
-            return self._request(rest, watches)
+            return self._request((news.next, group.ranges, group.previous, len(self._parts)), group)
         parts, self._parts = self._parts, []
-        self._pass_on(msgspec.structs.replace(news, changes=parts + news.changes), watches)
+        self._pass_on(msgspec.structs.replace(news, changes=parts + news.changes), group)
         return None
 
     def disconnected(self) -> None:
         """Forget the queries of a node that was left."""
         self._asked, self._parts = {}, []
 
-    def _request(self, query: commands.Watch, watches: list[Watch]) -> Queries:
+    def _request(self, query: tuple[object, ...], group: _Group) -> Queries:
+        """Return the request for the fields of a `commands.Watch` or `WatchRest`."""
         self.number += 1
-        self._query, self._asked[self.number] = query, watches
+        self._asked[self.number] = group
         return Queries(self.number, CHANGES, [_encode(query)], From.STALE)
 
-    def _pass_on(self, news: News, watches: list[Watch]) -> None:
+    def _pass_on(self, news: News, group: _Group) -> None:
         """Give an answer to the watches for which it was asked."""
-        for watch in watches:
-            if watch.next < news.compacted:
+        if news.compacted:
+            for watch in [watch for watch in group.watches() if watch.next < news.compacted]:
                 self._end(watch, news.compacted)
-            elif not news.compacted:
-                watch.add(news.changes, news.next)
+            self.is_outdated = True
+            return
+        for watch, changes in group.concerned(news.changes):
+            watch.add(changes, news.next)
+            if watch.is_full:
+                self.is_outdated = True
+        group.next = max(group.next, news.next)
+        self._passed_on += len(news.changes)
+        if group is not self._group:
+            for watch in group.watches():
+                watch.add([], news.next)
+            self._group.next = min((watch.next for watch in self._group.watches()), default=self._group.next)
 
     def _end(self, watch: Watch, first: int) -> None:
         """End a watch whose next changes are forgotten; `first` is the oldest revision that is known."""
@@ -272,10 +392,19 @@ class Watcher:
     ----------
     topology
         Returns what is known of the cluster; None if nothing is.
+    revision
+        Reads the store's present revision.
+    timeout_s
+        How long a call may take.
     """
 
-    def __init__(self, topology: Callable[[], Topology | None]) -> None:
-        self._topology = topology
+    def __init__(self, topology: Callable[[], Topology | None], revision: Callable[[], int], timeout_s: float) -> None:
+        self._topology, self._revision, self._timeout_s = topology, revision, timeout_s
+        self._queries = WatchQueries(self)
+        self._answered = threading.Condition()
+        """Notified after each answer."""
+        self._answer_by = inf
+        """When to leave the node, unless it has answered the queries that were replaced."""
         self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
         """One that the program has forgotten, as in a loop that it has left, vanishes from here."""
         self._lock = threading.Lock()
@@ -289,13 +418,15 @@ class Watcher:
         """Whether there have been watches in this process."""
         return self._thread is not None and self._pid == os.getpid()
 
-    def watch(self, start: bytes, end: bytes, first: int, *, previous: bool) -> Watch:
+    def watch(
+        self, start: bytes, end: bytes, first: int, *, previous: bool, puts: bool = True, deletes: bool = True
+    ) -> Watch:
         """Watch a range of keys from revision `first` on; an empty `end` is the end of all keys."""
         if self._pid != os.getpid():
             raise Unavailable(
                 f"this client belongs to process {self._pid}, which forked; open another one in the child"
             )
-        made = Watch(self, start, end, first, previous=previous)
+        made = Watch(self, start, end, first, previous=previous, puts=puts, deletes=deletes)
         with self._lock:
             if self._is_closed:
                 raise Unavailable("this client is closed; open another one")
@@ -314,8 +445,27 @@ class Watcher:
     def wake(self) -> None:
         """Have the thread look at the watches again."""
         with self._lock:
+            self._queries.is_outdated = True
+        self.ask_again()
+
+    def ask_again(self) -> None:
+        """Have the thread replace its query."""
+        with self._lock:
             if not self._is_closed:
                 self._bell.ring()
+
+    def catch_up(self, watch: Watch) -> int:
+        """Ask for progress until a watch has come to the store's present revision; see `Watch.progress`."""
+        until, revision = time.monotonic() + self._timeout_s, self._revision()
+        with self._answered:
+            while watch.next <= revision and not (watch.is_closed or watch.is_full):
+                if time.monotonic() >= until:
+                    raise Unavailable(
+                        f"the watch has not come to revision {revision} in time; is a node behind? zraft status"
+                    )
+                self.ask_again()
+                self._answered.wait(AGAIN_S)  # Nothing is answered while a connection is being made.
+        return min(revision, watch.next - 1)
 
     def close(self) -> None:
         """End all watches."""
@@ -335,46 +485,67 @@ class Watcher:
 
     def _run(self) -> None:
         context: Context = zmq.Context()
-        queries = WatchQueries(self)
         link: WatchLink | None = None
-        turn = 0
-        watches: list[Watch] = []
+        turn = first_turn = first_node()
         while not self._is_closed:
-            watches.clear()  # Those that the program has forgotten vanish now.
-            with self._lock:
-                watches = unpaused(self._watches)
             topology = self._topology()
-            if not watches or topology is None:
+            request = None if topology is None else self._next_request()
+            if request is None or topology is None:
                 self._sleep(None if topology is not None else AGAIN_S)
                 continue
             if link is None:
                 endpoints = [*topology.endpoints.values()]
                 link = WatchLink(context, endpoints[turn % len(endpoints)], topology.cluster_id, self._bell)
-            if not _ask(link, queries, watches):
+            if not self._ask(link, request):
                 link.close()
-                queries.disconnected()
-                link, turn = None, turn + 1
-                if not turn % len(topology.endpoints):
+                self._queries.disconnected()
+                link, turn, self._answer_by = None, turn + 1, inf
+                if not (turn - first_turn) % len(topology.endpoints):
                     self._sleep(AGAIN_S)
         if link is not None:
             link.close()
         context.destroy(linger=0)
+
+    def _next_request(self) -> Queries | None:
+        queries = self._queries
+        with self._lock:
+            watches = [*self._watches] if queries.must_regroup(len(self._watches)) else None
+            queries.is_outdated = False
+        if watches is not None:
+            queries.regroup(watches)
+        return queries.ask()
+
+    def _ask(self, link: WatchLink, request: Queries) -> bool:
+        """Ask for the next changes, and wait for them or for the bell; return False if another node should be asked."""
+        queries = self._queries
+        try:
+            link.send(request)
+            while queries.is_waiting and (reply := self._receive(link)) is not None:
+                if (rest := queries.received(reply)) is not None:
+                    link.send(rest)
+                with self._answered:
+                    self._answered.notify_all()
+        except (Unavailable, ProtocolError):
+            return False
+        return True
+
+    def _receive(self, link: WatchLink) -> Reply | None:
+        now = time.monotonic()
+        self._answer_by = min(self._answer_by, now + ANSWER_S) if self._queries.awaits_replaced else inf
+        silence_s = max(0.0, min(SILENCE_S, self._answer_by - now))
+        reply = link.receive(silence_s, hears_bell=self._queries.may_be_replaced and silence_s > 0)
+        if reply is not None:
+            self._answer_by = inf
+        return reply
 
     def _sleep(self, timeout_s: float | None) -> None:
         if is_readable(self._bell.fileno(), timeout_s):
             hear(self._bell)
 
 
-def _ask(link: WatchLink, queries: WatchQueries, watches: list[Watch]) -> bool:
-    """Ask for the next changes, and wait for them or for the bell; return False if another node should be asked."""
-    try:
-        link.send(queries.ask(watches))
-        while queries.is_waiting and (reply := link.receive(SILENCE_S, hears_bell=queries.may_be_replaced)) is not None:
-            if (rest := queries.received(reply)) is not None:
-                link.send(rest)
-    except (Unavailable, ProtocolError):
-        return False
-    return True
+def first_node() -> int:
+    """Return at which node a client begins to watch, modulo their number. Any can serve it, so all share that work."""
+    return secrets.randbelow(1 << 16)
 
 
 def _read_news(reply: Reply) -> News:
@@ -385,18 +556,6 @@ def _read_news(reply: Reply) -> News:
     except (msgspec.MsgspecError, TypeError, IndexError) as error:
         raise ProtocolError(f"not an answer to a watch: {error}") from error
     return news
-
-
-def merged(ranges: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-    """Return the same keys as ranges in order that do not overlap. An empty end is the end of all keys."""
-    found: list[tuple[bytes, bytes]] = []
-    for start, end in sorted(ranges):
-        if found and (not found[-1][1] or start <= found[-1][1]):
-            before, last = found[-1]
-            found[-1] = before, b"" if not last or not end else max(last, end)
-        else:
-            found.append((start, end))
-    return found
 
 
 def widened(ranges: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:

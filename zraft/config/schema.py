@@ -76,6 +76,8 @@ class Limits(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     key_bytes_max: Annotated[int, msgspec.Meta(ge=1, le=1 << 16)] = 4_096
     history_bytes_max: Annotated[int, msgspec.Meta(ge=0, le=1 << 34)] = 64 << 20
     """How much memory the changes of the past take. The oldest are forgotten first."""
+    store_bytes_max: Annotated[int, msgspec.Meta(ge=1 << 10, le=1 << 40)] = 1 << 30
+    """The quota: how much memory keys, values, leases and the catalog take. Writes that would exceed it are refused."""
 
 
 class Sessions(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -2,15 +2,16 @@
 
 Python counts recursion from the bottom of the stack. So a command that recurses without end would stop at one depth
 when it arrives, and at another when a node replays it. Its answer and the state it leaves could then differ between
-nodes. For that reason `Machines` sets the recursion limit for each batch, relative to `stack_depth`.
+nodes. For that reason `Machines` sets the recursion limit for each command, relative to `stack_depth`.
 """
 
 import signal
 import sys
 
+from zraft.errors import ZraftError
 from zraft.machines.machine import Errand
 from zraft.text import one_line
-from zraft.wire.requests import ANSWERS_BYTES_MAX, BATCH_BYTES_MAX
+from zraft.wire.requests import ANSWERS_BYTES_MAX, BATCH_BYTES_MAX, REFUSALS, Answer
 
 SHOWN_MAX = 200
 """Characters of an exception or a description that are shown."""
@@ -19,6 +20,7 @@ FRAMES_MAX = 1_000
 _TIME_MAX_MS = (1 << 63) - 1
 _BEFORE = len("cannot set the recursion limit to 1 at the recursion depth ")
 _AFTER = -len(": the limit is too low")
+_CODES = {error: code for code, error in REFUSALS.items()}
 
 
 def reraise_ctrl_c(error: BaseException) -> None:
@@ -29,6 +31,12 @@ def reraise_ctrl_c(error: BaseException) -> None:
     """
     if isinstance(error, KeyboardInterrupt) and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         raise error
+
+
+def refusal_answer(refusal: ZraftError, *, with_code: bool = True) -> bytes:
+    """Return the answer for a command or query that a machine has refused."""
+    code = _CODES.get(type(refusal), Answer.INVALID) if with_code else Answer.INVALID
+    return bytes([code]) + str(refusal).encode(errors="backslashreplace")
 
 
 def failure_answer(machine: str, error: BaseException) -> bytes:
@@ -70,7 +78,7 @@ def check_errand(errand: Errand | None) -> Errand | None:
 def stack_depth() -> int:
     """Return the stack depth of the caller as the interpreter counts it, including calls of C functions.
 
-    Counting frames would leave those calls out, and take longer than the 0.9 µs that this costs per batch.
+    Counting frames would leave those calls out, and take longer than the 0.9 µs that this costs.
     """
     try:
         sys.setrecursionlimit(1)

@@ -16,6 +16,7 @@ level  version  data format  what begins with it
 0      0.1.0    1
 1      0.2.0    2            history, transactions and leases in the key-value store; `Membership.http`
 2      0.3.0    3            limits for a transaction as a whole; any printable text as a topic's name
+3      0.6.0    4            a quota; larger transactions; deferred commands; refusals with codes
 =====  =======  ===========  ===========================================================================
 
 A log is replayed at the levels at which it was written. So the rules of each level stay, with the texts of their refusals.
@@ -29,6 +30,7 @@ from zraft.raft.types import FEATURE_LEVEL
 MACHINE = "requires-zraft-0.2"
 """The name under which the command is in the log, and the level in a snapshot."""
 WHOLE_TRANSACTIONS = TOPIC_TEXTS = 2
+QUOTA = DEFERRING = CODES = 3
 """The level at which each of these begins."""
 encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(int).decode

@@ -20,9 +20,11 @@ Two exceptions never become answers:
 
 An exception in `query`, `errand` or `describe` does not stop the node. It becomes the answer or a line in the log.
 
-**Sizes.** The answers to all commands of a batch must fit into one reply: at most 12 MiB
-(`zraft.wire.requests.ANSWERS_BYTES_MAX`). The client gets an `InvalidRequest` in place of an answer that exceeds the
-limit. The command has been carried out all the same.
+**Sizes.** The answer to a command has at most 18 MiB, and that to a query 12 MiB (`zraft.wire.requests`). For a longer
+answer to a command the client gets `AnswerTooLong`: the command has been carried out all the same.
+
+**Time.** A node can pause between two commands or queries, but not inside `apply` or `query`. So each call must take much
+less time than there is between two heartbeats.
 
 **Observing.** A state machine that is also an `Observer` is told of elections and membership changes, in log order
 with the commands. No client waits for an answer there, so any exception counts as a failure of the node and stops it.

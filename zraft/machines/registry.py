@@ -50,20 +50,28 @@ def mount(config: Config) -> tuple[dict[str, StateMachine], dict[str, Callable[[
 
 
 def builtin_machines(
-    *, key_bytes_max: int, value_bytes_max: int, history_bytes_max: int = kv.HISTORY_BYTES_MAX
+    *,
+    key_bytes_max: int,
+    value_bytes_max: int,
+    history_bytes_max: int = kv.HISTORY_BYTES_MAX,
+    store_bytes_max: int = kv.STORE_BYTES_MAX,
 ) -> dict[str, StateMachine]:
     """Return the built-in state machines by name, empty.
 
     Parameters
     ----------
-    key_bytes_max, value_bytes_max, history_bytes_max
-        Limits of the key-value store.
+    key_bytes_max, value_bytes_max, history_bytes_max, store_bytes_max
+        Limits of the key-value store. The last one includes the catalog.
     """
+    store = KeyValueStore(
+        key_bytes_max=key_bytes_max,
+        value_bytes_max=value_bytes_max,
+        history_bytes_max=history_bytes_max,
+        store_bytes_max=store_bytes_max,
+    )
     return {
-        kv.MACHINE: KeyValueStore(
-            key_bytes_max=key_bytes_max, value_bytes_max=value_bytes_max, history_bytes_max=history_bytes_max
-        ),
-        catalog.MACHINE: Catalog(),
+        kv.MACHINE: store,
+        catalog.MACHINE: Catalog(quota=store.quota),
         escort.MACHINE: Escort(),
         history.MACHINE: History(),
     }

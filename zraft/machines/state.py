@@ -4,6 +4,10 @@
 and the batch is newer than the session's newest one (thesis §6.3). If the newest batch comes again, the client gets the
 same answers again. An older batch is never applied, and its answers are no longer known.
 
+Applying and answering are `zraft.machines.work.Work`: they can pause between commands, and the key-value store also within one.
+From feature level 3 on, a batch ends early once it has taken its share of work or of room for answers. The client sends the
+other commands again, after those of other clients.
+
 All nodes decide alike: the session table and its limits change only with log entries, and are part of the snapshot.
 Session 0 belongs to the cluster itself and is not in the table; see `zraft.machines.machine.Proactive`.
 
@@ -24,6 +28,7 @@ Empty chunks are left out.
 import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from copy import copy
+from functools import partial
 from operator import itemgetter
 from random import Random
 from struct import Struct
@@ -31,13 +36,15 @@ from typing import Annotated
 
 import msgspec
 
-from zraft.errors import ConfigError, InvalidRequest, StorageError, ZraftError
+from zraft.errors import AnswerTooLong, ConfigError, InvalidRequest, StorageError, StoreFull, ZraftError
 from zraft.machines import failures, featurelevel
 from zraft.machines.digest import digest_of
 from zraft.machines.kv.keyspace import KeySpace
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied, Errand, Evolving, Lease, Numbering, Observer, Proactive, StateMachine
+from zraft.machines.quota import Quota
 from zraft.machines.sessiontable import KEPT_BYTES_MAX, Session, SessionTable
+from zraft.machines.work import SLICE_ITEMS, Work, finish
 from zraft.raft.types import (
     ENTRY_BYTES,
     Ballot,
@@ -51,16 +58,25 @@ from zraft.raft.types import (
     decode_membership,
 )
 from zraft.wire.comparison import Digests
-from zraft.wire.requests import ANSWERS_BYTES_MAX, SESSION_TTL_MS, SESSIONS_MAX, Answer, Batch, Outcome, SessionChange
+from zraft.wire.requests import (
+    ANSWER_BYTES_MAX,
+    ANSWERS_BYTES_MAX,
+    SESSION_TTL_MS,
+    SESSIONS_MAX,
+    Answer,
+    Batch,
+    Header,
+    Outcome,
+    SessionChange,
+)
 from zraft.wire.scriptlease import LeaseState
 
 OWN_SESSION = 0
 """The session of commands that the cluster itself proposes; no client has it."""
 REPLY_BYTES_MAX = 1 << 20
-"""Once the answers in a reply reach this size, the remaining queries are deferred: the client sends them again.
-
-A node answers a request without a pause. A machine may need 25 ms for this much data; more would delay heartbeats.
-"""
+"""Once the answers in a reply reach this size, the remaining queries are deferred: the client sends them again."""
+EFFORT_MAX = 200_000
+"""Once the commands of a batch have looked at or removed so many keys, the others are deferred: after about 0.3 s."""
 PIECE_BYTES_MAX = 256 << 10
 """Length of the pieces in which `write_snapshot` yields the stream."""
 _DONE = bytes([Answer.DONE])
@@ -117,6 +133,8 @@ class Machines:
         """The machines that follow elections and membership changes, ordered by name."""
         self._proactive = {name: each for name, each in sorted(machines.items()) if isinstance(each, Proactive)}
         self._store = next((each for each in machines.values() if isinstance(each, KeyValueStore)), None)
+        self._pausing = {name: each for name, each in machines.items() if type(each) is KeyValueStore}
+        """The machines that can pause within a command or query."""
         self.sessions = SessionTable(answers_bytes_max)
         self._ttl_ms, self._count_max = ttl_ms, count_max
         self._on_failure = on_failure
@@ -140,7 +158,11 @@ class Machines:
         """The machine to which the last entry applied was sent; empty if there is none. Not part of the state."""
 
     def apply(self, entry: Entry, *, batch: Batch | None = None) -> Result:
-        """Apply the next committed entry.
+        """Apply the next committed entry without a pause; see `applying`."""
+        return finish(self.applying(entry, batch=batch))
+
+    def applying(self, entry: Entry, *, batch: Batch | None = None) -> Work[Result]:
+        """Apply the next committed entry. Until that is done, the state must not be read; it may be restored.
 
         Parameters
         ----------
@@ -158,14 +180,15 @@ class Machines:
         """
         assert entry.index == self.index + 1, f"entry {entry.index} applied right after {self.index}"
         assert entry.time_ms >= self.time_ms, f"time fell from {self.time_ms} to {entry.time_ms} at {entry.index}"
-        self.index = entry.index
-        self.term = entry.term
-        self.time_ms = entry.time_ms
-        self.log_bytes += len(entry.data) + ENTRY_BYTES
         self.sessions.expire(entry.time_ms)
         self.last_machine = ""
-        if entry.kind == EntryKind.COMMAND:
-            return self._apply_command(entry, batch)
+        is_command = entry.kind == EntryKind.COMMAND
+        result = (yield from self._apply_command(entry, batch)) if is_command else self._apply_other(entry)
+        self.index, self.term, self.time_ms = entry.index, entry.term, entry.time_ms
+        self.log_bytes += len(entry.data) + ENTRY_BYTES
+        return result
+
+    def _apply_other(self, entry: Entry) -> Result:
         if entry.kind == EntryKind.SESSION:
             return self._apply_session_change(entry)
         if entry.kind == EntryKind.NOOP:
@@ -186,7 +209,7 @@ class Machines:
             entry.index, entry.term, entry.time_ms, session, self.leader, self.membership, self.feature_level
         )
 
-    def _apply_command(self, entry: Entry, batch: Batch | None) -> Result:
+    def _apply_command(self, entry: Entry, batch: Batch | None) -> Work[Result]:
         if batch is None:
             try:
                 batch = _decode_batch(entry.data)
@@ -194,39 +217,35 @@ class Machines:
                 return Result(Outcome.INVALID, message="not a batch of commands")
         self.last_machine = batch.machine
         if batch.session == OWN_SESSION:
-            return self._apply_batch(batch, entry)
+            return (yield from self._apply_batch(batch, entry))
         session = self.sessions.use(batch.session, entry.time_ms)
         if session is None:
             return Result(Outcome.SESSION_EXPIRED, message=f"session {batch.session} is gone")
         if batch.sequence > session.sequence:
-            return self._apply_new_batch(session, batch, entry)
+            return (yield from self._apply_new_batch(session, batch, entry))
         if batch.sequence == session.sequence and session.sequence:
             return Result(Outcome.DONE, _decode_answers(session.answers))
         return Result(
             Outcome.UNKNOWN, message=f"batch {batch.sequence} comes after {session.sequence}: not applied now"
         )
 
-    def _apply_new_batch(self, session: Session, batch: Batch, entry: Entry) -> Result:
-        result = self._apply_batch(batch, entry)
+    def _apply_new_batch(self, session: Session, batch: Batch, entry: Entry) -> Work[Result]:
+        result = yield from self._apply_batch(batch, entry)
         if result.outcome == Outcome.DONE:
             self.sessions.keep_answers(session, batch.sequence, _encode(result.value))
         return result
 
-    def _apply_batch(self, batch: Batch, entry: Entry) -> Result:
+    def _apply_batch(self, batch: Batch, entry: Entry) -> Work[Result]:
         if batch.machine == featurelevel.MACHINE:
             return self._raise_level(featurelevel.read(batch.commands[0]), entry)
-        machine = self._machines.get(batch.machine)
-        if machine is None:
+        if batch.machine not in self._machines:
             raise ConfigError(
                 f"entry {entry.index} of the log is for the machine {batch.machine!r}, which this node does not have; "
                 "mount it here as on the other nodes (machines, in the configuration)"
             )
-        limit = sys.getrecursionlimit()
-        sys.setrecursionlimit(failures.stack_depth() + failures.FRAMES_MAX)
-        try:
-            return Result(Outcome.DONE, self._apply_commands(machine, batch, self._at(entry, batch.session)))
-        finally:
-            sys.setrecursionlimit(limit)
+        answers = _Answers(self.feature_level)
+        yield from self._apply_commands(batch, self._at(entry, batch.session), answers)
+        return Result(Outcome.DONE, answers.given + [_DEFERRED] * (len(batch.commands) - len(answers.given)))
 
     def _raise_level(self, level: int, entry: Entry) -> Result:
         """Use new features from here on. A later leader may have proposed the same again."""
@@ -237,31 +256,71 @@ class Machines:
                     machine.raise_level(level, self._at(entry, OWN_SESSION))
         return _NOTHING
 
-    def _apply_commands(self, machine: StateMachine, batch: Batch, at: Applied) -> list[bytes]:
-        """Return the answers to all commands of a batch; the same on every node, even if the machine raises."""
-        answers: list[bytes] = []
-        size = 0
-        apply = machine.apply
-        for command in batch.commands:
+    def _apply_commands(self, batch: Batch, at: Applied, answers: "_Answers") -> Work[None]:
+        """Add the answers to the commands of a batch, up to the first that is deferred."""
+        store = self._pausing.get(batch.machine)
+        spent_at = store.effort + EFFORT_MAX if store is not None else 0
+        for start in range(0, len(batch.commands), SLICE_ITEMS):
+            if start:
+                yield
+            commands = batch.commands[start : start + SLICE_ITEMS]
+            is_fresh = store is not None and store.effort < spent_at and answers.size < ANSWERS_BYTES_MAX // 2
+            if store is not None and is_fresh and self._apply_puts(store, commands, at, answers):
+                continue
+            for number, command in enumerate(commands):
+                if number:
+                    yield
+                is_spent = answers.size >= ANSWERS_BYTES_MAX or (store is not None and store.effort >= spent_at)
+                if is_spent and answers.may_defer:
+                    return
+                answer = yield from self._apply_one(batch, command, at, len(answers.given))
+                answers.add(self._fitted(batch.machine, answer, answers))
+
+    def _apply_puts(self, store: KeyValueStore, commands: list[bytes], at: Applied, answers: "_Answers") -> bool:
+        """Carry out commands in one pass, if all of them are plain puts; return whether they are."""
+        try:
+            results = store.apply_puts(commands)
+        except MemoryError as error:
+            raise _no_memory(at, self.last_machine, f"{len(commands)} puts") from error
+        if results is not None:
+            answers.add(*[_DONE + result for result in results])
+        return results is not None
+
+    def _apply_one(self, batch: Batch, command: bytes, at: Applied, number: int) -> Work[bytes]:
+        """Return the answer to a command; the same on every node, even if the machine raises."""
+        store = self._pausing.get(batch.machine)
+        try:
             try:
-                try:
-                    answer = _DONE + apply(command, at)
-                except InvalidRequest as refusal:
-                    answer = _refusal_answer(refusal)
-            except MemoryError as error:
-                raise ZraftError(
-                    f"entry {at.index} of the log: the machine {batch.machine!r} had not the memory for command "
-                    f"{len(answers) + 1} of {len(batch.commands)}; this node stops rather than differ from the others: "
-                    "give it more, and start it again"
-                ) from error
-            except BaseException as error:  # noqa: BLE001 - otherwise one command would stop every node in turn
-                failures.reraise_ctrl_c(error)
-                answer = self._report_failure(batch.machine, error)
-            if size + len(answer) > ANSWERS_BYTES_MAX:
-                answer = self._replace_long_answer(batch.machine, size + len(answer), "it was carried out, but ")
-            size += len(answer)
-            answers.append(answer)
-        return answers
+                if store is None:
+                    return _DONE + _apply_whole(self._machines[batch.machine], command, at)
+                return _DONE + (yield from store.applying(command, at))
+            except (InvalidRequest, StoreFull) as refusal:
+                return failures.refusal_answer(refusal, with_code=at.feature_level >= featurelevel.CODES)
+        except MemoryError as error:
+            raise _no_memory(at, batch.machine, f"command {number + 1} of {len(batch.commands)}") from error
+        except BaseException as error:
+            failures.reraise_ctrl_c(error)
+            if store is not None and isinstance(error, GeneratorExit):
+                raise  # A snapshot replaces the state.
+            return self._report_failure(batch.machine, error)
+
+    def _fitted(self, name: str, answer: bytes, answers: "_Answers") -> bytes:
+        """Return the answer to a command, or what replaces it if it does not fit into the reply."""
+        if not answers.may_defer:
+            size = answers.size + len(answer)
+            return (
+                answer
+                if size <= ANSWERS_BYTES_MAX
+                else self._replace_long_answer(name, size, "it was carried out, but ")
+            )
+        if len(answer) <= ANSWER_BYTES_MAX or answer[0] != Answer.DONE:
+            return answer[:ANSWER_BYTES_MAX]
+        error = AnswerTooLong(
+            f"it was carried out, but the answer of the machine {name} has {len(answer):,} bytes; {ANSWER_BYTES_MAX:,} at most"
+        )
+        if self._on_failure is not None:
+            self._on_failure(name, error)
+        return failures.refusal_answer(error)
 
     def _replace_long_answer(self, name: str, size: int, done: str = "") -> bytes:
         """Report an answer that does not fit into a reply, and return the one that replaces it."""
@@ -302,6 +361,16 @@ class Machines:
         return None if self._store is None else self._store.space
 
     @property
+    def quota(self) -> Quota:
+        """The quota of the key-value store and the catalog."""
+        return Quota() if self._store is None else self._store.quota
+
+    @property
+    def header(self) -> Header:
+        """Revision and term as of the last finished revision and entry."""
+        return Header(0 if self._store is None else self._store.space.revision, self.term)
+
+    @property
     def leases(self) -> dict[int, Lease]:
         """The leases of the key-value store, by number, in the order in which they were granted."""
         return self._store.space.leases if self._store is not None else {}
@@ -321,31 +390,29 @@ class Machines:
             return None
 
     def query(self, machine: str, query: bytes) -> bytes:
+        """Answer one query without a pause; see `answering`."""
+        return finish(self.answering(machine, query))
+
+    def answering(self, machine: str, query: bytes) -> Work[bytes]:
         """Answer one query from the current state; the answer begins with its `zraft.wire.requests.Answer`."""
-        target = self._machines.get(machine)
+        target, store = self._machines.get(machine), self._pausing.get(machine)
         if target is None:
             return _INVALID + f"no machine {machine!r} is mounted".encode()
         try:
             try:
-                answer = _DONE + target.query(query)
+                answer = _DONE + (target.query(query) if store is None else (yield from store.answering(query)))
             except InvalidRequest as refusal:
-                answer = _refusal_answer(refusal)
-        except BaseException as error:  # noqa: BLE001 - otherwise a client that retries would stop every node in turn
+                answer = failures.refusal_answer(refusal)
+        except BaseException as error:
             failures.reraise_ctrl_c(error)
+            if store is not None and isinstance(error, GeneratorExit):
+                raise  # A snapshot replaces the state.
             return self._report_failure(machine, error)
         return answer if len(answer) <= ANSWERS_BYTES_MAX else self._replace_long_answer(machine, len(answer))
 
     def query_all(self, machine: str, queries: list[bytes], is_late: Callable[[], bool] = lambda: False) -> Result:
-        """Answer the queries of one request in order, at least one; defer the rest after `REPLY_BYTES_MAX`, or once `is_late`."""
-        answers: list[bytes] = []
-        size = 0
-        for query in queries:
-            if size >= REPLY_BYTES_MAX or (answers and is_late()):
-                break
-            answer = self.query(machine, query)
-            size += len(answer)
-            answers.append(answer)
-        return Result(Outcome.DONE, answers + [_DEFERRED] * (len(queries) - len(answers)))
+        """Answer the queries of one request without a pause; see `answer_all`."""
+        return finish(answer_all(partial(self.answering, machine), queries, is_late))
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the whole state as of this call, in pieces of at most 256 KiB; equal on all nodes at one index."""
@@ -414,8 +481,49 @@ class Machines:
                 machine.leap(by)
 
 
-def _refusal_answer(refusal: InvalidRequest) -> bytes:
-    return _INVALID + str(refusal).encode(errors="backslashreplace")
+class _Answers:
+    """The answers to one batch so far, under the rules of a feature level."""
+
+    def __init__(self, level: int) -> None:
+        self.may_defer = level >= featurelevel.DEFERRING
+        self.given: list[bytes] = []
+        self.size = 0
+
+    def add(self, *answers: bytes) -> None:
+        self.given += answers
+        self.size += sum(map(len, answers))
+
+
+def answer_all(
+    answering: Callable[[bytes], Work[bytes]], queries: list[bytes], is_late: Callable[[], bool]
+) -> Work[Result]:
+    """Answer the queries of one request in order, at least one; defer the rest after `REPLY_BYTES_MAX`, or once `is_late`."""
+    answers: list[bytes] = []
+    size = 0
+    for query in queries:
+        if size >= REPLY_BYTES_MAX or (answers and is_late()):
+            break
+        answer = yield from answering(query)
+        size += len(answer)
+        answers.append(answer)
+    return Result(Outcome.DONE, answers + [_DEFERRED] * (len(queries) - len(answers)))
+
+
+def _apply_whole(machine: StateMachine, command: bytes, at: Applied) -> bytes:
+    """Call a machine that cannot pause, with the same room for recursion on every node."""
+    limit = sys.getrecursionlimit()
+    sys.setrecursionlimit(failures.stack_depth() + failures.FRAMES_MAX - 1)
+    try:
+        return machine.apply(command, at)
+    finally:
+        sys.setrecursionlimit(limit)
+
+
+def _no_memory(at: Applied, machine: str, what: str) -> ZraftError:
+    return ZraftError(
+        f"entry {at.index} of the log: the machine {machine!r} had not the memory for {what}; this node stops rather than"
+        " differ from the others: give it more, and start it again"
+    )
 
 
 # -- snapshots ---------------------------------------------------------------------------------------------------------

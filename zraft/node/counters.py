@@ -253,8 +253,15 @@ class NodeCounters:
         self.snapshots: Counter[str] = Counter()
         """Snapshots of the node's own state: ``written`` and ``failed``."""
         self.snapshot_pauses = Durations()
+        self._turns = Durations()
+        self._longest_turn_s = 0.0
         self._scripts: dict[str, Counter[str]] = {}
         self._started_ms = time.time_ns() // 1_000_000
+
+    def turn_ended(self, duration_s: float) -> None:
+        """Count a turn of the event loop."""
+        self._turns.add(duration_s)
+        self._longest_turn_s = max(self._longest_turn_s, duration_s)
 
     def record(self, event: Event) -> None:
         """Count what an event of the node's event file says: a new leader, or a script that starts or ends."""
@@ -272,6 +279,8 @@ class NodeCounters:
             scripts={event: dict(outcomes) for event, outcomes in self._scripts.items()},
             snapshots=dict(self.snapshots),
             snapshot_pauses=self.snapshot_pauses.view(),
+            turns=self._turns.view(),
+            longest_turn_s=self._longest_turn_s,
             process=process_use(self._started_ms),
             **self.clients.view(),
             **self.peers.view(),

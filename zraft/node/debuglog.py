@@ -13,6 +13,7 @@ from loguru import logger
 from zraft import __version__
 from zraft.config import Config
 from zraft.machines.state import Machines, Result
+from zraft.machines.work import Work
 from zraft.raft import describe
 from zraft.raft.messages import InstallSnapshot, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse, TimeoutNow
 from zraft.raft.ready import Write
@@ -149,10 +150,10 @@ class LoggedGuard:
 class LoggedMachines(Machines):
     """Logs when client sessions begin and end."""
 
-    def apply(self, entry: Entry, *, batch: Batch | None = None) -> Result:
+    def applying(self, entry: Entry, *, batch: Batch | None = None) -> Work[Result]:
         """Apply `entry`; see `Machines`."""
         before = len(self.sessions)
-        result = super().apply(entry, batch=batch)
+        result = yield from super().applying(entry, batch=batch)
         after = len(self.sessions)
         if entry.kind == EntryKind.SESSION and result.value is not None:
             logger.debug("session {} opened; {} open", result.value, after)

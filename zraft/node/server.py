@@ -30,7 +30,7 @@ from zraft.hooks.previousruns import LOCK, read_previous_runs
 from zraft.hooks.programs import hook_settings, with_bundled
 from zraft.hooks.scheduler import HookScheduler
 from zraft.machines.registry import mount
-from zraft.node import bootstrap, debuglog, logsinks
+from zraft.node import bootstrap, debuglog, logsinks, memory
 from zraft.node.counters import NodeCounters, drops, to_peers
 from zraft.node.digestchild import ForkedDigester
 from zraft.node.diskthread import DiskThread
@@ -39,6 +39,7 @@ from zraft.node.transport import FaultyLinks, Rejections, Transport
 from zraft.raft.types import FEATURE_LEVEL, Membership, NodeId
 from zraft.replica import logtext
 from zraft.replica.addressee import Addressee
+from zraft.replica.budget import by_clock
 from zraft.replica.environment import Clock, Environment
 from zraft.replica.replica import Replica
 from zraft.signals import StopSignals
@@ -139,9 +140,11 @@ class Node:
         self._id = node_id
         self._me = config.node(node_id)
         self._clock = NodeClock()
+        self._budget = by_clock(self._clock.now_ms)
         self._started_at = self._clock.now_ms()
         self._boot_id = new_boot_id()
         bootstrap.check_scripts(config)
+        memory.check(config)
         self._mounted, self._describers = mount(config)
         self._rejected = Rejections(self._clock.now_ms)
         self._storage = bootstrap.open_storage(config, node_id)
@@ -179,6 +182,7 @@ class Node:
         self._next_status_at = self._started_at
         """When to publish the next status."""
         self._longest_turn_ms = 0.0
+        self._quota_log = memory.QuotaLog()
 
     def _new_transport(self, listening: NodeConfig) -> Transport:
         return Transport(
@@ -252,6 +256,7 @@ class Node:
         gc.enable()
         gc.set_threshold(GARBAGE_OBJECTS_MAX)  # A turn creates no cycles, so frequent collection would be wasted.
         count = len(self._storage.recovered.entries)
+        self._storage.recovered.entries.clear()  # The log has a list of its own; this one would keep them for ever.
         logger.info("node {} started: {} log entries recovered", self._id, count)
         self._publisher.publish("started", version=__version__, pid=os.getpid(), entries=count)
         if status_every_s:
@@ -299,7 +304,7 @@ class Node:
         self._do_periodic_work(began)
 
     def _receive_requests(self) -> None:
-        for client, request, batch in self._transport.receive_clients(MESSAGES_PER_TURN_MAX):
+        for client, request, batch in self._transport.receive_clients(MESSAGES_PER_TURN_MAX, self._budget()):
             match request:
                 case PastEvents():
                     self._event_file.ask(client, request)
@@ -325,6 +330,7 @@ class Node:
         """Check the guard, and once a second publish the status; `began` is when this turn began."""
         now = self._clock.now_ms()
         self._longest_turn_ms = max(self._longest_turn_ms, now - began)
+        self._counters.turn_ended((now - began) / 1_000)
         self._clean_stop.look_after_guard(now, self._scheduler.settings.kill_margin_ms)
         if now >= self._next_line_at:
             self._next_line_at = now + self._line_every_ms
@@ -337,6 +343,7 @@ class Node:
         if self._replica.raft.leader is None:
             self._transport.check_own_address()
         self._replica.publish_status()
+        self._quota_log.look(self._machines.quota, now)
         self._replica.lease_holder.notices.remind()
         if self._longest_turn_ms > self._config.heartbeat.interval_ms:
             logger.debug("slow event loop: the longest turn of the last second took {:.0f} ms", self._longest_turn_ms)

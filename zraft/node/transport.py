@@ -262,11 +262,16 @@ class Transport:
 
     # -- clients -------------------------------------------------------------------------------------------------------
 
-    def receive_clients(self, count_max: int) -> Iterator[tuple[bytes, Any, bytes | None]]:
-        """Yield at most `count_max` requests as (client, request, batch)."""
+    def receive_clients(
+        self, count_max: int, is_late: Callable[[], bool] = lambda: False
+    ) -> Iterator[tuple[bytes, Any, bytes | None]]:
+        """Yield at most `count_max` requests as (client, request, batch), and no further one once it `is_late`."""
         for client, received, size in self._receive(self.clients, "client", codec.REQUEST_KINDS, count_max):
             self._client_counters.received(client, received.message, size)
             yield client, received.message, received.batch
+            if is_late():
+                self.poller.touched(self.clients)
+                return
 
     def reply(self, client: bytes, reply: Reply) -> None:
         """Answer a client; if it is gone or its queue is full, count the reply as dropped. The client may ask again."""

@@ -165,11 +165,19 @@ class Backups:
             del self._waiting[context]
             self._refuse(waiting.client, waiting.wanted, Outcome.REFUSED, "leadership moved")
 
-    def proceed(self, now: float) -> None:
-        """Start the backups whose read is applied, and drop unused ones. Called in every turn."""
-        while self._confirmed and self._confirmed[0][0] <= self._raft.log.last_applied:
+    @property
+    def can_start(self) -> bool:
+        """Whether the read of a backup is applied."""
+        return bool(self._confirmed) and self._confirmed[0][0] <= self._raft.log.last_applied
+
+    def start(self, now: float) -> None:
+        """Start the backups whose read is applied. The state must be that after a whole entry."""
+        while self.can_start:
             _, waiting = self._confirmed.pop(0)
             self._start(waiting, now)
+
+    def drop_unused(self, now: float) -> None:
+        """Drop the backups that are no longer read. Called in every turn."""
         for number in [number for number, backup in self._backups.items() if now - backup.requested_at > IDLE_MS_MAX]:
             del self._backups[number]
 

@@ -15,9 +15,11 @@ import math
 from collections.abc import Callable
 
 from zraft.machines.state import Machines
+from zraft.machines.work import Work
 from zraft.raft.core import Raft
 from zraft.raft.messages import InstallSnapshot
 from zraft.raft.types import EntryId, NodeId, Snapshot
+from zraft.replica.budget import IsLate
 from zraft.replica.environment import Clock, Network
 from zraft.storage.writequeue import Damaged, Draft, Fetched, Saved, Stored, Unsaved, WriteQueue
 
@@ -76,11 +78,17 @@ class Compaction:
         self.deadline = math.inf
         """When to take a delayed snapshot without waiting for a heartbeat; infinite while one is being written."""
 
-    def take_if_due(self) -> None:
-        """Start a snapshot of the applied state if one is due. Called at the end of every turn."""
+    def is_due(self) -> bool:
+        """Return whether to start a snapshot now. Called between two entries, in every turn that gets there."""
         after_heartbeat, self.after_heartbeat = self.after_heartbeat, False
-        if self._saving or not (self._is_due(after_heartbeat) or self._has_waited_enough()):
-            return
+        return not self._saving and (self._is_due(after_heartbeat) or self._has_waited_enough())
+
+    def take(self, is_late: IsLate) -> Work[None]:
+        """Start a snapshot of the applied state; a `Job`."""
+        self._start()
+        yield
+
+    def _start(self) -> None:
         self.deadline = math.inf
         log = self._raft.log
         membership = self._raft.memberships.at(log.last_applied)

@@ -11,6 +11,7 @@ from typing import Any, Protocol
 import msgspec
 
 from zraft.raft.types import Index, NodeId
+from zraft.replica.budget import Budget
 from zraft.storage.writequeue import WriteQueue
 from zraft.wire.comparison import Digests
 from zraft.wire.requests import Reply
@@ -101,6 +102,8 @@ class Environment(msgspec.Struct, frozen=True):
     secrets: Random
     """A generator for secrets, which must be unpredictable."""
     digester: Digester = msgspec.field(default_factory=InstantDigester)
+    budget: Budget | None = None
+    """Decides when work pauses, if the clock does not."""
 
 
 class Host(Protocol):

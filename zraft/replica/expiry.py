@@ -11,22 +11,31 @@ The command names a lease by its number, and takes effect after all that is in t
 there, the number may belong to a new lease by then. So the leader leaves such a lease alone until that entry is applied.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from heapq import heappop, heappush
+from itertools import islice
 from math import inf
+from struct import Struct
 from typing import TypeVar
 
 import msgspec
 
 from zraft.machines.kv.commands import CHANGES_MAX, MACHINE, Revoke, decode_command, decode_keep_alive
+from zraft.machines.kv.sortedkeys import SortedKeys
 from zraft.machines.machine import Lease
-from zraft.machines.state import OWN_SESSION, Machines, Result
+from zraft.machines.state import OWN_SESSION, Machines, Result, answer_all
+from zraft.machines.work import SLICE_ITEMS, Work, finish
 from zraft.raft.core import Raft
 from zraft.raft.types import Entry, EntryKind, Term
-from zraft.wire.requests import Answer, Batch, Outcome
+from zraft.replica.budget import IsLate
+from zraft.wire.requests import Answer, Batch
 
-ENDED_MAX = 100
+ENDED_MAX = 1_000
 """How many leases one entry of the log ends. It stops sooner once they have `CHANGES_MAX` keys."""
+_REVOKE_BYTES_MAX = 32
+"""No encoding of a `Revoke` is longer."""
+_DUE = Struct("!dQ")
+"""A time and the number of a lease. Positive numbers sort as these bytes do."""
 _encode = msgspec.msgpack.Encoder().encode
 _decode_batch = msgspec.msgpack.Decoder(Batch).decode
 Decoded = TypeVar("Decoded")
@@ -38,6 +47,8 @@ class _Timer(msgspec.Struct):
     lease: Lease
     """As it was granted; another lease may get the same number later."""
     ends_at: float
+    due: bytes = b""
+    """Its key in `Expiry._due`."""
 
 
 class Expiry:
@@ -55,76 +66,104 @@ class Expiry:
         self._raft = raft
         self._machines = machines
         self._term: Term = 0
-        """The term of all fields below."""
+        """The term of all fields below; 0 while this node does not count."""
         self._timers: dict[int, _Timer] = {}
-        self._due: list[tuple[float, int]] = []
-        """A heap of times at which to look at a lease. It may have been kept alive since."""
+        self._due = SortedKeys()
+        """For each timer: when to look at it. Its lease may have been kept alive since."""
+        self._changed: deque[int] = deque()
+        """Leases that have begun or ended, and whose timers may not show that yet."""
         self._proposed = 0
         """The entry in the log that ends leases."""
-        self.deadline = inf
+        if machines.space is not None:
+            machines.space.on_lease = self._note
+
+    @property
+    def deadline(self) -> float:
         """When to call `propose` next, if nothing happens before."""
+        if not self._raft.is_established:
+            return inf
+        if self._changed or (self._term != self._raft.term and self._machines.leases):
+            return 0.0
+        # While an end is in the log, there is nothing to do before it is applied.
+        return self._next() if self._timers and self._proposed <= self._raft.log.last_applied else inf
 
-    def propose(self, now: float) -> None:
+    def propose(self, now: float, is_late: IsLate) -> None:
         """End the leases that have run out, if this node leads. Called in every turn."""
-        if not self._machines.leases or not self._raft.is_established:
-            self.deadline = inf
-            return
-        self._add_new(now)
-        if self._proposed <= self._raft.log.last_applied and now >= self._next():
+        self._follow_term()
+        while self._changed:
+            for _ in range(min(SLICE_ITEMS, len(self._changed))):
+                self._timer_of(self._changed.popleft(), now)
+            if is_late():
+                break
+        if self._timers and self._proposed <= self._raft.log.last_applied and now >= self._next():
             self._end(self._run_out(now), now)
-        # While an end is in the log, there is nothing to do before it is applied, and that is a turn of its own.
-        self.deadline = self._next() if self._proposed <= self._raft.log.last_applied else inf
 
-    def answer(self, queries: list[bytes], now: float) -> Result:
-        """Answer `KeepAlive` queries that a quorum has confirmed."""
-        self._add_new(now)
-        answers = []
-        for query in queries:
-            try:
-                asked = decode_keep_alive(query)
-            except msgspec.MsgspecError:
-                answers.append(bytes([Answer.INVALID]) + b"not a question about leases")
-                continue
-            left = [self._left_ms(number, now, asked.renews) for number in asked.leases]
-            answers.append(bytes([Answer.DONE]) + _encode(left))
-        return Result(Outcome.DONE, answers)
+    def answer(self, queries: list[bytes], now: float, is_late: IsLate) -> Result:
+        """Answer `KeepAlive` queries that a quorum has confirmed; this node must be an established leader."""
+
+        def answering(query: bytes) -> Work[bytes]:
+            yield
+            asked = _decoded(decode_keep_alive, query)
+            if asked is None:
+                return bytes([Answer.INVALID]) + b"not a question about leases"
+            return bytes([Answer.DONE]) + _encode([self._left_ms(number, now, asked.renews) for number in asked.leases])
+
+        self._follow_term()
+        return finish(answer_all(answering, queries, is_late))
 
     def _left_ms(self, number: int, now: float, renews: bool) -> int:
-        timer = self._timers.get(number)
-        if timer is None or self._machines.leases.get(number) is not timer.lease or now >= timer.ends_at:
+        timer = self._timer_of(number, now)
+        if timer is None or now >= timer.ends_at:
             return -1
         if renews:
             timer.ends_at = now + timer.lease.seconds * 1_000
         return int(timer.ends_at - now)
 
-    def _add_new(self, now: float) -> None:
-        """Begin to count the leases that were granted since the last turn, the newest ones; in a new term, all."""
-        if self._term != self._raft.term:
-            self._term, self._timers, self._due, self._proposed = self._raft.term, {}, [], 0
-        leases = self._machines.leases
-        for number in reversed(leases):
-            known = self._timers.get(number)
-            if known is not None and known.lease is leases[number]:
-                return
-            ends_at = now + leases[number].seconds * 1_000
-            self._timers[number] = _Timer(leases[number], ends_at)
-            heappush(self._due, (ends_at, number))
+    def _note(self, number: int) -> None:
+        if self._term:
+            self._changed.append(number)
+
+    def _follow_term(self) -> None:
+        """Forget all timers when this node no longer leads; as a new leader, begin to count all leases."""
+        term = self._raft.term if self._raft.is_established else 0
+        if self._term != term:
+            self._term, self._timers, self._due, self._proposed = term, {}, SortedKeys(), 0
+            self._changed = deque(self._machines.leases if term else ())
+
+    def _timer_of(self, number: int, now: float) -> _Timer | None:
+        """Return the timer of a lease, which begins now if there is none; drop that of a lease that has ended."""
+        lease, timer = self._machines.leases.get(number), self._timers.get(number)
+        if timer is not None and timer.lease is lease:
+            return timer
+        if timer is not None:
+            self._due.remove(self._timers.pop(number).due)
+        if lease is None:
+            return None
+        timer = self._timers[number] = _Timer(lease, now + lease.seconds * 1_000)
+        self._look_again(number, timer.ends_at)
+        return timer
+
+    def _look_again(self, number: int, at: float) -> None:
+        timer = self._timers[number]
+        if timer.due:
+            self._due.remove(timer.due)
+        timer.due = _DUE.pack(at, number)
+        self._due.add(timer.due)
 
     def _next(self) -> float:
-        return self._due[0][0] if self._due else inf
+        return float(_DUE.unpack(next(self._due.since(b"")))[0])
 
     def _run_out(self, now: float) -> list[int]:
-        """Return some leases that have run out, and forget those that were revoked."""
+        """Return some leases that have run out."""
         found: list[int] = []
         keys = 0
-        while self._due and self._due[0][0] <= now and len(found) < ENDED_MAX and keys < CHANGES_MAX:
-            _, number = heappop(self._due)
-            timer = self._timers.get(number)
-            if timer is None or self._machines.leases.get(number) is not timer.lease:
-                self._timers.pop(number, None)
-            elif timer.ends_at > now:
-                heappush(self._due, (timer.ends_at, number))
-            else:
+        for at, number in map(_DUE.unpack, list(islice(self._due.since(b""), ENDED_MAX))):
+            if at > now or keys >= CHANGES_MAX:
+                break
+            timer = self._timer_of(number, now)
+            if timer is not None and timer.ends_at > now:
+                self._look_again(number, timer.ends_at)
+            elif timer is not None:
                 found.append(number)
                 keys += len(timer.lease.keys)
         return found
@@ -140,7 +179,7 @@ class Expiry:
         # If an entry is refused, lost or not carried out, its leases are still there then.
         again = now + self._raft.settings.heartbeat_interval_ms
         for number in numbers:
-            heappush(self._due, (again, number))
+            self._look_again(number, again)
 
 
 def _revoked_by(entries: Iterable[Entry]) -> Iterator[int]:
@@ -148,7 +187,7 @@ def _revoked_by(entries: Iterable[Entry]) -> Iterator[int]:
     batches = (_decoded(_decode_batch, entry.data) for entry in entries)
     commands = (each for batch in batches if batch and batch.machine == MACHINE for each in batch.commands)
     for command in commands:
-        if isinstance(decoded := _decoded(decode_command, command), Revoke):
+        if len(command) <= _REVOKE_BYTES_MAX and isinstance(decoded := _decoded(decode_command, command), Revoke):
             yield decoded.lease
 
 

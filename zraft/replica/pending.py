@@ -9,19 +9,22 @@ for long. A request beyond a limit is refused, as by a node that does not lead; 
 
 from collections import Counter, deque
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from typing import Annotated, Any
 
 import msgspec
 
 from zraft.machines.kv.commands import CHANGES, LEASE_TIMES, MACHINE
-from zraft.machines.state import Machines, Result
+from zraft.machines.state import Machines, Result, answer_all
+from zraft.machines.work import Work
 from zraft.raft.candidate import Candidate
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.ready import ReadReady
 from zraft.raft.types import Entry, EntryId, EntryKind, Index
 from zraft.replica.backup import Backups
+from zraft.replica.budget import Budget, IsLate
 from zraft.replica.environment import Network
 from zraft.replica.expiry import Expiry
 from zraft.replica.featurelevel import AGREEING, LevelRaiser
@@ -46,8 +49,6 @@ from zraft.wire.requests import (
 )
 from zraft.wire.scriptlease import Pause, entry_data
 
-ANSWERING_MS_MAX = 20
-"""How long one turn may answer reads. Longer turns would delay heartbeats."""
 REQUESTS_MAX = 16_384
 """Limit of requests that wait at one node."""
 COMMANDS_MAX = 262_144
@@ -66,7 +67,7 @@ class _Proposed(Batch, frozen=True):
     """A batch of commands as accepted from a client.
 
     The log accepts any batch, so that nodes with different limits read it alike. These limits therefore apply before a
-    batch enters the log: they bound the work of one turn.
+    batch enters the log: they bound the work of one entry.
     """
 
     session: Annotated[int, msgspec.Meta(ge=1)]
@@ -125,6 +126,8 @@ class PendingRequests:
         self._proposals: dict[Index, _Proposal] = {}
         self._reads: dict[int, _Read] = {}
         self._confirmed: deque[tuple[Index, _Read]] = deque()
+        self._keep_alives: deque[_Read] = deque()
+        """Confirmed queries for the times of leases. They wait for no entry, so that no load can make a lease run out."""
         self._commands_waiting = 0
         self._batches_waiting: Counter[int] = Counter()
         """By session."""
@@ -151,7 +154,7 @@ class PendingRequests:
     def count(self) -> int:
         """Number of waiting requests."""
         own = len(self._proposals) + self._repetitions + len(self._reads) + len(self._confirmed) + len(self._early)
-        return own + self._membership_requests.count + self._backups.count
+        return own + len(self._keep_alives) + self._membership_requests.count + self._backups.count
 
     def request(self, client: bytes, request: Any, batch: bytes | None, now: float) -> None:
         """Handle a request that concerns the replicated state, the membership or leadership."""
@@ -217,7 +220,7 @@ class PendingRequests:
         if not self.levels.is_done:
             result = self.levels.explained(result)
         for client, request in proposal.requests:
-            self._network.reply(client, Reply(request, result.outcome, result.value, self._raft.leader, result.message))
+            self._answer(client, request, result)
 
     def batch_of(self, entry: Entry) -> Batch | None:
         """Return the decoded batch of an entry proposed here, so that it is decoded only once."""
@@ -227,30 +230,59 @@ class PendingRequests:
     def confirmed(self, reads: list[ReadReady]) -> None:
         """Handle reads that a heartbeat round has confirmed."""
         for read in self._membership_requests.confirmed(self._backups.confirmed(reads)):
-            self._confirmed.append((read.index, self._reads.pop(read.context)))
+            waiting = self._reads.pop(read.context)
+            if waiting.request.machine == LEASE_TIMES:
+                self._keep_alives.append(waiting)
+            else:
+                self._confirmed.append((read.index, waiting))
 
-    def answer_reads(self, now_ms: Callable[[], float]) -> bool:
-        """Answer confirmed reads whose index is applied; return True if the time limit ended this early."""
-        self._backups.proceed(now_ms())
-        if not self._confirmed:
-            return False
-        until = now_ms() + ANSWERING_MS_MAX
-        while self._confirmed and self._confirmed[0][0] <= self._raft.log.last_applied:  # Indices rise along the queue.
-            if now_ms() > until:
-                return True
+    def has_reads(self) -> bool:
+        """Return whether a confirmed read or backup has its index applied."""
+        return self._can_answer() or self._backups.can_start
+
+    def _can_answer(self) -> bool:
+        return (
+            bool(self._confirmed) and self._confirmed[0][0] <= self._raft.log.last_applied
+        )  # Indices rise along the queue.
+
+    def answer_reads(self, is_late: IsLate, now_ms: Callable[[], float]) -> Work[None]:
+        """Answer the reads of `has_reads`; a `Job`."""
+        self._backups.start(now_ms())
+        while self._can_answer():
             _, read = self._confirmed.popleft()
             self._count_queries(read.request, -1)
-            request = read.request
-            if request.machine == LEASE_TIMES:
-                result = self.expiry.answer(request.queries, now_ms())
-            else:
-                result = self._machines.query_all(request.machine, request.queries, lambda: now_ms() > until)
+            answering = partial(self._machines.answering, read.request.machine)
+            try:
+                result = yield from answer_all(answering, read.request.queries, is_late)
+            except GeneratorExit:
+                self._refuse(read.client, read.request.id, Outcome.REFUSED, "this node is catching up")
+                raise
             if not self.levels.is_done:
                 result = self.levels.explained(result, now_ms())
-            self._network.reply(
-                read.client, Reply(request.id, result.outcome, result.value, self._raft.leader, result.message)
-            )
-        return False
+            self._answer(read.client, read.request.id, result)
+            if is_late():
+                return
+
+    def answer_keep_alives(self, budget: Budget, now_ms: Callable[[], float]) -> bool:
+        """Answer the confirmed keep-alives, also in the middle of an entry; return True if their budget has ended this early.
+
+        A new leader first applies the entries of its predecessors, which may have ended a lease.
+        """
+        if not self._keep_alives or not self._raft.is_established:
+            return False
+        is_late = budget()
+        while self._keep_alives:
+            read = self._keep_alives.popleft()
+            self._count_queries(read.request, -1)
+            self._answer(read.client, read.request.id, self.expiry.answer(read.request.queries, now_ms(), is_late))
+            if is_late():
+                break
+        return bool(self._keep_alives)
+
+    def turn(self, now: float) -> None:
+        """End the watches and backups that have waited long enough. Called at the end of every turn."""
+        self.watches.turn(now)
+        self._backups.drop_unused(now)
 
     def reads_lost(self, contexts: list[int]) -> None:
         """Refuse reads taken as a follower, whose leader has changed since."""
@@ -269,9 +301,9 @@ class PendingRequests:
         self._newest.clear()
         for client, request in (each for proposal in proposals.values() for each in proposal.requests):
             self._refuse(client, request, Outcome.UNKNOWN, "leadership moved while it was under way")
-        reads = {context: read for context, read in self._reads.items() if read.led}
-        for context, read in reads.items():
-            del self._reads[context]
+        led = [self._reads.pop(context) for context, read in list(self._reads.items()) if read.led]
+        keep_alives, self._keep_alives = self._keep_alives, deque()
+        for read in (*led, *keep_alives):
             self._count_queries(read.request, -1)
             self._refuse(read.client, read.request.id, Outcome.REFUSED, "leadership moved")
 
@@ -387,6 +419,12 @@ class PendingRequests:
             self._refuse(client, request.id, Outcome.INVALID, why)
         else:
             self._network.reply(client, Reply(request.id, Outcome.DONE, target, self._raft.leader))
+
+    def _answer(self, client: bytes, request: int, result: Result) -> None:
+        header = self._machines.header
+        self._network.reply(
+            client, Reply(request, result.outcome, result.value, self._raft.leader, result.message, header)
+        )
 
     def _refuse(self, client: bytes, request: int, outcome: Outcome, message: str) -> None:
         self._network.reply(client, Reply(request, outcome, None, self._raft.leader_hint, message))

@@ -6,13 +6,15 @@ disk and guard; a simulator supplies virtual ones. The code between them is the 
 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any
 
 import msgspec
 
 from zraft.hooks.scheduler import HookScheduler
 from zraft.machines.kv.commands import CHANGES
-from zraft.machines.state import Machines
+from zraft.machines.state import Machines, Result
+from zraft.machines.work import Work
 from zraft.raft import invariants
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
@@ -21,6 +23,7 @@ from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
 from zraft.replica import logtext
+from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.compaction import Compaction
 from zraft.replica.comparison import Comparison
 from zraft.replica.environment import Environment, Host
@@ -152,10 +155,23 @@ class Replica:
         self._verifier = Verifier(self.raft, self.comparison, environment.network)
         self._waiting: deque[Write] = deque()
         """Writes whose responses wait for the disk, in order."""
+        self._committed: deque[Entry] = deque()
+        """Entries that wait to be applied, in order. The first one may be applied in part."""
+        self._budget = environment.budget or by_clock(environment.clock.now_ms)
+        self._worker = self._new_worker()
         self._role_since = now
         """When it got its role."""
         self.deadline = self.raft.deadline
         """When to call `tick` and `turn` next, if nothing happens before."""
+
+    def _new_worker(self) -> Worker:
+        jobs: list[tuple[Callable[[], object], Job]] = [
+            (lambda: self._committed, self._apply_committed),
+            (self._compaction.is_due, self._compaction.take),
+            (self.pending.has_reads, partial(self.pending.answer_reads, now_ms=self._environment.clock.now_ms)),
+            (self.pending.watches.has_work, self.pending.watches.serve),
+        ]
+        return Worker(self._budget, jobs)
 
     # -- input ---------------------------------------------------------------------------------------------------------
 
@@ -243,20 +259,23 @@ class Replica:
     # -- one turn ------------------------------------------------------------------------------------------------------
 
     def turn(self) -> None:
-        """Carry out everything that is ready. Applied entries and answered reads are limited per turn."""
+        """Carry out everything that is ready, as far as the budget of a turn allows; see `zraft.replica.budget`."""
         self.busy = False
+        is_late, now_ms = self._budget(), self._environment.clock.now_ms
         self.pending.handle_early(self._now)
         self._leader_tasks.propose(self._now)
         if not self._levels.is_done:
             self._levels.propose(self._now)
-        self.pending.expiry.propose(self._now)
+        self.pending.expiry.propose(self._now, is_late)
         self._verifier.turn(self._now)
         while not self.busy and (ready := self.raft.ready()) is not None:
-            self._carry_out(ready)
-            self.busy = bool(ready.committed) and self.raft.log.last_applied < self.raft.log.commit_index
-        self._compaction.take_if_due()
-        self.busy = self.pending.answer_reads(self._environment.clock.now_ms) or self.busy
-        self.pending.watches.turn(self._now)
+            self._carry_out(ready, is_late)
+            self.busy = bool(ready.committed) and ready.committed[-1].index < self.raft.log.commit_index
+        applied = self.raft.log.last_applied
+        self.busy = self._worker.run(is_late) or self.busy
+        self.busy = self.pending.answer_keep_alives(self._budget, now_ms) or self.busy
+        self.busy = self.busy or self.raft.log.last_applied != applied  # The core may have something to say to that.
+        self.pending.turn(self._now)
         invariants.check(self.raft)
         now = self._environment.clock.now_ms()
         self.busy = self.lease_holder.turn(now) or self.busy
@@ -270,7 +289,7 @@ class Replica:
             self.lease_holder.deadline,
         )
 
-    def _carry_out(self, ready: Ready) -> None:
+    def _carry_out(self, ready: Ready, is_late: IsLate) -> None:
         """Carry out `ready` in the order of its fields. Safety depends on this order."""
         self._send(ready.sends)
         if ready.write is not None:
@@ -280,13 +299,14 @@ class Replica:
         for piece in ready.pieces:
             self._environment.disk.receive(piece)
         if ready.install is not None:
+            self._worker.abandon()
+            self._committed.clear()
             self._compaction.install(ready.install)
             self._levels.applied()
             self.comparison.restored()
-        for entry in ready.committed:
-            self._apply(entry)
         if ready.committed:
-            self.raft.applied(ready.committed[-1].index)
+            self._committed += ready.committed
+            self._worker.run(is_late)
         self.pending.confirmed(self._leader_tasks.confirmed(ready.reads))
         self.pending.reads_lost(ready.lost_reads)
         for note in ready.notes:
@@ -308,12 +328,21 @@ class Replica:
         if self.heartbeats:
             self._publisher.publish("heartbeat", what=what, peer=peer, round=number)
 
-    def _apply(self, entry: Entry) -> None:
-        level = self._machines.feature_level
-        result = self._machines.apply(entry, batch=self.pending.batch_of(entry))
-        if self._machines.feature_level != level:
-            self._levels.applied()
-            self._log("INFO", f"the cluster has feature level {self._machines.feature_level} now")
+    def _apply_committed(self, is_late: IsLate) -> Work[None]:
+        """Apply entries; a `Job`."""
+        while self._committed:
+            entry, level = self._committed[0], self._machines.feature_level
+            result = yield from self._machines.applying(entry, batch=self.pending.batch_of(entry))
+            if self._machines.feature_level != level:
+                self._levels.applied()
+                self._log("INFO", f"the cluster has feature level {self._machines.feature_level} now")
+            self._committed.popleft()
+            self._report_applied(entry, result)
+            self.raft.applied(entry.index)
+            if is_late():
+                return
+
+    def _report_applied(self, entry: Entry, result: Result) -> None:
         self.pending.applied(entry, result)
         self.comparison.applied(entry, result, self._now)
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX:
@@ -401,13 +430,16 @@ class Replica:
             script=self.lease_holder.last_run(),
             differences=list(self.comparison.differences.values()),
             lost_data=sorted(role.reconfiguration.lost) if isinstance(role, Leader) else [],
+            store_bytes=self._machines.quota.used_bytes,
+            store_bytes_max=self._machines.quota.bytes_max or None,
             **self._host.health(),
         )
 
     def _warnings(self) -> list[str]:
-        """Return how this node differs, and the problems that a leader knows of. Only the leader tracks its followers."""
+        """Return how this node differs, how full it is, and the problems that a leader knows of. Only the leader tracks its followers."""
         role = self.raft.role
         own = [f"{each.text}; {each.advice}" for each in self.comparison.differences.values()]
+        own += filter(None, [self._machines.quota.warning()])
         if not isinstance(role, Leader):
             return own
         lost = [logtext.line(Note("data_lost", {"node": node}))[1] for node in sorted(role.reconfiguration.lost)]

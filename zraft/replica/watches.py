@@ -2,35 +2,74 @@
 
 A query waits for a few seconds at most. So a client notices a node that has vanished, and a node forgets a client that has.
 A client has one such query at a time: a new one takes the place of the one before.
+
+A change costs by the queries that it concerns: an index finds them, and the others are not looked at. A client asks for the
+same keys again and again. So its ranges stay in the index for a while after its answer.
 """
 
+from collections import deque
+from itertools import chain
 from math import inf
+from typing import Annotated
 
 import msgspec
 
 from zraft.machines.kv import changes
 from zraft.machines.kv.commands import UNKNOWN_QUERY, WatchRest, decode_watch
+from zraft.machines.kv.keyspace import KeySpace
+from zraft.machines.kv.rangeindex import RangeIndex, is_in, stem_of
 from zraft.machines.state import Machines
+from zraft.machines.work import SLICE_ITEMS, Work, sliced
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
+from zraft.replica.budget import IsLate
 from zraft.replica.environment import Network
 from zraft.wire.requests import Answer, Outcome, Queries, Reply
 
 WAIT_MS = 5_000.0
-"""How long a query waits."""
+"""How long a query waits, and how long its ranges are kept after that."""
 WAITING_MAX = 10_000
-"""How many queries may wait at one node."""
+"""How many clients may watch one node."""
+SHARED_BYTES_MAX = 32 << 20
+"""Size of the answers that are kept for other clients with the same query."""
+_Number = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class _Waiting(msgspec.Struct):
-    """A query that waits."""
+class _Query(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """A `WatchRest` whose ranges are not decoded."""
 
-    request: int
-    query: WatchRest
-    until: float
-    asked_from: int
-    """Where its client would go on at another node. `query` moves on with each revision that has nothing for it."""
+    first: _Number
+    ranges: msgspec.Raw
+    previous: bool = False
+    known: _Number = 0
+
+
+_decode_query = msgspec.msgpack.Decoder(_Query).decode
+
+
+class _Client:
+    """A client that watches, with its newest query."""
+
+    def __init__(self, name: bytes) -> None:
+        self.name = name
+        self.request: int | None = None
+        """The id of the query; None once it is answered."""
+        self.query = WatchRest(0, [])
+        self.encoded_ranges = b""
+        self.asked_from = 0
+        """Where it would go on at another node. `query` moves on with the revisions that have nothing for it."""
+        self.until = 0.0
+        """When to answer its query, or to forget the client."""
+        self.stems: set[bytes] = set()
+        """Under which it is in the index."""
+        self.is_indexed = False
+        """Whether these are the stems of its query."""
+
+    def go_on_from(self, revision: int) -> None:
+        """Note that there is nothing for it before a revision."""
+        if revision > self.query.first:
+            self.query = WatchRest(revision, self.query.ranges, self.query.previous)
 
 
 class Watches:
@@ -50,59 +89,162 @@ class Watches:
         self._raft = raft
         self._machines = machines
         self._network = network
-        self._waiting: dict[bytes, _Waiting] = {}
-        """By client, in the order in which they came."""
+        self._clients: dict[bytes, _Client] = {}
+        """By name, in the order of their `until`."""
+        self._due: dict[_Client, None] = {}
+        """Those for which there may be news, in order."""
+        self._idle: dict[_Client, None] = {}
+        """Those whose query has no news up to `_seen`."""
+        self._gone: deque[_Client] = deque()
+        """Those that are forgotten, and still in the index."""
+        self._index = RangeIndex[_Client]()
         self._seen = (0, 0)
-        """The store's revision, and the oldest one that it knew, when all of them were last looked at."""
+        """The store's revision, and the oldest one that it knew, when its changes were last looked up in the index."""
+        self._shared: dict[tuple[bytes, int, bool, int], bytes] = {}
+        """The answers with changes since the last time that no client was due, by query."""
         self._leaderless_since = inf
         """Since when this node has heard no leader."""
         self.deadline = inf
         """When to call `turn` next, if nothing happens before."""
 
-    def request(self, client: bytes, request: Queries, now: float) -> None:
-        """Answer a query if there is news, or let it wait."""
-        space = self._machines.space
+    def request(self, name: bytes, request: Queries, now: float) -> None:
+        """Take a query, which `serve` will look at. The one that it replaces is answered at once, with its progress."""
+        space, client = self._machines.space, self._clients.get(name) or _Client(name)
         try:
-            (query,) = map(decode_watch, request.queries)
-        except (msgspec.MsgspecError, ValueError):
-            self._refuse(client, request.id, Outcome.INVALID, "not a watch")
+            (query,) = map(_decode_query, request.queries)
+            encoded = bytes(query.ranges)
+            ranges = (
+                client.query.ranges if encoded == client.encoded_ranges else decode_watch(request.queries[0]).ranges
+            )
+        except (msgspec.MsgspecError, ValueError, RecursionError):
+            self._refuse(name, request.id, Outcome.INVALID, "not a watch")
             return
         if space is None or space.history is None:
-            self._refuse(client, request.id, Outcome.INVALID, UNKNOWN_QUERY)
+            self._refuse(name, request.id, Outcome.INVALID, UNKNOWN_QUERY)
             return
-        if (before := self._waiting.pop(client, None)) is not None:
-            self._answer(client, before)
-        if len(self._waiting) >= WAITING_MAX:
-            self._refuse(client, request.id, Outcome.REFUSED, f"busy: {WAITING_MAX:,} clients watch this node")
+        if name not in self._clients and len(self._clients) >= WAITING_MAX:
+            self._refuse(name, request.id, Outcome.REFUSED, f"busy: {WAITING_MAX:,} clients watch this node")
             return
-        first = query.first or space.revision + 1
-        waiting = _Waiting(request.id, msgspec.structs.replace(query, first=first), now + WAIT_MS, first)
-        if not self._has_news(client, waiting):
-            self._waiting[client] = waiting
-            self.deadline = min(self.deadline, waiting.until)
+        self._answer_nothing(client)
+        if ranges is not client.query.ranges:
+            client.encoded_ranges, client.is_indexed = encoded, False
+        client.request, client.asked_from = request.id, query.first or space.revision + 1
+        client.query = WatchRest(client.asked_from, ranges, query.previous, query.known)
+        self._due[client] = None
+        self._keep(client, now)
+
+    def _keep(self, client: _Client, now: float) -> None:
+        self._clients.pop(client.name, None)
+        self._clients[client.name], client.until = client, now + WAIT_MS
+
+    # -- news --------------------------------------------------------------------------------------------------------------
+
+    def has_work(self) -> bool:
+        """Return whether `serve` has anything to do."""
+        if self._due or self._gone:
+            return True
+        space = self._machines.space
+        return bool(self._idle) and space is not None and (space.revision, space.compacted) != self._seen
+
+    def serve(self, is_late: IsLate) -> Work[None]:
+        """Answer the queries for which there is news; a `Job`."""
+        space = self._machines.space
+        assert space is not None, "checked by `request`"
+        yield from self._find_due(space)
+        while self._gone or self._due:
+            if self._gone:
+                yield from self._put_into_index(self._gone[0], [])
+                self._gone.popleft()
+            else:
+                yield from self._look(space, next(iter(self._due)))
+            if is_late():
+                break
+        if not self._due:
+            self._shared.clear()
+
+    def _find_due(self, space: KeySpace) -> Work[None]:
+        """Look up the newest changes in the index."""
+        assert space.history is not None, "checked by `request`"
+        first, compacted = self._seen[0] + 1, space.compacted
+        if compacted != self._seen[1]:  # Who has asked from before must learn where to go on, or that this is too late.
+            self._make_due([each for each in self._idle if each.asked_from < compacted or first < space.history.first])
+        keys = (change[0] for change in chain.from_iterable(each for _, each in space.history.changes(first)))
+        for part in sliced(keys) if self._idle else ():
+            for places, clients in self._index.groups(part):
+                idle = [each for each in clients if each in self._idle]
+                self._make_due([each for each in idle if any(is_in(each.query.ranges, part[at]) for at in places)])
+            if not self._idle:
+                break
+            yield
+        self._seen = space.revision, compacted
+
+    def _make_due(self, clients: list[_Client]) -> None:
+        for client in clients:
+            client.go_on_from(self._seen[0] + 1)
+            del self._idle[client]
+            self._due[client] = None
+
+    def _look(self, space: KeySpace, client: _Client) -> Work[None]:
+        """Answer a query if there is something for it; otherwise let it wait. It may be replaced while this pauses."""
+        query = client.query
+        key = (client.encoded_ranges, query.first, query.previous, query.known)
+        if key in self._shared:
+            self._send(client, self._shared[key])
+            return
+        news = yield from changes.read(space, query, self._machines.term)
+        has_more = news.next <= space.revision  # Than one answer looks at.
+        has_news = news.changes or news.compacted or has_more or client.asked_from < space.compacted
+        if not has_news and not client.is_indexed:
+            yield from self._put_into_index(client, query.ranges)
+            client.is_indexed = client.query.ranges is query.ranges
+        if client.query is not query or client.request is None:
+            return
+        if has_news:
+            self._send(client, self._share(key, news))
+        else:
+            client.go_on_from(news.next)
+            del self._due[client]
+            self._idle[client] = None
+
+    def _share(self, key: tuple[bytes, int, bool, int], news: changes.News) -> bytes:
+        """Return an answer, and keep it for other clients that may ask the same."""
+        answer = _answer(news)
+        if (news.changes or news.part) and len(self._due) > 1:
+            if len(self._shared) > SLICE_ITEMS or sum(map(len, self._shared.values())) + len(answer) > SHARED_BYTES_MAX:
+                self._shared.clear()
+            self._shared[key] = answer
+        return answer
+
+    def _put_into_index(self, client: _Client, ranges: list[tuple[bytes, bytes]]) -> Work[None]:
+        """Have the index know these ranges of a client, and no others."""
+        wanted: set[bytes] = set()
+        for part in sliced(ranges):
+            wanted.update([stem_of(start, end) for start, end in part])
+            yield
+        for stems in sliced(wanted ^ client.stems):
+            for stem in stems:
+                (self._index.add if stem in wanted else self._index.remove)(stem, client)
+            client.stems.symmetric_difference_update(stems)
+            yield
+
+    # -- time --------------------------------------------------------------------------------------------------------------
 
     def turn(self, now: float) -> None:
-        """Answer the queries for which there is news, and those that have waited long enough."""
-        if not self._waiting:
-            self.deadline = inf
+        """Answer the queries that have waited long enough, and forget the clients that have not asked again."""
+        if not self._clients:
+            self._leaderless_since = self.deadline = inf
             return
-        space = self._machines.space
         lonely_at = self._lonely_at(now)
         if now >= lonely_at:
             self.refuse_all("this node hears no leader")
-        elif space is not None and (space.revision, space.compacted) != self._seen:
-            self._seen = space.revision, space.compacted
-            for client, waiting in [*self._waiting.items()]:
-                if self._has_news(client, waiting):
-                    del self._waiting[client]
-        while self._waiting:
-            client, oldest = next(iter(self._waiting.items()))
-            if oldest.until > now:
-                self.deadline = min(oldest.until, lonely_at)
-                return
-            del self._waiting[client]
-            self._answer(client, oldest)
-        self.deadline = inf
+        while self._clients and (oldest := next(iter(self._clients.values()))).until <= now:
+            if oldest.request is None:
+                self._gone.append(self._clients.pop(oldest.name))
+            else:
+                self._answer_nothing(oldest)
+                self._keep(oldest, now)
+        until = next(iter(self._clients.values())).until if self._clients else inf
+        self.deadline = now if self._gone else min(until, lonely_at if self._idle or self._due else inf)
 
     def _lonely_at(self, now: float) -> float:
         """Return from when on this node has heard no leader for so long that it may miss changes."""
@@ -113,31 +255,35 @@ class Watches:
         # A removed node and a learner never stand for election, so they do not forget a leader that is silent.
         return raft.role.timer_from + 2 * patience_ms
 
-    def _has_news(self, client: bytes, waiting: _Waiting) -> bool:
-        """Answer a query if there is something for it; otherwise note how far it has been looked for."""
-        space = self._machines.space
-        assert space is not None, "checked by `request`"
-        news = changes.read(space, waiting.query, self._machines.term)
-        has_more = news.next <= space.revision  # Than one answer looks at.
-        if news.changes or news.compacted or has_more or waiting.asked_from < space.compacted:
-            self._send(client, waiting.request, news)
-            return True
-        waiting.query = msgspec.structs.replace(waiting.query, first=news.next)
-        return False
+    # -- answers -----------------------------------------------------------------------------------------------------------
 
-    def _answer(self, client: bytes, waiting: _Waiting) -> None:
-        """Answer that there was nothing so far."""
-        self._send(client, waiting.request, changes.News([], waiting.query.first, 0, self._machines.term))
+    def _answer_nothing(self, client: _Client) -> None:
+        """Answer that there was nothing so far, if a query waits."""
+        if client in self._idle:
+            client.go_on_from(self._seen[0] + 1)
+        if client.request is not None:
+            self._send(client, _answer(changes.News([], client.query.first, 0, self._machines.term)))
 
-    def _send(self, client: bytes, request: int, news: changes.News) -> None:
-        answer = bytes([Answer.DONE]) + _encode(news)
-        self._network.reply(client, Reply(request, Outcome.DONE, [answer], self._raft.leader))
+    def _send(self, client: _Client, answer: bytes) -> None:
+        reply = Reply(self._take_request(client), Outcome.DONE, [answer], self._raft.leader, "", self._machines.header)
+        self._network.reply(client.name, reply)
 
     def refuse_all(self, why: str) -> None:
         """Send all waiting clients to another node."""
-        waiting, self._waiting = self._waiting, {}
-        for client, each in waiting.items():
-            self._refuse(client, each.request, Outcome.REFUSED, why)
+        for client in [*self._due, *self._idle]:
+            self._refuse(client.name, self._take_request(client), Outcome.REFUSED, why)
+
+    def _take_request(self, client: _Client) -> int:
+        """Return the id of a query that waits, which then waits no more."""
+        request, client.request = client.request, None
+        assert request is not None, "each query gets one answer"
+        self._due.pop(client, None)
+        self._idle.pop(client, None)
+        return request
 
     def _refuse(self, client: bytes, request: int, outcome: Outcome, message: str) -> None:
         self._network.reply(client, Reply(request, outcome, None, self._raft.leader_hint, message))
+
+
+def _answer(news: changes.News) -> bytes:
+    return bytes([Answer.DONE]) + _encode(news)

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, Protocol
 import msgspec
 
 from zraft.errors import StorageError
+from zraft.machines.kv.commands import LEASE_TIMES
 from zraft.machines.state import Machines, Result
 from zraft.raft import invariants as core
 from zraft.raft.core import Raft
@@ -294,7 +295,8 @@ class InvariantChecker:
     def note_request(self, process: Observed, client: bytes, request: object, id: int) -> None:
         """Remember a request, and what was committed when it arrived."""
         waiting = process.notes.requests.setdefault((client, id), [])
-        linearizable = isinstance(request, Queries) and request.source != From.STALE
+        # The times of leases are not read from the log; `checkers.leases` judges them.
+        linearizable = isinstance(request, Queries) and request.source != From.STALE and request.machine != LEASE_TIMES
         waiting.append(len(self.committed) if linearizable else 0)
 
     def check_reply(self, process: Observed, client: bytes, reply: Reply) -> None:

@@ -13,7 +13,7 @@ from math import inf
 import msgspec
 
 from zraft.client.leases import Lease
-from zraft.client.locks import LOOK_S, Place, proclaiming
+from zraft.client.locks import Place, proclaiming
 from zraft.client.transactions import Delete, Nested, Put, encoded
 from zraft.client.watches import Watch
 from zraft.errors import Unavailable
@@ -120,7 +120,7 @@ class LockClient(SessionClient):
         self._watcher = SimulatedWatcher(self.context, self.process, f"{self.name.decode()}.watches")
         self._program: Program | None = None
         self._alarm = Timer(self.process, partial(self._continue, None))
-        self._is_asleep = False
+        self._is_asleep = self._is_woken = False
 
     def continue_later(self) -> None:
         """Begin the next turn after a random time."""
@@ -146,6 +146,7 @@ class LockClient(SessionClient):
 
     def _wake(self) -> None:
         """End the sleep of the program, if it sleeps."""
+        self._is_woken = True
         if self._is_asleep:
             self._alarm.set(self.context.now)
 
@@ -168,10 +169,11 @@ class LockClient(SessionClient):
             lease = self._keeper.keep(number, kv.decode_done(granted).seconds, sent_ms)
             lease.on_renewal = partial(self._note, lease)
             self._note(lease)
+            place = SimulatedPlace(self, self._watcher, lease)
             with suppress(Unavailable):  # The place in the line was lost.
-                yield from self._stand_in_line(SimulatedPlace(self, self._watcher, lease))
+                yield from self._stand_in_line(place)
             lease.on_renewal = None
-            lease.revoke()
+            place.leave()
 
     def _stand_in_line(self, place: SimulatedPlace) -> Program:
         """Wait for the lock and hold it. A request that fails ends the wait, and so does its time limit."""
@@ -186,8 +188,9 @@ class LockClient(SessionClient):
                 return
             if self.context.now >= until or self.is_finished:
                 return
+            self._is_woken = False
             with place.watch_before(self._wake):
-                yield LOOK_S * 1_000
+                yield 0.0 if self._is_woken else until - self.context.now
 
     def _hold(self, place: SimulatedPlace) -> Program:
         hold = Hold(place.key, place.token, self.context.now)

@@ -16,10 +16,12 @@ from zraft.errors import ProtocolError, StorageError
 from zraft.hooks.scheduler import HookScheduler
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.state import OWN_SESSION, Machines, Result
+from zraft.machines.work import Work
 from zraft.raft.ready import Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Entry, Membership, NodeId
 from zraft.replica.addressee import Addressee
+from zraft.replica.budget import IsLate
 from zraft.replica.environment import Environment
 from zraft.replica.replica import Replica
 from zraft.simulation.context import Context
@@ -32,7 +34,7 @@ from zraft.simulation.machines import USER_MACHINE
 from zraft.simulation.network import Name
 from zraft.simulation.observer import CLUSTER, UNSEEN
 from zraft.simulation.plan import hook_settings
-from zraft.simulation.timeline import STALE, MachineClock, log_uniform
+from zraft.simulation.timeline import STALE, MachineClock, chance, log_uniform
 from zraft.simulation.violation import Violation
 from zraft.storage.datadirectory import start_from
 from zraft.storage.wal import Storage
@@ -331,6 +333,9 @@ class Process:
             report=self._receive_report,
             predecessor=node.guard,
         )
+        self._pauses = context.random.of(f"pauses/{node.id}")
+        self._has_paused = False
+        """Whether a budget was spent in this turn."""
         self.state_machines = context.mount()
         self.machines = CheckedMachines(
             self.state_machines, ttl_ms=context.plan.session_ttl_ms, on_failure=_machine_failed
@@ -378,6 +383,7 @@ class Process:
                 CheckedWriteQueue(self, self.disk_thread),
                 self.guard,
                 context.random.of(f"secrets/{id}"),
+                budget=self._begin_budget,
             ),
             machines=self.machines,
             describers=DESCRIBERS,
@@ -387,6 +393,16 @@ class Process:
             snapshot_bytes=plan.snapshot_bytes,
             log=self._log,
         )
+
+    def _begin_budget(self) -> IsLate:
+        """Return a budget that is spent at a random point, since work takes no virtual time."""
+
+        def is_late() -> bool:
+            is_spent = chance(self._pauses, self.context.plan.pause_share)
+            self._has_paused = self._has_paused or is_spent
+            return is_spent
+
+        return is_late
 
     def _log(self, level: str, line: str) -> None:
         self.log_lines.append((self.context.timeline.now, f"{level} {line}"))
@@ -493,6 +509,9 @@ class Process:
             return None
         self.checker.check_turn(self)
         self._busy_until = timeline.now + self.context.plan.turn_ms * self.slowness * handled
+        if self._has_paused and not self.context.healed:  # Messages, snapshots and faults then meet unfinished work.
+            self._busy_until += self._pauses.expovariate(1 / self.context.plan.pause_ms)
+        self._has_paused = False
         if self._stop_by is not None and (self.raft.leader != self.id or timeline.now >= self._stop_by):
             replica.stop_hooks()
             self.node.stopped()
@@ -611,12 +630,12 @@ class CheckedMachines(Machines):
     _carried_out: tuple[int, int] | None = None
     """Session and sequence number of the batch that the current entry has carried out, if any."""
 
-    def apply(self, entry: Entry, *, batch: Batch | None = None) -> Result:
+    def applying(self, entry: Entry, *, batch: Batch | None = None) -> Work[Result]:
         """Apply an entry."""
         self._carried_out = None
         context = self.process.context
         context.applied_at.setdefault(entry.index, context.now)
-        result = super().apply(entry, batch=batch)
+        result = yield from super().applying(entry, batch=batch)
         self.process.checker.check_applied(self.process, entry, result, self._carried_out)
         return result
 
@@ -625,7 +644,7 @@ class CheckedMachines(Machines):
         super().restore(chunks)
         self.process.checker.states.check_restored(self.process)
 
-    def _apply_batch(self, batch: Batch, entry: Entry) -> Result:
+    def _apply_batch(self, batch: Batch, entry: Entry) -> Work[Result]:
         if batch.session != OWN_SESSION:
             self._carried_out = (batch.session, batch.sequence)
         return super()._apply_batch(batch, entry)

@@ -183,6 +183,10 @@ class Plan(msgspec.Struct, frozen=True):
     """The leader script is ended after so many election timeouts without a quorum."""
     machine: str = ""
     """``pkg.mod:Class`` of a user's state machine to test; empty for none."""
+    pause_share: float = 0.0
+    """Probability that the budget of a turn is spent, at each point where work can pause."""
+    pause_ms: float = 1.0
+    """Mean time of a turn whose budget was spent."""
 
 
 def draw(seed: int, *, nodes: int | None = None, faults: Iterable[str] | None = None, machine: str = "") -> Plan:
@@ -245,6 +249,8 @@ def draw(seed: int, *, nodes: int | None = None, faults: Iterable[str] | None = 
         leader_mode=random.choice(("any", "oneshot", "service")),
         yield_timeouts=random.choice((0.5, 1, 1, 3)),
         machine=machine,
+        pause_share=random.choice((0.0, 0.01, 0.05, 0.2)),
+        pause_ms=log_uniform(random, 0.1, lower / 30),
     )
 
 

@@ -150,7 +150,7 @@ class SessionClient:
         call = RecordedCall(operation, self._now_s + limit_s, source)
         self._calls[call] = None
         call.add_done_callback(self._ended)
-        reads = self._session.reads if source is From.LEADER else self._session.any_node_reads
+        reads = self._session.queue_of(machine, source)
         (self._session.writes if kind is Kind.WRITE else reads).append(call)
         return call
 

@@ -1,6 +1,6 @@
 """The watches of a simulated client: drives the product's `WatchQueries` in virtual time, as `zraft.client.watches.Watcher` does."""
 
-from zraft.client.watches import SILENCE_S, Watch, WatchQueries, unpaused
+from zraft.client.watches import SILENCE_S, Watch, WatchQueries
 from zraft.errors import ProtocolError, Unavailable
 from zraft.simulation.clientprocess import ClientProcess, Timer
 from zraft.simulation.context import Context
@@ -52,14 +52,29 @@ class SimulatedWatcher:
 
     def wake(self) -> None:
         """Form the query again."""
+        self._queries.is_outdated = True
+        self.ask_again()
+
+    def ask_again(self) -> None:
+        """Send the query again."""
         self._bell.set(self._context.now + SETTLE_MS)
 
+    def catch_up(self, watch: Watch) -> int:
+        """Ask again, and return how far a watch has come so far: no call can wait in virtual time."""
+        self.ask_again()
+        return watch.next - 1
+
     def _ask(self) -> object:
-        watches = unpaused(self._watches)
-        if not watches or not self._queries.may_be_replaced:
+        queries = self._queries
+        if not queries.may_be_replaced:
+            return STALE
+        if queries.must_regroup(len(self._watches)):
+            queries.is_outdated = False
+            queries.regroup([*self._watches])
+        if (request := queries.ask()) is None:
             return STALE
         self._bell.set(None)
-        self._send(self._queries.ask(watches))
+        self._send(request)
         return None
 
     def _send(self, request: Queries) -> None:

@@ -3,7 +3,10 @@
 import fcntl
 import os
 import resource
+from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
 
 from zraft.system import libc
 
@@ -55,6 +58,47 @@ def memory_bytes() -> tuple[int, int]:
     except OSError:
         return 0, 0
     return resident, virtual
+
+
+class MemoryLimit(NamedTuple):
+    """How much memory this process may have."""
+
+    bytes: int
+    source: str
+    """What sets the limit, for people."""
+
+
+def memory_limit() -> MemoryLimit | None:
+    """Return the lowest limit of this process's memory that is known."""
+    found = [MemoryLimit(size, "the limit of its cgroup") for size in cgroup_memory_limits(Path("/"))]
+    for kind, source in ((resource.RLIMIT_DATA, "ulimit -d"), (resource.RLIMIT_AS, "ulimit -v")):
+        if (soft := resource.getrlimit(kind)[0]) != resource.RLIM_INFINITY:
+            found.append(MemoryLimit(soft, source))
+    with suppress(ValueError, OSError):  # The system does not tell.
+        found.append(MemoryLimit(os.sysconf("SC_PHYS_PAGES") * resource.getpagesize(), "the memory of this machine"))
+    return min((each for each in found if each.bytes > 0), default=None)
+
+
+def cgroup_memory_limits(root: Path) -> Iterator[int]:
+    """Yield the limits of this process's cgroup and of those above it, of version 2 or 1 (cgroups(7))."""
+    for line in _text_of(root / "proc/self/cgroup").splitlines():
+        _, controllers, path = line.split(":", 2)
+        if controllers and "memory" not in controllers.split(","):
+            continue
+        mount = root / "sys/fs/cgroup" / ("memory" if controllers else "")
+        group = Path(path.lstrip("/"))
+        for each in (group, *group.parents):
+            text = _text_of(mount / each / ("memory.limit_in_bytes" if controllers else "memory.max")).strip()
+            if text.isdecimal():
+                yield int(text)
+
+
+def _text_of(path: Path) -> str:
+    """Return the content of a file; empty if it cannot be read, as on a system without it."""
+    try:
+        return path.read_text(errors="surrogateescape")
+    except OSError:
+        return ""
 
 
 def lock_memory() -> bool:

@@ -25,6 +25,8 @@ from zraft.wire import comparison, requests, scriptlease
 VERSION = 1
 FRAME_BYTES_MAX = 16 << 20
 """Maximum size of a frame, and of a whole message."""
+REPLY_BYTES_MAX = 32 << 20
+"""The same for a reply to a client: it may hold the largest value several times."""
 
 PEER_KINDS: dict[int, type[msgspec.Struct]] = {
     1: messages.PreVote,
@@ -163,8 +165,9 @@ class Codec:
         """
         if not 2 <= len(frames) <= 3:  # noqa: PLR2004
             raise ProtocolError(f"{len(frames)} frames instead of 2 or 3")
-        if sum(map(len, frames)) > FRAME_BYTES_MAX:
-            raise ProtocolError("message over 16 MiB")
+        bytes_max = REPLY_BYTES_MAX if kinds is REPLY_KINDS else FRAME_BYTES_MAX
+        if sum(map(len, frames)) > bytes_max:
+            raise ProtocolError(f"message over {bytes_max >> 20} MiB")
         raw = frames[0]
         parts = (raw[: _PREFIX.size], raw[_SOURCE_AT:])
         known = self._headers.get(parts)

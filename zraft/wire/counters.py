@@ -88,3 +88,6 @@ class Counters(msgspec.Struct, frozen=True):
     client_connections: int = 0
     """Open connections to the client socket."""
     process: ProcessUse = ProcessUse()
+    turns: Histogram = Histogram()
+    """How long the turns of the event loop took. Heartbeats are sent and answered only between two turns."""
+    longest_turn_s: float = 0.0

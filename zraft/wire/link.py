@@ -12,6 +12,7 @@ from typing import NamedTuple
 import zmq
 
 from zraft.wire import sockets as frames
+from zraft.wire.codec import REPLY_BYTES_MAX
 from zraft.wire.sockets import Context, Socket, dealer
 
 LINGER_MS = 500
@@ -117,6 +118,7 @@ class Link(ConnectionWatch):
         with ExitStack() as on_error:
 
             def watch(socket: Socket) -> None:
+                socket.set(zmq.MAXMSGSIZE, REPLY_BYTES_MAX)
                 ConnectionWatch.__init__(self, socket, endpoint)
                 on_error.callback(self.monitor.close, 0)
 

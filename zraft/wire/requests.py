@@ -10,6 +10,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from zraft import errors
 from zraft.raft.types import Endpoints, EntryId, Index, Membership, NodeId, Term
 from zraft.wire.comparison import Difference
 from zraft.wire.scriptlease import LeaseView, ScriptRun
@@ -17,11 +18,13 @@ from zraft.wire.scriptlease import LeaseView, ScriptRun
 BATCH_BYTES_MAX = 12 << 20
 """Maximum size of a batch, so that its log entry always fits into one message between nodes."""
 ANSWERS_BYTES_MAX = 12 << 20
-"""Maximum size of the answers to one batch, or of a single answer to a query, so that the reply fits into one
-message."""
+"""Maximum size of the answer to a query. Once the answers to a batch have this size, its other commands are deferred.
+
+Below feature level 3 these are carried out, and lose their answers."""
+ANSWER_BYTES_MAX = 18 << 20
+"""Maximum size of the answer to one command, from feature level 3 on. With the answers before it, it fits into one reply."""
 CALLS_MAX = 16_384
-"""Maximum number of commands in a batch, or of queries in a request. A node processes them without a pause, and must
-still send its heartbeats."""
+"""Maximum number of commands in a batch, or of queries in a request."""
 SESSION_TTL_MS = 600_000
 SESSIONS_MAX = 10_000
 """The limits of sessions until the first `SessionChange` sets others."""
@@ -278,7 +281,46 @@ class Answer(IntEnum):
     INVALID = 1
     """It was not applied and never can be; the reason follows, in UTF-8. Others of the batch may be DONE."""
     DEFERRED = 2
-    """Only for queries: the reply was full before this answer; ask again for this one."""
+    """The request had taken enough time or room before this one, which was not carried out; send it again."""
+
+    # Refusals with a code (`REFUSALS`), for commands from feature level 3 on. Older clients take them for INVALID.
+    COMPACTED = 3
+    """The reason ends with the oldest revision that is known."""
+    FUTURE_REVISION = 4
+    LEASE_NOT_FOUND = 5
+    LEASE_EXISTS = 6
+    KEY_NOT_FOUND = 7
+    EMPTY_KEY = 8
+    DUPLICATE_KEY = 9
+    TOO_MANY_OPERATIONS = 10
+    TOO_LARGE = 11
+    STORE_FULL = 12
+    ANSWER_TOO_LONG = 13
+    """It was applied."""
+
+
+REFUSALS: dict[int, type[errors.ZraftError]] = {
+    Answer.COMPACTED: errors.Compacted,
+    Answer.FUTURE_REVISION: errors.FutureRevision,
+    Answer.LEASE_NOT_FOUND: errors.LeaseNotFound,
+    Answer.LEASE_EXISTS: errors.LeaseExists,
+    Answer.KEY_NOT_FOUND: errors.KeyNotFound,
+    Answer.EMPTY_KEY: errors.EmptyKey,
+    Answer.DUPLICATE_KEY: errors.DuplicateKey,
+    Answer.TOO_MANY_OPERATIONS: errors.TooManyOperations,
+    Answer.TOO_LARGE: errors.TooLarge,
+    Answer.STORE_FULL: errors.StoreFull,
+    Answer.ANSWER_TOO_LONG: errors.AnswerTooLong,
+}
+"""The error for which each code stands."""
+
+
+class Header(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The state from which a node has answered commands or queries; for commands, that after their batch."""
+
+    revision: int
+    """The revision of the key-value store."""
+    term: Term
 
 
 class Reply(msgspec.Struct, frozen=True, array_like=True):
@@ -293,6 +335,8 @@ class Reply(msgspec.Struct, frozen=True, array_like=True):
     """The leader, as far as the node knows; after a refusal, the node to ask instead."""
     message: str = ""
     """The reason, as text."""
+    header: Header | None = None
+    """With the answers to commands and queries; None from a version before 0.6.0."""
 
 
 class EntryView(msgspec.Struct, frozen=True):
@@ -361,6 +405,10 @@ class Status(msgspec.Struct, frozen=True):
     """The machines in which it differs from other nodes; None from a version before 0.4.0, which does not compare."""
     lost_data: list[NodeId] = []
     """Of a leader: the members that have come back without their data. They do not count for a majority."""
+    store_bytes: int | None = None
+    """What keys, leases and the catalog count for the quota; None from a version before 0.6.0."""
+    store_bytes_max: int | None = None
+    """The quota in force; None until all nodes run 0.6.0 or later."""
 
 
 class Member(msgspec.Struct, frozen=True):

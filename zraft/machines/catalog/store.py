@@ -48,8 +48,11 @@ from zraft.machines.catalog.records import (
 )
 from zraft.machines.featurelevel import TOPIC_TEXTS
 from zraft.machines.machine import Applied
+from zraft.machines.quota import Quota
 from zraft.raft.types import Ballot, Membership
 
+RECORD_BYTES, BROKER_ID_BYTES = 800, 40
+"""What the quota counts for a record beyond its texts, and for each number in the lists of a partition; replicas decide by it."""
 _DEFAULT_BOUNDS = Bounds()
 _Name = TypeVar("_Name")
 _encode = commands.encode
@@ -63,10 +66,14 @@ class Catalog:
     ----------
     bounds
         How much it holds; the same on every node.
+    quota
+        That of the key-value store, against which the records count too.
     """
 
-    def __init__(self, bounds: Bounds = _DEFAULT_BOUNDS) -> None:
+    def __init__(self, bounds: Bounds = _DEFAULT_BOUNDS, quota: Quota | None = None) -> None:
         self._bounds = bounds
+        self._quota = quota or Quota()
+        self._quota.include(lambda: self._index.used_bytes)
         self._ledger = Ledger(bounds)
         self._index = Index()
         self._journal = Journal(bounds.events_max)
@@ -165,6 +172,7 @@ class Catalog:
         if self._index.count(kind) >= count_max:
             raise InvalidRequest(f"there are {count_max:,} {kind}s, and no room for more; delete some")
         record = new(derive_uuid(self._ledger.revision + 1, at))
+        self._quota.check(_size_of(record))
         self._ledger.revision += 1
         self._ledger.put(record, at.time_ms)
         self._index.add(record)
@@ -238,6 +246,7 @@ class Catalog:
         return self._change(producer, _replace(producer, broker_epoch=broker.epoch), at)
 
     def _change(self, before: Record, after: Record, at: Applied) -> Record:
+        self._quota.check(_size_of(after) - _size_of(before))
         self._ledger.revision += 1
         self._index.remove(before)
         self._ledger.put(after, at.time_ms)
@@ -337,6 +346,19 @@ class Catalog:
             self._index.add(record)
 
 
+def _size_of(record: Record) -> int:
+    """Return what a record counts for the quota. Registration changes come of themselves, and have a bound of their own."""
+    match record:
+        case Broker():
+            return RECORD_BYTES + len(record.host) + len(record.rack_id or "")
+        case Topic():
+            return RECORD_BYTES + len(record.name.encode())
+        case Partition():
+            lists = (record.replicas, record.isr, record.removing_replicas, record.adding_replicas)
+            return RECORD_BYTES + BROKER_ID_BYTES * sum(map(len, lists))
+    return RECORD_BYTES if type(record) is Producer else 0
+
+
 def _given(change: ChangeBroker | ChangePartition) -> dict[str, object]:
     fields = msgspec.structs.asdict(change).items()
     return {name: value for name, value in fields if name != "key" and value is not None}
@@ -378,6 +400,8 @@ class Index:
         """Number of partitions that name a broker_id in any of their lists."""
         self._producers_of: Counter[str] = Counter()
         """Number of producers of each broker, by its uuid."""
+        self.used_bytes = 0
+        """What the records count for the quota."""
 
     def find(self, key: Key) -> str | None:
         """Return the uuid of the record that `key` names, or None; a uuid is returned unchecked, in lower case."""
@@ -424,6 +448,7 @@ class Index:
 
     def add(self, record: Record) -> None:
         """Add a record; to change one, remove the old version first."""
+        self.used_bytes += _size_of(record)
         match record:
             case Broker():
                 self._brokers[record.broker_id] = record.uuid
@@ -439,6 +464,7 @@ class Index:
 
     def remove(self, record: Record) -> None:
         """Remove a record, given as it was added."""
+        self.used_bytes -= _size_of(record)
         match record:
             case Broker():
                 del self._brokers[record.broker_id]

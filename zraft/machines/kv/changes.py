@@ -1,6 +1,7 @@
 """Finds the changes of some keys in the history of the store, for clients that watch them."""
 
 from bisect import bisect_right
+from collections.abc import Sequence
 from itertools import accumulate, islice
 
 import msgspec
@@ -9,6 +10,8 @@ from zraft.machines.kv import commands
 from zraft.machines.kv.commands import PAGE_BYTES_MAX, KeyValue, WatchRest
 from zraft.machines.kv.history import Change
 from zraft.machines.kv.keyspace import KeySpace
+from zraft.machines.kv.rangeindex import is_in
+from zraft.machines.work import SLICE_ITEMS, Work
 
 REVISIONS_MAX = 10_000
 """How many revisions one answer looks at."""
@@ -39,31 +42,43 @@ class News(msgspec.Struct, frozen=True, array_like=True, gc=False):
     part: list[_Change] = []
 
 
-def read(space: KeySpace, query: WatchRest, term: int) -> News:
+def read(space: KeySpace, query: WatchRest, term: int) -> Work[News]:
     """Return what is known now; `next` is after the store's revision if that is all."""
     history = space.history
     assert history is not None, "called below feature level 1"
     first = query.first or space.revision + 1
     if first < min(max(history.first, history.compacted), space.revision + 1):
         return News([], first, max(history.first, history.compacted), term)
-    starts = [start for start, _ in query.ranges]
     changes: list[_Change] = []
     size = 0
     for revision, changed in islice(history.changes(first), REVISIONS_MAX):
         if size >= PAGE_BYTES_MAX:
             break
-        found = []
-        for change in changed:
-            at = bisect_right(starts, change[0]) - 1
-            if at >= 0 and (change[0] < query.ranges[at][1] or not query.ranges[at][1]):
-                found.append(_change(change, revision, query.previous))
-        found = found[query.known :] if revision == query.first else found
-        size += sum(each.size for each in found) if found else 0
+        found, found_bytes = yield from _wanted(changed, revision, query)
+        size += found_bytes
         if size > NEWS_BYTES_MAX:
             return News(changes, first, 0, term) if changes else _part(found, revision, term)
         changes += found
         first = revision + 1
     return News(changes, first, 0, term)
+
+
+def _wanted(changed: Sequence[Change], revision: int, query: WatchRest) -> Work[tuple[list[_Change], int]]:
+    """Return the changes of a revision that the client lacks, and their size; it stops once they are too long."""
+    found: list[_Change] = []
+    size, known = 0, query.known if revision == query.first else 0
+    for number, change in enumerate(changed, revision):
+        if not number % SLICE_ITEMS:
+            yield
+        if size > NEWS_BYTES_MAX:
+            break
+        if not is_in(query.ranges, change[0]):
+            continue
+        known -= 1
+        if known < 0:
+            found.append(_change(change, revision, query.previous))
+            size += found[-1].size
+    return found, size
 
 
 def _part(changes: list[_Change], revision: int, term: int) -> News:

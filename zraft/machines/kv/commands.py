@@ -21,8 +21,10 @@ These need feature level 1 (`zraft.machines.featurelevel`); their results carry 
 `ListLeases`          a `Leases`
 ====================  ==============================================================
 
-Every node keeps the results of commands with the session, so they must stay small. The first four hold no values, and a
-transaction reads at most `READ_BYTES_MAX`.
+`SetQuota` needs feature level 3. Its result is nil, and only the leader may send it.
+
+Every node keeps the results of commands with the session, so they must stay small. The first four hold no values, and
+`zraft.machines.kv.rehearsal` limits what a transaction reads.
 
 An unknown field makes a command invalid. If an older version ignored the field, its state would differ from that of a
 newer one.
@@ -34,6 +36,8 @@ from operator import attrgetter
 from typing import Annotated
 
 import msgspec
+
+from zraft.errors import EmptyKey, TooLarge
 
 MACHINE = "kv"
 """The name under which the key-value store is mounted."""
@@ -136,11 +140,18 @@ class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
 OPERATIONS_MAX = 128
 """Maximum number of conditions, and of operations in each branch of a transaction, nested ones included."""
 CHANGES_MAX = 10_000
-"""How many keys one command may change, and how many a lease may have. More would delay heartbeats."""
+"""How many leases a `KeepAlive` names, and how many ranges a `Watch`.
+
+Below feature level 3 also how many keys one command may change, a condition may compare, and a lease may have.
+"""
 READ_BYTES_MAX = 1 << 20
-"""How much a transaction may read."""
+"""How much a transaction may read below feature level 3."""
 SORTED_MAX = 10_000
-"""How many keys a range may have to be sorted by something else than its keys."""
+"""Below feature level 3: how many keys a range in a transaction may have to be sorted by something else than its keys."""
+EXAMINED_MAX = 250_000
+"""How many keys a transaction may look at, and a query may sort. All other requests wait while one of these is carried out."""
+STORE_BYTES_MAX = 1 << 30
+"""The quota that a leader proposes by default."""
 HISTORY_BYTES_MAX = 64 << 20
 """Default limit of the history, until the log has a `SetHistoryLimit`."""
 LEASE_S_MIN, LEASE_S_MAX = 2, 9_000_000_000
@@ -181,7 +192,7 @@ class Range(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2, forbi
     limit: _Number = 0
     """Maximum number of entries; 0 for as many as fit on a page."""
     order: Field = Field.KEY
-    """Sort by this. Anything else than KEY needs a range of at most `SORTED_MAX` keys."""
+    """Sort by this. Anything else than KEY needs a range of at most `EXAMINED_MAX` keys."""
     descending: bool = False
     keys_only: bool = False
     """Leave out the values."""
@@ -322,6 +333,12 @@ class Sweep(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=9, forbi
     """Frees some memory of a history that is no longer needed."""
 
 
+class SetQuota(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=12, forbid_unknown_fields=True):
+    """Sets how much the store and the catalog may hold, as `SetLimits` does for keys and values."""
+
+    bytes_max: Annotated[int, msgspec.Meta(ge=1, le=(1 << 63) - 1)]
+
+
 class Done(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The result of `Compact`, `Grant` and `Revoke`."""
 
@@ -426,7 +443,19 @@ class Leases(msgspec.Struct, frozen=True, array_like=True, gc=False):
     term: int
 
 
-Command = Put | Delete | CompareAndSet | SetLimits | Transaction | Compact | Grant | Revoke | SetHistoryLimit | Sweep
+Command = (
+    Put
+    | Delete
+    | CompareAndSet
+    | SetLimits
+    | Transaction
+    | Compact
+    | Grant
+    | Revoke
+    | SetHistoryLimit
+    | Sweep
+    | SetQuota
+)
 Query = Get | List | Range | ListLeases
 FIRST_COMMANDS = (Put, Delete, CompareAndSet, SetLimits)
 FIRST_QUERIES = (Get, List)
@@ -452,18 +481,26 @@ decode_leases = msgspec.msgpack.Decoder(Leases).decode
 UNKNOWN_COMMAND, UNKNOWN_QUERY = "not a command of kv", "not a query of kv"
 """The answers to everything that a version does not know; they must stay."""
 EMPTY_CONDITION = "neither a value nor what is expected: that would change nothing; give one of them"
+EMPTY_KEY = "the key is empty; give it at least one byte"
 _KEY_SHOWN_MAX = 64
 
 
 def why_invalid(key: bytes, value: bytes, key_bytes_max: int, value_bytes_max: int) -> str | None:
-    """Return why the store refuses this key or value, or None if it accepts them; also used by the client."""
+    """Return why the store refuses this key or value, or None if it accepts them."""
     if not key:
-        return "the key is empty; give it at least one byte"
+        return EMPTY_KEY
     if len(key) > key_bytes_max:
         return f"the key has {len(key):,} bytes; the limit is {key_bytes_max:,} (limits.key_bytes_max)"
     if len(value) > value_bytes_max:
         return f"the value has {len(value):,} bytes; the limit is {value_bytes_max:,} (limits.value_bytes_max)"
     return None
+
+
+def check_entry(key: bytes, value: bytes, key_bytes_max: int, value_bytes_max: int) -> None:
+    """Raise an error if the store refuses this key or value; also used by the client."""
+    why = why_invalid(key, value, key_bytes_max, value_bytes_max)
+    if why is not None:
+        raise TooLarge(why) if key else EmptyKey(why)
 
 
 def describe(command: bytes) -> str:
@@ -499,6 +536,8 @@ def _describe_newer(command: Command) -> str:
             text = f"revoke lease {lease:x}"
         case SetHistoryLimit(bytes_max=bytes_max):
             text = f"limit the history to {bytes_max} B"
+        case SetQuota(bytes_max=bytes_max):
+            text = f"limit the store to {bytes_max} B"
     return text
 
 

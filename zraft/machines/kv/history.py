@@ -4,31 +4,67 @@ A watch needs the changes, in order. A read at an old revision needs the entries
 since, that is what its first change after that revision has replaced. Nothing is copied: all entries are those that the store has,
 or had.
 
-Most changes are never looked at, so a change is only appended. The oldest revisions go first, a few with each command, when the
-history is too large or when a client has compacted it. How many go follows from the commands alone, so all nodes keep the same.
+Revisions are kept in blocks, each of which knows what it has replaced for each of its keys. So a read asks some hundred blocks,
+and not a hundred thousand changes. That index costs a change one entry of a dict, and goes with its block.
+
+The oldest revisions go first, a few with each command, when the history is too large or when a client has compacted it. How many
+go follows from the commands alone, so all nodes keep the same. Where blocks begin has no effect on any result.
 """
 
-from bisect import bisect_left
+from bisect import bisect_right
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain, count, islice
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain, islice
+from operator import attrgetter, itemgetter
 
 import msgspec
 
 from zraft.machines.kv.commands import HISTORY_BYTES_MAX
 
 CHANGE_BYTES = 300
-"""What a change may cost in memory, without the entry that it has replaced: 120 bytes, and more while an old revision is read."""
+"""What a change may cost in memory, without the entry that it has replaced."""
 SWEPT_MAX = 1_000
 """A command removes revisions until they have had so many changes."""
 SWEEP_TO = 7 / 8
 """A history that is too large is reduced to this part of its limit: many revisions at once take less time than each alone."""
-FEW = 100
-"""Up to so many changed keys are put into their places one by one; for more it is quicker to sort all."""
+BLOCK_CHANGES = 1_000
+"""A block takes no further revision once it has so many changes. A revision with so many gets a block of its own."""
 _PART_BYTES = 128 << 10
+_FIRST, _BEFORE = attrgetter("first"), itemgetter(1)
 
 Change = tuple[bytes, bytes | None, bytes | None]
 """A key, its encoded entry before, and after; None where there was none."""
+Replaced = dict[bytes, bytes | None]
+"""For the keys that some revisions have changed: the entry before the first of these changes."""
+
+
+class _Block:
+    """Some revisions in a row."""
+
+    def __init__(self, first: int) -> None:
+        self.first = first
+        self.revisions: list[Sequence[Change]] = []
+        self.count = 0
+        """How many changes it has had."""
+        self.replaced: Replaced = {}
+        """Incomplete once revisions of this block are forgotten. Then no read begins before the block."""
+        self._removed: list[bytes] = []
+        self._sorted_length = 0
+
+    def note(self, change: Change) -> None:
+        """Put a change into the index."""
+        key, before, after = change
+        self.count += 1
+        self.replaced.setdefault(key, before)
+        if after is None:
+            self._removed.append(key)
+
+    def removed(self) -> list[bytes]:
+        """Return the keys that were removed, in order; a key may come several times."""
+        if self._sorted_length != len(self._removed):
+            self._removed.sort()
+            self._sorted_length = len(self._removed)
+        return self._removed
 
 
 class History:
@@ -50,47 +86,102 @@ class History:
         """The first revision that can be read."""
         self.first = compacted + 1
         """The first revision whose changes are known."""
-        self._changes: deque[Sequence[Change]] = deque()
+        self._blocks: list[_Block] = []
         """The changes of each revision from `first` on, in order."""
+        self.unfinished: list[Change] = []
+        """The changes of the next revision so far."""
         self.bytes = 0
-        """The size of all this; the same on all nodes."""
-        self._past = Past(0, present)
+        """The size of the finished revisions; the same on all nodes."""
 
     def begin_empty(self) -> None:
         """Know revision 1, that of a new store: nothing changed in it."""
         self.first = 1
-        self._changes.append(())
+        self._open_block().revisions.append(())
 
-    def add(self, changes: Sequence[Change], size: int) -> None:
-        """Record the changes of the next revision with their `size_of`, and forget what is too old."""
-        self._changes.append(changes)
-        self.bytes += size
+    # -- adding ------------------------------------------------------------------------------------------------------------
+
+    def add(self, change: Change) -> None:
+        """Record a change of the next revision."""
+        block = self._blocks[-1] if self.unfinished else self._open_block()
+        if len(self.unfinished) == BLOCK_CHANGES and block.revisions:
+            block.count -= BLOCK_CHANGES
+            block = _Block(block.first + len(block.revisions))
+            self._blocks.append(block)
+            for earlier in self.unfinished:
+                block.note(earlier)
+        self.unfinished.append(change)
+        block.note(change)
+
+    def finish(self) -> None:
+        """End the next revision, and forget what is too old."""
+        self._close_revision()
         if self.bytes > self.bytes_max or self.first < self.compacted:
             self.sweep()
+
+    def add_puts(self, puts: list[Change]) -> None:
+        """Record changes that remove nothing, each as a revision; in one pass if nothing must be forgotten meanwhile."""
+        size = size_of(puts)
+        if self.bytes + size > self.bytes_max or self.first < self.compacted:
+            for change in puts:
+                self.add(change)
+                self.finish()
+            return
+        block = self._open_block()
+        block.revisions += zip(puts)
+        block.count += len(puts)
+        self.bytes += size
+        remember = block.replaced.setdefault
+        for key, before, _after in puts:
+            remember(key, before)
+
+    def _close_revision(self) -> None:
+        changes = tuple(self.unfinished)
+        self.unfinished.clear()
+        self._blocks[-1].revisions.append(changes)
+        self.bytes += size_of(changes)
+
+    def _open_block(self) -> _Block:
+        """Return the block for the next revision."""
+        if not self._blocks:
+            self._blocks.append(_Block(self.first))
+        elif (last := self._blocks[-1]).count >= BLOCK_CHANGES:
+            self._blocks.append(_Block(last.first + len(last.revisions)))
+        return self._blocks[-1]
 
     # -- reading -----------------------------------------------------------------------------------------------------------
 
     def changes(self, first: int) -> Iterator[tuple[int, Sequence[Change]]]:
-        """Yield each revision from `first` on, which must not be compacted, with its changes."""
-        start = max(0, first - self.first)
-        return zip(count(self.first + start), self._from(start), strict=False)
+        """Yield each finished revision from `first` on, which must not be compacted, with its changes."""
+        for block in islice(self._blocks, self._place(first), None):
+            start = max(first, block.first)
+            yield from enumerate(block.revisions[start - block.first :], start)
 
-    def _from(self, start: int) -> Iterable[Sequence[Change]]:
-        """Return the changes from a position on. A deque is quick only at its ends, so this begins at the nearer one."""
-        length = len(self._changes) - start
-        if length >= start:
-            return islice(self._changes, start, None)
-        newest = list(islice(reversed(self._changes), max(0, length)))
-        newest.reverse()
-        return newest
+    def replaced_after(self, revision: int) -> list[Replaced]:
+        """Return what all changes after a revision have replaced, unfinished ones too; the oldest changes first."""
+        loose, blocks = self._after(revision)
+        return [{key: before for key, before, _after in reversed(loose)}, *(block.replaced for block in blocks)]
 
-    def past(self, revision: int) -> "Past":
-        """Return the entries as of `revision` of all keys that have changed since; it must not be compacted."""
-        if self._past.revision != revision:
-            self._past = Past(revision, self._present)
-        self._past.add(chain.from_iterable(self._from(max(0, self._past.last + 1 - self.first))))
-        self._past.last = self.first + len(self._changes) - 1
-        return self._past
+    def removed_after(self, revision: int) -> list[list[bytes]]:
+        """Return sorted lists with all keys that were removed after a revision, and some that were removed before."""
+        return [keys for block in self._blocks[self._place(revision + 1) :] if (keys := block.removed())]
+
+    def count_after(self, revision: int) -> int:
+        """Return how many changes there were after a revision, unfinished ones too."""
+        loose, blocks = self._after(revision)
+        return len(loose) + sum(block.count for block in blocks)
+
+    def _after(self, revision: int) -> tuple[list[Change], list[_Block]]:
+        """Return the changes after a revision up to the end of its block, and the later blocks."""
+        blocks = self._blocks[self._place(revision + 1) :]
+        if not blocks or blocks[0].first > revision:
+            return [], blocks
+        own, *later = blocks
+        rest = own.revisions[revision + 1 - own.first :]
+        return list(chain(*rest, () if later else self.unfinished)), later
+
+    def _place(self, revision: int) -> int:
+        """Return the position of the block that has a revision, or of the nearest one."""
+        return max(0, bisect_right(self._blocks, revision, key=_FIRST) - 1)
 
     # -- forgetting --------------------------------------------------------------------------------------------------------
 
@@ -102,117 +193,61 @@ class History:
     @property
     def must_sweep(self) -> bool:
         """Whether there is more than needed."""
-        return bool(self._changes) and (self.bytes > self.bytes_max or self.first < self.compacted)
+        return bool(self._blocks) and (self.bytes > self.bytes_max or self.first < self.compacted)
 
     def sweep(self) -> None:
         """Remove the oldest revisions, a limited number, as long as there is more than needed."""
-        changes, first, size, removed = self._changes, self.first, self.bytes, 0
+        first, size, removed = self.first, self.bytes, 0
         size_max = self.bytes_max * SWEEP_TO if size > self.bytes_max else self.bytes_max
-        while changes and removed < SWEPT_MAX and (size > size_max or first < self.compacted):
+        for changes in chain.from_iterable(block.revisions for block in self._blocks):
+            if removed >= SWEPT_MAX or (size <= size_max and first >= self.compacted):
+                break
             first += 1
-            for _, before, _after in changes.popleft():  # As `size_of`, without a call for each put.
-                size -= len(before) + CHANGE_BYTES if before else CHANGE_BYTES
-                removed += 1
+            removed += len(changes)
+            # As `size_of`, without a call for each put.
+            size -= len(changes[0][1] or b"") + CHANGE_BYTES if len(changes) == 1 else size_of(changes)
         if first != self.first:
+            self._drop_before(first)
             self.first, self.bytes = first, size
-            self.compacted = max(self.compacted, first if changes else first - 1)
-        if self._past.revision < self.compacted:
-            self._past = Past(0, self._present)
+            self.compacted = max(self.compacted, first if self._blocks else first - 1)
+
+    def _drop_before(self, first: int) -> None:
+        del self._blocks[: self._place(first)]
+        block = self._blocks[0]
+        if block.first < first:
+            del block.revisions[: first - block.first]
+            block.first = first
+            block.replaced.clear()  # It would keep the forgotten entries in memory.
+        if not block.revisions:
+            del self._blocks[0]
 
     # -- snapshots ---------------------------------------------------------------------------------------------------------
 
     def parts(self) -> Iterator["HistoryPart"]:
         """Return all of it as of this call, in parts for the chunks of a snapshot."""
-        return _parts(self.first, list(self._changes))
+        return _parts(self.first, list(chain.from_iterable(block.revisions for block in self._blocks)))
 
-    def restore(self, parts: Iterator["HistoryPart"], keys: dict[bytes, bytes]) -> None:
-        """Add the changes of another history; `keys` has the keys in force, so that they are not stored twice."""
+    def restore(self, first: int, parts: Iterator["HistoryPart"], keys: dict[bytes, bytes]) -> None:
+        """Take the changes of another history; `keys` has the keys in force, so that they are not stored twice."""
         saved = [change for part in parts for change in part.changes]
         after: dict[bytes, bytes | None] = {}
         """What the entry of each key was after the change that comes next here, from the newest to the oldest."""
-        revision, found = 0, deque[Change]()
+        found = deque[Change]()
         for change in reversed(saved):
-            if change.revision != revision and found:
-                self._changes.appendleft(tuple(found))
-                found.clear()
-            revision, key = change.revision, keys.setdefault(change.key, change.key)
+            key = keys.setdefault(change.key, change.key)
             found.appendleft((key, change.before, after.get(key, self._present.get(key))))
             after[key] = change.before
-        if found:
-            self._changes.appendleft(tuple(found))
-        if self.first == 1:
-            self._changes.appendleft(())
-        self.bytes += sum(map(size_of, self._changes))
-
-
-class Past:
-    """The entries of an old revision that have changed since; kept for the next page of a listing.
-
-    Parameters
-    ----------
-    revision
-        The old revision.
-    present
-        The encoded entries in force, by key.
-
-    Attributes
-    ----------
-    last : int
-        The changes up to this revision are considered.
-    entries : dict
-        The entry of each key that has changed; None if it did not exist.
-    gone : list of bytes
-        The keys that existed then and do not exist now, in order.
-    new : list of bytes
-        The keys that exist now and did not exist then, in order.
-    """
-
-    def __init__(self, revision: int, present: Mapping[bytes, bytes]) -> None:
-        self.revision = self.last = revision
-        self.entries: dict[bytes, bytes | None] = {}
-        self.gone: list[bytes] = []
-        self.new: list[bytes] = []
-        self._present = present
-
-    def add(self, changes: Iterable[Change]) -> None:
-        """Consider more changes, in order: only the first one of each key counts."""
-        entries, present = self.entries, self._present
-        changed = list(changes)
-        for key, before, _after in changed:
-            if key not in entries:
-                entries[key] = before
-        if len(changed) > FEW:
-            self.gone, self.new = [], []
-            for key, before in entries.items():
-                if (before is None) is (key in present):
-                    (self.new if before is None else self.gone).append(key)
-            self.gone.sort()
-            self.new.sort()
-            return
-        for key, _before, _after in changed:
-            _put(self.gone, key, belongs=entries[key] is not None and key not in present)
-            _put(self.new, key, belongs=entries[key] is None and key in present)
-
-    def copy(self) -> "Past":
-        """Return a copy that can get other changes."""
-        made = Past(self.revision, self._present)
-        made.entries, made.gone, made.new = dict(self.entries), list(self.gone), list(self.new)
-        return made
-
-
-def _put(keys: list[bytes], key: bytes, *, belongs: bool) -> None:
-    """Have a sorted list contain a key, or not."""
-    at = bisect_left(keys, key)
-    is_there = at < len(keys) and keys[at] == key
-    if belongs and not is_there:
-        keys.insert(at, key)
-    elif is_there and not belongs:
-        del keys[at]
-
-
-def within(keys: Sequence[bytes], start: bytes, end: bytes) -> range:
-    """Return the positions of sorted keys that are in a range; an empty `end` is the end of all keys."""
-    return range(bisect_left(keys, start), bisect_left(keys, end) if end else len(keys))
+        self.first, self._blocks = first, []
+        if first == 1:
+            self.begin_empty()
+        revision = 0
+        for change, whole in zip(saved, found, strict=True):
+            if change.revision != revision and self.unfinished:
+                self._close_revision()
+            revision = change.revision
+            self.add(whole)
+        if self.unfinished:
+            self._close_revision()
 
 
 class _SavedChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -231,11 +266,7 @@ class HistoryPart(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def size_of(changes: Sequence[Change]) -> int:
     """Return how much the changes of a revision count for the limit."""
-    size = CHANGE_BYTES * len(changes)
-    for _, before, _after in changes:
-        if before is not None:
-            size += len(before)
-    return size
+    return CHANGE_BYTES * len(changes) + sum(map(len, filter(None, map(_BEFORE, changes))))
 
 
 def _parts(first: int, revisions: list[Sequence[Change]]) -> Iterator[HistoryPart]:

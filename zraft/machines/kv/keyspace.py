@@ -4,20 +4,23 @@ Each entry is kept as encoded bytes; `store` says why. A change belongs to a rev
 called several times for one, and `finish` ends it.
 """
 
-from collections.abc import Iterable, Iterator
-from heapq import merge
+from collections.abc import Callable, Iterable
 
 import msgspec
 
 from zraft.machines.kv import commands
-from zraft.machines.kv.commands import KeyValue
-from zraft.machines.kv.history import CHANGE_BYTES, Change, History, Past, size_of, within
+from zraft.machines.kv.commands import KeyValue, Put
+from zraft.machines.kv.history import Change, History
 from zraft.machines.kv.sortedkeys import SortedKeys
 from zraft.machines.machine import Lease
 
-NOW = 1 << 63
-"""Stands for the present state, with the changes of an unfinished revision."""
-_NOTHING_CHANGED = Past(NOW, {})
+KEY_BYTES, LEASED_BYTES, LEASE_BYTES = 200, 100, 700
+"""What the quota counts for an entry beyond its key and value, for its place in a lease, and for a lease.
+
+Replicas decide by these numbers, so they are fixed. The key counts twice: it is in the entry, and in the dict of entries.
+"""
+_SHORT_RAW, _MEDIUM_RAW = 2 + 0xFF, 3 + 0xFFFF
+"""The longest encodings of bytes that have a header of two bytes in msgpack, and of three. Longer ones have five."""
 
 
 class _Unleased(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -54,6 +57,10 @@ class KeySpace:
         The newest revision that is finished.
     history : History or None
         None below feature level 1.
+    used_bytes : int
+        What the entries and leases count for the quota.
+    on_lease : callable
+        Called with the number of each lease that has begun or ended; not when a snapshot is restored.
     """
 
     def __init__(self) -> None:
@@ -64,35 +71,46 @@ class KeySpace:
         self.history: History | None = None
         self.leases: dict[int, Lease] = {}
         """In the order in which they were granted."""
-        self._changed: list[Change] = []
-        """The changes of the present revision so far."""
+        self.used_bytes = 0
+        self.on_lease: Callable[[int], None] = lambda number: None
 
     # -- changes -----------------------------------------------------------------------------------------------------------
 
-    def put(self, key: bytes, value: bytes, lease: int = 0, is_alone: bool = False) -> None:
-        """Set a key in the next revision. If it `is_alone` in that, this also does the work of `finish`, in less time."""
-        revision = self.revision + 1
+    def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
+        """Set a key in the next revision."""
+        change = self._replace(key, value, lease, self.revision + 1)
+        if self.history is not None:
+            self.history.add(change)
+
+    def put_each(self, puts: list[Put]) -> None:
+        """Set keys without a lease, each in a revision of its own, in less time than `put` and `finish` take."""
+        replace = self._replace
+        changes = [replace(put.key, put.value, 0, revision) for revision, put in enumerate(puts, self.revision + 1)]
+        self.revision += len(puts)
+        if self.history is not None:
+            self.history.add_puts(changes)
+
+    def _replace(self, key: bytes, value: bytes, lease: int, revision: int) -> Change:
         old = self.entries.get(key)
         if old is None:
             self.keys.add(key)
+            self.used_bytes += size_of_entry(key, len(value), 0)
             created, version = revision, 1
         else:
             kept = decode_kept(old)
+            self.used_bytes += len(value) - value_bytes(kept)
             created, version = kept.create_revision, kept.version + 1
             if kept.lease:
                 self.leases[kept.lease].keys.discard(key)
+                self.used_bytes -= LEASED_BYTES
         if lease:
             self.leases[lease].keys.add(key)
+            self.used_bytes += LEASED_BYTES
             entry = _encode(KeyValue(key, value, created, revision, version, lease))
         else:
             entry = _encode(_Unleased(key, value, created, revision, version))
         self.entries[key] = entry
-        if is_alone:
-            self.revision = revision
-            if self.history is not None:
-                self.history.add(((key, old, entry),), len(old) + CHANGE_BYTES if old else CHANGE_BYTES)
-        elif self.history is not None:
-            self._changed.append((key, old, entry))
+        return key, old, entry
 
     def remove(self, key: bytes) -> bytes | None:
         """Remove a key in the next revision; return its entry, or None if there is none."""
@@ -100,18 +118,31 @@ class KeySpace:
         if old is None:
             return None
         self.keys.remove(key)
-        if self.leases and (lease := decode_kept(old).lease):
-            self.leases[lease].keys.discard(key)
+        kept = decode_kept(old)
+        self.used_bytes -= size_of_entry(key, value_bytes(kept), kept.lease)
+        if kept.lease:
+            self.leases[kept.lease].keys.discard(key)
         if self.history is not None:
-            self._changed.append((key, old, None))
+            self.history.add((key, old, None))
         return old
 
     def finish(self) -> None:
         """End a revision that has changed something."""
         self.revision += 1
         if self.history is not None:
-            self.history.add(tuple(self._changed), size_of(self._changed))
-            self._changed.clear()
+            self.history.finish()
+
+    def grant(self, number: int, seconds: int) -> None:
+        """Add a lease."""
+        self.leases[number] = Lease(seconds, set())
+        self.used_bytes += LEASE_BYTES
+        self.on_lease(number)
+
+    def end_lease(self, number: int) -> None:
+        """Remove a lease that has no keys any more."""
+        del self.leases[number]
+        self.used_bytes -= LEASE_BYTES
+        self.on_lease(number)
 
     def keep_history(self) -> None:
         """Begin to keep history; an empty store gets revision 1, so that its first change has revision 2, as in etcd."""
@@ -126,81 +157,50 @@ class KeySpace:
     @property
     def present_revision(self) -> int:
         """The newest revision, also if it is not finished."""
-        return self.revision + bool(self._changed)
+        return self.revision + bool(self.history is not None and self.history.unfinished)
 
     @property
     def compacted(self) -> int:
         """The first revision that can be read."""
         return self.revision if self.history is None else self.history.compacted
 
-    def at(self, revision: int) -> "View":
-        """Return the entries as of a revision that is still known, or `NOW`."""
-        if revision == NOW or self.history is None:
-            return View(self, _NOTHING_CHANGED)
-        past = self.history.past(revision)
-        if self._changed:  # A transaction reads an old revision after it has changed something.
-            past = past.copy()
-            past.add(self._changed)
-        return View(self, past)
+    def size_of_key(self, key: bytes) -> int:
+        """Return what the entry of a key counts for the quota; 0 if there is none."""
+        entry = self.entries.get(key)
+        if entry is None:
+            return 0
+        kept = decode_kept(entry)
+        return size_of_entry(key, value_bytes(kept), kept.lease)
 
     # -- snapshots ---------------------------------------------------------------------------------------------------------
 
     def restore(self, revision: int, entries: Iterable[KeyValue]) -> None:
         """Replace everything by these entries, without history and leases."""
-        self.revision = revision
-        self.entries = {entry.key: encoded(entry) for entry in entries}
+        self.revision, self.history, self.leases = revision, None, {}
+        self.entries, self.keys, self.used_bytes = {}, SortedKeys(), 0  # Frees the old state before the new one comes.
+        for entry in entries:
+            self.entries[entry.key] = encoded(entry)
+            self.used_bytes += size_of_entry(entry.key, len(entry.value), entry.lease)
         self.keys = SortedKeys(self.entries)
-        self.history, self.leases = None, {}
 
     def attach(self) -> None:
-        """Find the keys of all leases, after a snapshot was restored."""
+        """Count all leases and find their keys, after a snapshot was restored."""
+        self.used_bytes += LEASE_BYTES * len(self.leases)
         if self.leases:
             for key, entry in self.entries.items():
                 if lease := decode_kept(entry).lease:
                     self.leases[lease].keys.add(key)
 
 
-class View:
-    """The entries of a `KeySpace` as of one revision.
-
-    Parameters
-    ----------
-    space
-        Has the present entries.
-    past
-        What has changed since.
-    """
-
-    def __init__(self, space: KeySpace, past: Past) -> None:
-        self._space = space
-        self._past = past
-
-    def entry(self, key: bytes) -> bytes | None:
-        """Return the entry of a key; None if there was none."""
-        past = self._past.entries
-        return past[key] if key in past else self._space.entries.get(key)
-
-    def keys(self, start: bytes, end: bytes, *, descending: bool = False) -> Iterator[bytes]:
-        """Yield the keys of a range, in order. Some of them may not have existed then."""
-        found = _cut(self._space.keys.before(end) if descending else self._space.keys.since(start), start, end)
-        gone = self._past.gone
-        places = within(gone, start, end)
-        if not places:
-            return found
-        return merge(found, map(gone.__getitem__, reversed(places) if descending else places), reverse=descending)
-
-    def count(self, start: bytes, end: bytes) -> int:
-        """Return how many keys a range had."""
-        gone, new = within(self._past.gone, start, end), within(self._past.new, start, end)
-        return self._space.keys.count(start, end) + len(gone) - len(new)
+def size_of_entry(key: bytes, value_length: int, lease: int) -> int:
+    """Return what an entry counts for the quota."""
+    return 2 * len(key) + value_length + (KEY_BYTES + LEASED_BYTES if lease else KEY_BYTES)
 
 
-def _cut(keys: Iterator[bytes], start: bytes, end: bytes) -> Iterator[bytes]:
-    """Yield keys, in either order, until one is not in the range."""
-    for key in keys:
-        if key < start or (end and key >= end):
-            return
-        yield key
+def value_bytes(kept: Kept) -> int:
+    """Return the length of a value, without copying it."""
+    length = len(kept.value)
+    return length - (2 if length <= _SHORT_RAW else 3 if length <= _MEDIUM_RAW else 5)
 
 
 def encoded(entry: KeyValue) -> bytes:

@@ -1,11 +1,16 @@
 """An ordered set of keys, in which adding a key, finding a range and counting one are cheap."""
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterable, Iterator
-from itertools import islice
+from collections.abc import Iterable, Iterator, Sequence
+from heapq import merge
+from itertools import chain, islice
+
+from zraft.machines.work import Work
 
 ROW_KEYS = 1_000
 """Keys in a row of `SortedKeys`; a row is split when it exceeds twice this number."""
+RUN_KEYS = 5_000
+"""So many keys are sorted without a pause."""
 
 
 class SortedKeys:
@@ -39,11 +44,9 @@ class SortedKeys:
             del self._rows[number], self._bounds[number]
 
     def since(self, key: bytes) -> Iterator[bytes]:
-        """Yield all keys from `key` on, in order; `key` itself only if it is in the set."""
+        """Return all keys from `key` on, in order; `key` itself only if it is in the set."""
         number, at = self._place(key)
-        yield from islice(self._rows[number], at, None)
-        for row in islice(self._rows, number + 1, None):
-            yield from row
+        return chain(islice(self._rows[number], at, None), chain.from_iterable(islice(self._rows, number + 1, None)))
 
     def before(self, key: bytes) -> Iterator[bytes]:
         """Yield all keys before `key`, the last one first; with an empty `key`, all keys."""
@@ -64,3 +67,17 @@ class SortedKeys:
         """Return row and position of the first key that is not before `key`."""
         number = bisect_right(self._bounds, key) - 1
         return number, bisect_left(self._rows[number], key)
+
+
+def in_order(keys: Iterable[bytes]) -> Work[Iterator[bytes]]:
+    """Sort any number of keys. Runs of them are sorted here, and merged while the result is read."""
+    remaining, runs = iter(keys), []
+    while run := sorted(islice(remaining, RUN_KEYS)):
+        runs.append(run)
+        yield
+    return merge(*runs)
+
+
+def within(keys: Sequence[bytes], start: bytes, end: bytes) -> range:
+    """Return the positions of sorted keys that are in a range; an empty `end` is the end of all keys."""
+    return range(bisect_left(keys, start), bisect_left(keys, end) if end else len(keys))

@@ -10,7 +10,7 @@ references.
 
 **Limits.** The limits for keys and values are part of the replicated state. A node may replay the log under a different
 configuration than before, and must reach the same result. So the configured limits take effect through a command that
-the leader proposes.
+the leader proposes. So does the quota (`zraft.machines.quota`).
 """
 
 from collections.abc import Iterable, Iterator
@@ -19,7 +19,8 @@ from random import Random
 
 import msgspec
 
-from zraft.errors import InvalidRequest
+from zraft.errors import InvalidRequest, LeaseExists, TooLarge
+from zraft.machines.featurelevel import QUOTA
 from zraft.machines.kv import commands, ranges, transactions
 from zraft.machines.kv.commands import (
     Command,
@@ -35,13 +36,16 @@ from zraft.machines.kv.commands import (
     Range,
     SetHistoryLimit,
     SetLimits,
+    SetQuota,
     Sweep,
     Transaction,
 )
 from zraft.machines.kv.history import HistoryPart
-from zraft.machines.kv.keyspace import KeySpace
-from zraft.machines.kv.sortedkeys import SortedKeys
+from zraft.machines.kv.keyspace import KEY_BYTES, LEASE_BYTES, KeySpace, size_of_entry
+from zraft.machines.kv.sortedkeys import SortedKeys, in_order
 from zraft.machines.machine import Applied, Errand, Lease
+from zraft.machines.quota import Quota
+from zraft.machines.work import Work, finish, sliced
 from zraft.raft.types import Ballot, Membership
 
 __all__ = ["KeyValueStore", "SortedKeys", "count_keys"]
@@ -73,6 +77,14 @@ class _LongHead(msgspec.Struct, frozen=True, array_like=True):
     history_bytes_max: int = 0
 
 
+class _QuotaHead(_LongHead, frozen=True):
+    """The same from feature level 3 on."""
+
+    store_bytes_max: int = 0
+    inherited_bytes: int = 0
+    """See `Quota`."""
+
+
 class _LeasePart(msgspec.Struct, frozen=True):
     """Some leases, for a snapshot: number and time to live."""
 
@@ -95,7 +107,8 @@ class _Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 _encode = commands.encode
 _decode_command = commands.decode_command
-_decode_head = msgspec.msgpack.Decoder(_LongHead).decode
+_decode_head = msgspec.msgpack.Decoder(_QuotaHead).decode
+_decode_put = msgspec.msgpack.Decoder(Put).decode
 _decode_entries = msgspec.msgpack.Decoder(list[KeyValue]).decode
 _decode_rest = msgspec.msgpack.Decoder(_Rest).decode
 _NOTHING = _encode(None)
@@ -107,7 +120,7 @@ class KeyValueStore:
 
     Parameters
     ----------
-    key_bytes_max, value_bytes_max, history_bytes_max
+    key_bytes_max, value_bytes_max, history_bytes_max, store_bytes_max
         The configured limits. The node only proposes them while it leads. The limits in force come from the log.
     """
 
@@ -117,9 +130,11 @@ class KeyValueStore:
         key_bytes_max: int = commands.KEY_BYTES_MAX,
         value_bytes_max: int = commands.VALUE_BYTES_MAX,
         history_bytes_max: int = commands.HISTORY_BYTES_MAX,
+        store_bytes_max: int = commands.STORE_BYTES_MAX,
     ) -> None:
         self._configured = SetLimits(key_bytes_max, value_bytes_max)
         self._history_configured = SetHistoryLimit(history_bytes_max)
+        self._quota_configured = SetQuota(store_bytes_max)
         self.limits = _DEFAULT_LIMITS
         """The limits in force, from the newest `SetLimits` command."""
         self._compacted = 0
@@ -128,6 +143,12 @@ class KeyValueStore:
         """Term of the last command or election."""
         self.space = KeySpace()
         """The entries."""
+        self.quota = Quota()
+        self.quota.include(lambda: self.space.used_bytes)
+        self._has_quota = False
+        """Whether feature level 3 has begun."""
+        self.effort = 0
+        """Rises by the keys and operations that commands look at or remove; by as much on all nodes. Not part of the state."""
 
     @property
     def revision(self) -> int:
@@ -141,6 +162,8 @@ class KeyValueStore:
 
     def errand(self, random: Random) -> Errand | None:
         """Return the command that sets the configured limits, if others are in force, or one that frees memory."""
+        if self._has_quota and self.quota.bytes_max != self._quota_configured.bytes_max:
+            return Errand(0, _encode(self._quota_configured))
         if self.limits != self._configured:
             return Errand(0, _encode(self._configured))
         history = self.space.history
@@ -149,15 +172,21 @@ class KeyValueStore:
         return Errand(0, _encode(Sweep())) if history is not None and history.must_sweep else None
 
     def raise_level(self, level: int, at: Applied) -> None:
-        """Begin to keep history."""
+        """Begin to keep history, and from level 3 on to have a quota."""
         self._term = at.term
         if self.space.history is None:
             self.space.keep_history()
+        if level >= QUOTA and not self._has_quota:
+            self._has_quota, self.quota.inherited_bytes = True, self.quota.used_bytes
 
     # -- commands ------------------------------------------------------------------------------------------------------
 
     def apply(self, command: bytes, at: Applied) -> bytes:
-        """Carry out a `commands.Command`."""
+        """Carry out a `commands.Command` without a pause."""
+        return finish(self.applying(command, at))
+
+    def applying(self, command: bytes, at: Applied) -> Work[bytes]:
+        """Carry out a `commands.Command`. Until that is done, the store must not be used otherwise."""
         try:
             decoded = _decode_command(command)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
@@ -168,42 +197,69 @@ class KeyValueStore:
             return self._delete(decoded.key)
         if type(decoded) is CompareAndSet:
             return self._compare_and_set(decoded)
-        if type(decoded) is SetLimits:
-            _check_is_own(at)
-            self.limits = decoded
-            return _NOTHING
-        if self.space.history is None:
-            raise InvalidRequest(commands.UNKNOWN_COMMAND)  # As in version 0.1.0: other nodes may still be of that.
-        return self._apply_newer(decoded, at)
+        is_known = self._has_quota if type(decoded) is SetQuota else self.space.history is not None
+        if not is_known and type(decoded) is not SetLimits:
+            raise InvalidRequest(commands.UNKNOWN_COMMAND)  # As in older versions: other nodes may still be of these.
+        if isinstance(decoded, SetLimits | SetHistoryLimit | SetQuota | Sweep):
+            return self._apply_own(decoded, at)
+        return (yield from self._apply_newer(decoded, at))
 
-    def _apply_newer(self, command: Command, at: Applied) -> bytes:
-        """Carry out a command that needs feature level 1."""
-        space, history = self.space, self.space.history
-        assert history is not None, "called below feature level 1"
-        if isinstance(command, Transaction):
-            return transactions.run(space, command, self.limits, at)
-        if isinstance(command, SetHistoryLimit | Sweep):
-            _check_is_own(at)
+    def apply_puts(self, batch: list[bytes]) -> Iterable[bytes] | None:
+        """Carry out commands in one pass if all are puts that certainly succeed; otherwise do nothing, and return None."""
+        try:
+            puts = list(map(_decode_put, batch))
+        except (msgspec.MsgspecError, ValueError, RecursionError):
+            return None
+        keys, values = [len(put.key) for put in puts], [len(put.value) for put in puts]
+        if not min(keys) or max(keys) > self.limits.key_bytes_max or max(values) > self.limits.value_bytes_max:
+            return None
+        # While the quota is waived, each put has to ask it: the waiver may end between two of them.
+        if self.quota.inherited_bytes or not self.quota.has_room(2 * sum(keys) + sum(values) + KEY_BYTES * len(puts)):
+            return None
+        first = self.space.revision + 1
+        self.space.put_each(puts)
+        return map(_encode, range(first, self.space.revision + 1))
+
+    def _apply_own(self, command: SetLimits | SetHistoryLimit | SetQuota | Sweep, at: Applied) -> bytes:
+        """Carry out a command that only the leader may propose."""
+        if at.session:
+            raise InvalidRequest("limits are the leader's to propose; set them in its configuration (limits)")
+        history = self.space.history
+        if isinstance(command, SetLimits):
+            self.limits = command
+        elif isinstance(command, SetQuota):
+            self.quota.limit_to(command.bytes_max)
+        else:
+            assert history is not None, "called below feature level 1"
             if isinstance(command, SetHistoryLimit):
                 history.bytes_max = command.bytes_max
             history.sweep()
-            return _NOTHING
+        return _NOTHING
+
+    def _apply_newer(self, command: Command, at: Applied) -> Work[bytes]:
+        """Carry out a command of a client that needs feature level 1."""
+        if isinstance(command, Transaction):
+            run = transactions.Run(self.space, self.limits, self.quota, at)
+            try:
+                return (yield from run.carry_out(command))
+            finally:
+                self.effort += run.effort
         seconds = 0
         if isinstance(command, Grant):
             seconds = self._grant(command)
         elif isinstance(command, commands.Revoke):
-            self._revoke(command.lease)
+            yield from self._revoke(command.lease)
         else:
             assert isinstance(command, commands.Compact), "a command that the decoder knows and the store does not"
             self._compact(command.revision)
-        return _encode(commands.Done(space.revision, at.term, seconds))
+        return _encode(commands.Done(self.space.revision, at.term, seconds))
 
     def _put(self, key: bytes, value: bytes) -> bytes:
-        limits = self.limits
-        if not 0 < len(key) <= limits.key_bytes_max or len(value) > limits.value_bytes_max:
-            raise InvalidRequest(commands.why_invalid(key, value, limits.key_bytes_max, limits.value_bytes_max))
         space = self.space
-        space.put(key, value, 0, True)
+        commands.check_entry(key, value, self.limits.key_bytes_max, self.limits.value_bytes_max)
+        self.quota.check(size_of_entry(key, len(value), 0) - space.size_of_key(key))
+        space.put(key, value)
+        space.finish()
         return _encode(space.revision)
 
     def _delete(self, key: bytes) -> bytes:
@@ -216,10 +272,8 @@ class KeyValueStore:
         key, value = command.key, command.value
         if value is None and command.expected is None:
             raise InvalidRequest(commands.EMPTY_CONDITION)
-        limits = self.limits
-        why = None if value is None else commands.why_invalid(key, value, limits.key_bytes_max, limits.value_bytes_max)
-        if why is not None:
-            raise InvalidRequest(why)
+        if value is not None:
+            commands.check_entry(key, value, self.limits.key_bytes_max, self.limits.value_bytes_max)
         if not _is_as_expected(self.space.entries.get(key), command.expected):
             return _encode(None)
         if value is not None:
@@ -229,38 +283,43 @@ class KeyValueStore:
 
     def _grant(self, command: Grant) -> int:
         if command.lease in self.space.leases:
-            raise InvalidRequest(f"there is a lease {command.lease:x} already; choose another number")
+            raise LeaseExists(f"there is a lease {command.lease:x} already; choose another number")
         if command.seconds > commands.LEASE_S_MAX:
-            raise InvalidRequest(f"a lease lasts up to {commands.LEASE_S_MAX:,} s, not {command.seconds:,}")
+            raise TooLarge(f"a lease lasts up to {commands.LEASE_S_MAX:,} s, not {command.seconds:,}")
+        self.quota.check(LEASE_BYTES)
         seconds = max(command.seconds, commands.LEASE_S_MIN)
-        self.space.leases[command.lease] = Lease(seconds, set())
+        self.space.grant(command.lease, seconds)
         return seconds
 
-    def _revoke(self, number: int) -> None:
-        lease = self.space.leases.get(number)
+    def _revoke(self, number: int) -> Work[None]:
+        space = self.space
+        lease = space.leases.get(number)
         if lease is None:
-            raise InvalidRequest(transactions.no_lease(number))
-        for key in sorted(lease.keys):
-            self.space.remove(key)
-        del self.space.leases[number]
-        if self.space.present_revision > self.space.revision:
-            self.space.finish()
+            raise transactions.no_lease(number)
+        self.effort += len(lease.keys)
+        for part in sliced((yield from in_order(lease.keys))):
+            for key in part:
+                space.remove(key)
+            yield
+        space.end_lease(number)
+        if space.present_revision > space.revision:
+            space.finish()
 
     def _compact(self, revision: int) -> None:
         history = self.space.history
         assert history is not None, "called below feature level 1"
-        if revision > self.space.revision:
-            raise InvalidRequest(f"revision {revision} is in the future; the store is at {self.space.revision}")
-        if revision <= history.compacted:
-            raise InvalidRequest(
-                f"revision {revision} has been compacted; the oldest that is known is {history.compacted}"
-            )
+        is_new = self._has_quota and history.compacted == 1  # As in etcd, its first revision can be compacted.
+        ranges.check_revision(self.space, revision, history.compacted + (not is_new))
         history.compact(revision)
 
     # -- queries -------------------------------------------------------------------------------------------------------
 
     def query(self, query: bytes) -> bytes:
-        """Answer a `commands.Query`."""
+        """Answer a `commands.Query` without a pause."""
+        return finish(self.answering(query))
+
+    def answering(self, query: bytes) -> Work[bytes]:
+        """Answer a `commands.Query`. Until that is done, the store must not be changed."""
         try:
             decoded = commands.decode_query(query)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
@@ -268,36 +327,41 @@ class KeyValueStore:
         if type(decoded) is Get:
             return self.space.entries.get(decoded.key) or _NOTHING
         if type(decoded) is List:
-            return _encode(self._page(decoded))
+            return _encode((yield from self._page(decoded)))
         if self.space.history is None:
             raise InvalidRequest(commands.UNKNOWN_QUERY)
         if type(decoded) is Range:
-            ranges.check(self.space, decoded)
-            return _encode(ranges.read(self.space, decoded, self._term))
+            yield from ranges.check(self.space, decoded, commands.EXAMINED_MAX)
+            return _encode((yield from ranges.read(self.space, decoded, self._term)))
         assert type(decoded) is ListLeases, "a query that the decoder knows and the store does not"
-        return _encode(self._leases(decoded.lease))
+        return _encode((yield from self._leases(decoded.lease)))
 
-    def _page(self, query: List) -> _Page:
+    def _page(self, query: List) -> Work[_Page]:
         prefix, after, limit = query.prefix, query.after, query.limit
         entries: list[msgspec.Raw] = []
         size = 0
-        for key in self.space.keys.since(max(prefix, after + b"\0") if after else prefix):
-            if not key.startswith(prefix):
-                break
-            if size >= commands.PAGE_BYTES_MAX or (limit and len(entries) == limit):
-                return _Page(entries, self.space.revision, True)
-            entry = self.space.entries[key]
-            entries.append(msgspec.Raw(entry))
-            size += len(entry)
+        for part in sliced(self.space.keys.since(max(prefix, after + b"\0") if after else prefix)):
+            for key in part:
+                is_full = size >= commands.PAGE_BYTES_MAX or (limit and len(entries) == limit)
+                if is_full or not key.startswith(prefix):
+                    return _Page(entries, self.space.revision, key.startswith(prefix))
+                entry = self.space.entries[key]
+                entries.append(msgspec.Raw(entry))
+                size += len(entry)
+            yield
         return _Page(entries, self.space.revision, False)
 
-    def _leases(self, number: int) -> commands.Leases:
+    def _leases(self, number: int) -> Work[commands.Leases]:
         leases = self.space.leases
         if not number:
             return commands.Leases([*leases], 0, [], self.revision, self._term)
         if number not in leases:
             return commands.Leases([], 0, [], self.revision, self._term)
-        return commands.Leases([number], leases[number].seconds, sorted(leases[number].keys), self.revision, self._term)
+        keys: list[bytes] = []
+        for part in sliced((yield from in_order(leases[number].keys))):
+            keys += part
+            yield
+        return commands.Leases([number], leases[number].seconds, keys, self.revision, self._term)
 
     # -- the rest of the replicated state --------------------------------------------------------------------------------
 
@@ -329,9 +393,10 @@ class KeyValueStore:
         entries = list(space.entries.values())
         if history is None:
             return _chunks(_Head(space.revision, self.limits, self._compacted), entries, ())
-        head = _LongHead(
-            *(space.revision, self.limits, history.compacted, 1, self._term, history.first, history.bytes_max)
-        )
+        level = QUOTA if self._has_quota else 1
+        fields = (space.revision, self.limits, history.compacted, level, self._term, history.first, history.bytes_max)
+        quota = self.quota.bytes_max, self.quota.inherited_bytes
+        head = _QuotaHead(*fields, *quota) if self._has_quota else _LongHead(*fields)
         leases = iter([(number, lease.seconds) for number, lease in space.leases.items()])
         parts = iter(lambda: list(islice(leases, _LEASES_PER_PART)), [])
         return _chunks(head, entries, chain(map(_LeasePart, parts), history.parts()))
@@ -340,7 +405,7 @@ class KeyValueStore:
         """Replace the state by that of a snapshot."""
         remaining = iter(chunks)
         first = next(remaining, None)
-        head = _LongHead() if first is None else _decode_head(first)
+        head = _QuotaHead() if first is None else _decode_head(first)
         rest: list[_Rest] = []
 
         def entries() -> Iterator[KeyValue]:
@@ -351,6 +416,8 @@ class KeyValueStore:
                 yield from _decode_entries(chunk)
 
         self.limits, self._compacted, self._term = head.limits, head.compacted, head.term
+        self._has_quota = head.level >= QUOTA
+        self.quota.bytes_max, self.quota.inherited_bytes = head.store_bytes_max, head.inherited_bytes
         self.space.restore(head.revision, entries())
         if head.level:
             self._restore_newer(head, chain(rest, map(_decode_rest, remaining)))
@@ -359,9 +426,8 @@ class KeyValueStore:
         space = self.space
         space.keep_history()
         assert space.history is not None, "just created"
-        space.history.compacted, space.history.first = head.compacted, head.first
-        space.history.bytes_max = head.history_bytes_max
-        space.history.restore(self._without_leases(parts), {key: key for key in space.entries})
+        space.history.compacted, space.history.bytes_max = head.compacted, head.history_bytes_max
+        space.history.restore(head.first, self._without_leases(parts), {key: key for key in space.entries})
         space.attach()
 
     def _without_leases(self, parts: Iterable[_Rest]) -> Iterator[HistoryPart]:
@@ -369,11 +435,6 @@ class KeyValueStore:
         for part in parts:
             self.space.leases.update((number, Lease(seconds, set())) for number, seconds in part.leases)
             yield part
-
-
-def _check_is_own(at: Applied) -> None:
-    if at.session:
-        raise InvalidRequest("limits are the leader's to propose; set them in its configuration (limits)")
 
 
 def _is_as_expected(kept: bytes | None, expected: bytes | int | None) -> bool:

@@ -16,12 +16,13 @@ format with them.
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
 
-from zraft.errors import InvalidRequest
-from zraft.machines import featurelevel
+from zraft.errors import InvalidRequest, StoreFull
+from zraft.machines import failures, featurelevel
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied, Observer, StateMachine
@@ -299,7 +300,11 @@ class Replay:
             self.store.raise_level(self._level, at)
             return []
         machine = self.machines[batch.machine]
-        return [answer_to(batch.machine, lambda: machine.apply(command, at)) for command in batch.commands]  # noqa: B023
+        with_code = self._level >= featurelevel.CODES
+        return [
+            answer_to(batch.machine, partial(machine.apply, command, at), with_code=with_code)
+            for command in batch.commands
+        ]
 
     def query(self, machine: str, query: bytes) -> bytes:
         """Return the answer to a query in the current state."""
@@ -307,12 +312,12 @@ class Replay:
         return answer_to(machine, lambda: target.query(query))
 
 
-def answer_to(name: str, call: Callable[[], bytes]) -> bytes:
+def answer_to(name: str, call: Callable[[], bytes], *, with_code: bool = True) -> bytes:
     """Return what a client is told after a call of the machine `name`: its result, or why it failed."""
     try:
         return bytes([Answer.DONE]) + call()
-    except InvalidRequest as error:
-        return bytes([Answer.INVALID]) + str(error).encode(errors="backslashreplace")
+    except (InvalidRequest, StoreFull) as error:
+        return failures.refusal_answer(error, with_code=with_code)
     except (KeyboardInterrupt, MemoryError):
         raise
     except BaseException as error:  # noqa: BLE001 - any exception of a machine becomes the answer

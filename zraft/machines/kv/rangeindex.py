@@ -1,0 +1,83 @@
+"""Sets of key ranges, and an index that finds the ranges which a key may be in. Nodes and clients use them for watches.
+
+A range is its first key and its end, which does not belong to it. An empty end is the end of all keys.
+"""
+
+from bisect import bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from operator import itemgetter
+from os.path import commonprefix
+from typing import Generic, TypeVar
+
+Owner = TypeVar("Owner", bound=Hashable)
+STEM_BYTES_MAX = 128
+"""Longer stems are cut, so that there are few lengths."""
+_START = itemgetter(0)
+
+
+def merged(ranges: Iterable[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+    """Return the same keys as ranges in order that do not overlap."""
+    found: list[tuple[bytes, bytes]] = []
+    for start, end in sorted(ranges):
+        if found and (not found[-1][1] or start <= found[-1][1]):
+            before, last = found[-1]
+            found[-1] = before, b"" if not last or not end else max(last, end)
+        else:
+            found.append((start, end))
+    return found
+
+
+def is_in(ranges: Sequence[tuple[bytes, bytes]], key: bytes) -> bool:
+    """Return whether a key is in one of some ranges, which are in order and do not overlap."""
+    at = bisect_right(ranges, key, key=_START) - 1
+    return at >= 0 and (key < ranges[at][1] or not ranges[at][1])
+
+
+def stem_of(start: bytes, end: bytes) -> bytes:
+    """Return a beginning that all keys of a range have: the key itself, or the prefix, if the range stands for one."""
+    at = len(end) - 1
+    if end and end.startswith(start):
+        stem = start
+    elif 0 <= at < len(start) and start[:at] == end[:at] and start[at] + 1 == end[at]:
+        stem = start[: at + 1]
+    else:
+        stem = commonprefix([start[:STEM_BYTES_MAX], end[:STEM_BYTES_MAX]]) or b""
+    return stem[:STEM_BYTES_MAX]
+
+
+class RangeIndex(Generic[Owner]):
+    """Owners of ranges, by the `stem_of` each range. A lookup costs by the number of lengths of stems, not by their number."""
+
+    def __init__(self) -> None:
+        self._owners: dict[bytes, dict[Owner, None]] = {}
+        self._lengths: Counter[int] = Counter()
+
+    def add(self, stem: bytes, owner: Owner) -> None:
+        """Note that an owner has a range with this stem."""
+        if stem not in self._owners:
+            self._owners[stem] = {}
+            self._lengths[len(stem)] += 1
+        self._owners[stem][owner] = None
+
+    def remove(self, stem: bytes, owner: Owner) -> None:
+        """Undo `add`."""
+        del self._owners[stem][owner]
+        if not self._owners[stem]:
+            del self._owners[stem]
+            self._lengths[len(stem)] -= 1
+            if not self._lengths[len(stem)]:
+                del self._lengths[len(stem)]
+
+    def groups(self, keys: Sequence[bytes]) -> Iterator[tuple[list[int], Iterable[Owner]]]:
+        """Yield the positions of the keys that begin with a stem, and the owners of that stem. No other range has these keys."""
+        for length in self._lengths:
+            stems = list(map(itemgetter(slice(length)), keys))
+            if self._owners.keys().isdisjoint(stems):
+                continue
+            places: defaultdict[bytes, list[int]] = defaultdict(list)
+            for at, stem in enumerate(stems):
+                if len(stem) == length and stem in self._owners:
+                    places[stem].append(at)
+            for stem, found in places.items():
+                yield found, self._owners[stem]

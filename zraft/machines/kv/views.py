@@ -1,0 +1,154 @@
+"""The entries of the store as they are, as they were at an old revision, or as a transaction would leave them."""
+
+from bisect import insort
+from collections.abc import Iterable, Iterator
+from heapq import merge
+from itertools import chain, groupby, islice, takewhile
+
+from zraft.machines.kv.history import History
+from zraft.machines.kv.keyspace import KeySpace, decode_kept
+from zraft.machines.kv.rangeindex import is_in, merged
+from zraft.machines.kv.sortedkeys import within
+from zraft.machines.work import SLICE_ITEMS, Work, sliced
+
+Slice = list[tuple[bytes, bytes | None]]
+"""Keys with their entries; None for a key that the store has now and the view has not."""
+
+
+class View:
+    """The present entries, with the changes of an unfinished revision. In all ranges, an empty `end` is the end of all keys."""
+
+    def __init__(self, space: KeySpace) -> None:
+        self._space = space
+
+    def entry(self, key: bytes) -> bytes | None:
+        """Return the entry of a key; None if there is none."""
+        return self._space.entries.get(key)
+
+    def slices(self, start: bytes, end: bytes, *, descending: bool = False) -> Iterator[Slice]:
+        """Yield the keys of a range that this view or the store has, in order, and a few at a time."""
+        entry_of, present = self.entry, self._space.entries
+        for keys in [[start]] if end == start + b"\0" else sliced(self._keys(start, end, descending)):
+            yield [(key, entry) for key in keys if (entry := entry_of(key)) is not None or key in present]
+
+    def count(self, start: bytes, end: bytes) -> Work[int]:
+        """Return how many keys a range has."""
+        yield
+        return self._space.keys.count(start, end)
+
+    def bytes_of(self, start: bytes, end: bytes) -> Work[int]:
+        """Return the length of all entries of a range."""
+        size = 0
+        for part in self.slices(start, end):
+            size += sum(len(entry) for _, entry in part if entry is not None)
+            yield
+        return size
+
+    def first_keys(self, start: bytes, end: bytes) -> list[bytes]:
+        """Return the first keys that the store has in a range; enough for one slice of work."""
+        return list(islice(self._present_keys(start, end, False), SLICE_ITEMS))
+
+    def _keys(self, start: bytes, end: bytes, descending: bool) -> Iterator[bytes]:
+        """Return each key once that the range may have."""
+        return self._present_keys(start, end, descending)
+
+    def _present_keys(self, start: bytes, end: bytes, descending: bool) -> Iterator[bytes]:
+        keys = self._space.keys
+        if descending:
+            return takewhile(start.__le__, keys.before(end))
+        return takewhile(end.__gt__, keys.since(start)) if end else keys.since(start)
+
+    def _with_present_keys(
+        self, others: Iterable[list[bytes]], start: bytes, end: bytes, descending: bool
+    ) -> Iterator[bytes]:
+        """Return each key of a range once that the store has, or that is in one of some sorted lists."""
+        present = self._present_keys(start, end, descending)
+        found = ((keys, within(keys, start, end)) for keys in others)
+        more = [map(keys.__getitem__, places[::-1] if descending else places) for keys, places in found if places]
+        return (key for key, _ in groupby(merge(present, *more, reverse=descending))) if more else present
+
+
+class OldView(View):
+    """The entries as of a revision that `history` still knows. A read costs by the keys of its range, not by its age."""
+
+    def __init__(self, space: KeySpace, history: History, revision: int) -> None:
+        super().__init__(space)
+        self._history, self._revision = history, revision
+        self._replaced = history.replaced_after(revision)
+
+    def entry(self, key: bytes) -> bytes | None:
+        """Return the entry that a key had; None if it had none."""
+        present = self._space.entries.get(key)
+        if present is not None and decode_kept(present).mod_revision <= self._revision:
+            return present
+        for replaced in self._replaced:
+            if key in replaced:
+                return replaced[key]
+        return present
+
+    def count(self, start: bytes, end: bytes) -> Work[int]:
+        """Return how many keys a range had. This looks at its keys or at the later changes, whichever are fewer."""
+        count = self._space.keys.count(start, end)
+        if count < self._history.count_after(self._revision):
+            count = 0
+            for part in self.slices(start, end):
+                count += sum(entry is not None for _, entry in part)
+                yield
+            return count
+        later = chain.from_iterable(changes for _, changes in self._history.changes(self._revision + 1))
+        for changes in sliced(chain(later, self._history.unfinished)):
+            inside = (change for change in changes if start <= change[0] and (change[0] < end or not end))
+            count += sum((after is None) - (before is None) for _, before, after in inside)
+            yield
+        return count
+
+    def _keys(self, start: bytes, end: bytes, descending: bool) -> Iterator[bytes]:
+        return self._with_present_keys(self._history.removed_after(self._revision), start, end, descending)
+
+
+class Draft(View):
+    """The entries as some operations would leave them. No key may be both written and removed."""
+
+    def __init__(self, space: KeySpace) -> None:
+        super().__init__(space)
+        self._written: dict[bytes, bytes] = {}
+        self._new: list[bytes] = []
+        """The written keys that the store does not have, in order."""
+        self.removed: list[tuple[bytes, bytes]] = []
+        """Ranges, in order and without an overlap."""
+
+    def write(self, key: bytes, entry: bytes) -> None:
+        """Set a key that is not written yet."""
+        self._written[key] = entry
+        if key not in self._space.entries:
+            insort(self._new, key)
+
+    def remove(self, start: bytes, end: bytes) -> None:
+        """Remove a range."""
+        if start < end or not end:
+            self.removed = merged([*self.removed, (start, end)])
+
+    def entry(self, key: bytes) -> bytes | None:
+        """Return the entry that a key would have; None for none."""
+        if self.removed and is_in(self.removed, key):
+            return None
+        return self._written.get(key) or self._space.entries.get(key)
+
+    def count(self, start: bytes, end: bytes) -> Work[int]:
+        """Return how many keys a range would have."""
+        keys = self._space.keys
+        count = keys.count(start, end) + len(within(self._new, start, end))
+        for first, after in self.removed:
+            count -= keys.count(max(start, first), min(end, after) if end and after else end or after)
+        yield
+        return count
+
+    def _keys(self, start: bytes, end: bytes, descending: bool) -> Iterator[bytes]:
+        return self._with_present_keys([self._new], start, end, descending)
+
+
+def view_at(space: KeySpace, revision: int) -> View:
+    """Return the entries as of a revision that is still known; the present ones for 0."""
+    if not revision or space.history is None or revision == space.present_revision:
+        return View(space)
+    return OldView(space, space.history, revision)

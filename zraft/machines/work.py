@@ -1,0 +1,33 @@
+"""Work that can pause, so that a node sends its heartbeats in time however long a request takes.
+
+Such work is a generator. It yields nothing, wherever it may be paused, and returns its result. Whoever drives it decides when to
+go on (`zraft.replica.budget`). The work itself never learns of a pause, so no result depends on a clock.
+"""
+
+from collections.abc import Generator, Iterable, Iterator
+from itertools import islice
+from typing import TypeVar
+
+Item = TypeVar("Item")
+Work = Generator[None, None, Item]
+SLICE_ITEMS = 256
+"""So many keys, changes or commands are handled between two places for a pause: about a millisecond."""
+_FIRST_SLICE_ITEMS = 4
+
+
+def finish(work: Work[Item]) -> Item:
+    """Do work without a pause, and return its result."""
+    try:
+        while True:
+            next(work)
+    except StopIteration as end:
+        result: Item = end.value
+        return result
+
+
+def sliced(items: Iterable[Item]) -> Iterator[list[Item]]:
+    """Yield the items in short lists. The first lists are shorter still, since many readers stop early."""
+    remaining, length = iter(items), _FIRST_SLICE_ITEMS
+    while part := list(islice(remaining, length)):
+        yield part
+        length = min(4 * length, SLICE_ITEMS)

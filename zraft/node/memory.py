@@ -1,0 +1,49 @@
+"""Warnings about memory in a node's log: a quota that does not fit the memory of the node, and a store that nears its quota."""
+
+from math import inf
+
+from loguru import logger
+
+from zraft.config import Config
+from zraft.machines.quota import Quota
+from zraft.system.resources import memory_limit
+
+BASE_BYTES = 128 << 20
+"""What a node needs with an empty store: Python, the stacks of its threads, and messages under way."""
+COPIES = 5
+"""How often data may be in memory: in the state, in up to three periods of the log, and once more while a snapshot is written."""
+PERIODS = 4
+"""How many shortest periods of the log are in memory even with an empty store."""
+REPEAT_MS = 600_000.0
+"""How often the log repeats that the store is nearly full."""
+_MIB = 1 << 20
+
+
+def needed_bytes(config: Config) -> int:
+    """Return how much memory a node needs when its store is full; the manual has the same rule."""
+    data = config.limits.store_bytes_max + config.limits.history_bytes_max
+    return BASE_BYTES + COPIES * data + PERIODS * config.storage.snapshot_bytes
+
+
+def check(config: Config) -> None:
+    """Log a warning if a full store would need more memory than this process may have."""
+    limit, needed = memory_limit(), needed_bytes(config)
+    if limit is not None and limit.bytes < needed:
+        logger.warning(
+            "the quota does not fit the memory: a full store needs {:,} MiB, and {} is {:,} MiB; lower limits.store_bytes_max"
+            " or limits.history_bytes_max, or give the node more (zraft help limits)",
+            *(-(-needed // _MIB), limit.source, limit.bytes // _MIB),
+        )
+
+
+class QuotaLog:
+    """Logs that the store is nearly full, from time to time."""
+
+    def __init__(self) -> None:
+        self._logged_at = -inf
+
+    def look(self, quota: Quota, now: float) -> None:
+        """Log the warning of the quota, unless that was done a short while ago."""
+        if now >= self._logged_at + REPEAT_MS and (warning := quota.warning()):
+            self._logged_at = now
+            logger.warning("{}", warning)
