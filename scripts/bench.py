@@ -6,7 +6,8 @@
     scripts/bench.py --config config/cluster.yaml get:1:3000
 
 A load is OPERATION:IN_FLIGHT or OPERATION:IN_FLIGHT:TOTAL; the operation is put, get (linearizable) or mixed. Figures are
-medians of all rounds. CPU is the processor time of all nodes and the client for one request.
+medians of all rounds, but CPU is their mean. It is the processor time for one request: of the client, the nodes, and the processes that write
+their snapshots. Short rounds see few snapshots, and so flatter zraft.
 
 `--against etcd` needs etcd, etcdctl, and Go with etcd's client library, to build the program that loads it. On Debian:
 apt install etcd-server etcd-client golang-go golang-etcd-server-dev
@@ -16,6 +17,7 @@ import argparse
 import json
 import os
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -25,12 +27,13 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from processortime import processor_s
+
 from zraft import Client
 from zraft.client import load
 from zraft.client.load import Load, Speed
 
 BAR_LENGTH = 40
-TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 LOADER = Path(__file__).with_name("etcd_load.go")
 ETCD_STARTS_S = 20
 
@@ -51,7 +54,7 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--val", type=int, default=256, help="bytes in a value")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=1.0, help="how long each load lasts in a round")
+    parser.add_argument("--seconds", type=float, default=5.0, help="how long each load lasts in a round")
     parser.add_argument("--against", choices=["etcd"])
     parser.add_argument("loads", nargs="*", default=load.DEFAULTS, metavar="LOAD")
     args = parser.parse_args()
@@ -70,18 +73,15 @@ def main() -> None:
 
 def measured(system: System, each: Load, seconds: float, value: bytes) -> tuple[Speed, float]:
     """Return the speed, and the processor time of a request in milliseconds."""
-    before, began = processor_s(system.pids), time.perf_counter()
+    before, began = used_s(system.pids), time.perf_counter()
     speed = system.measure(each, seconds, value)
     requests = speed.per_second * (time.perf_counter() - began)
-    return speed, (processor_s(system.pids) - before) / requests * 1e3
+    return speed, (used_s(system.pids) - before) / requests * 1e3
 
 
-def processor_s(pids: list[int]) -> float:
-    """Return the processor time that these processes, this one and its ended children have used."""
-    fields = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids)
-    return sum(int(user) + int(system) for *_, user, system in (each[:13] for each in fields)) / TICKS_PER_S + sum(
-        os.times()[:4]
-    )
+def used_s(pids: list[int]) -> float:
+    """Return the processor time of these processes with their descendants, and of this one with its ended children."""
+    return processor_s(pids) + sum(os.times()[:4])
 
 
 def report(
@@ -94,7 +94,7 @@ def report(
         highest = max(speed.per_second for speed in speeds.values())
         yield str(each)
         for name, speed in speeds.items():
-            cpu = sorted(cost for _, cost in results[name])[len(results[name]) // 2]
+            cpu = statistics.mean(cost for _, cost in results[name])
             bar = "#" * max(1, round(speed.per_second / highest * BAR_LENGTH))
             yield (
                 f"  {name:6}{speed.per_second:>9,.0f}/s  median {speed.median_ms:7.2f} ms  99 % {speed.slow_ms:7.2f} ms"

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from zraft.client.asynchronous import AsyncClient
     from zraft.client.client import Client
     from zraft.client.distdict import DistDict
-    from zraft.errors import InvalidRequest, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
+    from zraft.errors import InvalidRequest, OutcomeUnknown, SessionExpired, StoreFull, Unavailable, ZraftError
     from zraft.machines.machine import Applied, StateMachine
 
 __version__ = "0.6.0"
@@ -41,6 +41,7 @@ __all__ = [
     "OutcomeUnknown",
     "SessionExpired",
     "StateMachine",
+    "StoreFull",
     "Unavailable",
     "ZraftError",
     "__version__",
@@ -51,7 +52,7 @@ _HOMES = {
     "Client": "zraft.client.client",
     "DistDict": "zraft.client.distdict",
     **dict.fromkeys(
-        ("InvalidRequest", "OutcomeUnknown", "SessionExpired", "Unavailable", "ZraftError"), "zraft.errors"
+        ("InvalidRequest", "OutcomeUnknown", "SessionExpired", "StoreFull", "Unavailable", "ZraftError"), "zraft.errors"
     ),
     **dict.fromkeys(("Applied", "StateMachine"), "zraft.machines.machine"),
 }

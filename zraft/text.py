@@ -69,6 +69,14 @@ def spoken(seconds: float) -> str:
     return f"{int(seconds)} s"
 
 
+def size_text(size: int) -> str:
+    """Return a number of bytes with a unit, and about three digits: 512 B, 1.5 MiB, 1 GiB."""
+    units = ("B", "KiB", "MiB", "GiB", "TiB")
+    power = min(max(0, size.bit_length() - 1) // 10, len(units) - 1)
+    number = size / (1 << 10 * power)
+    return f"{number:.1f}".removesuffix(".0") + f" {units[power]}"
+
+
 def iso(wall_ms: int) -> str:
     """Return milliseconds since 1970 as ``2026-01-31T12:00:00.000Z``, limited to the years 1970 to 9999."""
     moment = datetime.fromtimestamp(min(max(wall_ms, 0), LATEST_MS) / 1_000, UTC)

@@ -14,6 +14,7 @@ from zraft.client.client import Client
 from zraft.errors import OutcomeUnknown, Unavailable, ZraftError
 from zraft.machines.kv import commands
 from zraft.wire import requests
+from zraft.wire.requests import From
 
 Connect = Callable[..., Client]
 WAIT_S = 10.0

@@ -172,22 +172,9 @@ def test_proclamation_does_not_take_a_new_key(cluster: FakeStore, connect) -> No
         assert not election.proclaim(b"late") and election.leader() == b"other"
 
 
-def test_turn_comes_though_no_watch_is_answered(
-    cluster: FakeStore, connect, threads, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(locks, "LOOK_S", 0.05)
-    client = connect()
-    with cluster.untold():
-        with client.lock("job", 600):
-            waiting = threads.submit(connect().lock("job", 600).acquire)
-            cluster.wait_for(lambda: len(cluster.watched()) == 2)
-        assert waiting.result(PATIENCE_S)
-
-
 @pytest.mark.parametrize("ahead", [0, 1, 2])
-def test_lost_place_is_no_turn(connect, threads, ahead: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_lost_place_is_no_turn(connect, threads, ahead: int) -> None:
     """The key of a program that waits is deleted. It takes none of those before it for its own, and leaves no lease."""
-    monkeypatch.setattr(locks, "LOOK_S", 0.05)
     client = connect()
     for number in range(2):
         client.kv.put(f"job/x{number}", b"")

@@ -17,7 +17,7 @@ def test_dealer_socket_options() -> None:
             zmq.LINGER: 500,
             zmq.SNDHWM: 4_096,
             zmq.RCVHWM: 4_096,
-            zmq.MAXMSGSIZE: 32 << 20,
+            zmq.MAXMSGSIZE: 16 << 20,
             zmq.RECONNECT_IVL: 50,
             zmq.RECONNECT_IVL_MAX: 100,
             zmq.HEARTBEAT_IVL: 1_000,

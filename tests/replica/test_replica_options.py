@@ -93,5 +93,5 @@ def test_current_limits_are_not_proposed_again() -> None:
 
 def test_client_cannot_set_limits(cluster: VirtualCluster, leader: VirtualNode, session: int) -> None:
     reply = cluster.call(leader, Commands(0), cluster.batch(session, SetLimits(1, 1)))
-    assert [answer[0] for answer in reply.result] == [Answer.TOO_LARGE]
+    assert [answer[0] for answer in reply.result] == [Answer.INVALID]
     assert limits_of(leader)[2:] == (4_096, 1 << 20)

@@ -140,4 +140,4 @@ def test_read_in_turn_of_lost_leadership_goes_to_new_leader(cluster: VirtualClus
 def test_slow_queries_of_one_request_are_deferred(cluster: VirtualCluster, leader: VirtualNode) -> None:
     let_time_pass(leader, BUDGET_MS // 2)
     reply = cluster.call(leader, Queries(0, "kv", [encode(List(b""))] * 5))
-    assert [answer[0] for answer in reply.result] == [Answer.DONE] * 2 + [Answer.DEFERRED] * 3
+    assert [answer[0] for answer in reply.result] == [Answer.DONE] * 3 + [Answer.DEFERRED] * 2

@@ -11,8 +11,9 @@ from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout, standard_
 from zraft.cli.target import find_config
 from zraft.client.client import Client
 from zraft.client.transactions import end_of_prefix
-from zraft.errors import ConfigError, NotFound
+from zraft.errors import ConfigError, NotFound, TooLarge
 from zraft.machines.kv.commands import (
+    VALUE_BYTES_HIGHEST,
     Change,
     KeyValue,
     Range,
@@ -53,7 +54,7 @@ def put(
 
     Exit code 1: the condition is false, and nothing was changed.
     """
-    raw = standard_input().buffer.read() if value == "-" else _raw(value)
+    raw = _value_from_input() if value == "-" else _raw(value)
     expected = _expected(if_value, if_revision, if_absent)
     if lease is not None and (if_absent or expected is not None):
         raise ConfigError("--lease has no conditions; use zraft kv txn")
@@ -64,6 +65,16 @@ def put(
         else:
             revision = client.kv.put(_raw(key), raw, lease=number)
     print(json.dumps({**_field("key", _raw(key)), "revision": revision}) if as_json else revision)
+
+
+def _value_from_input() -> bytes:
+    """Return standard input; stop reading once it is longer than any cluster allows."""
+    value = standard_input().buffer.read(VALUE_BYTES_HIGHEST + 1)
+    if len(value) > VALUE_BYTES_HIGHEST:
+        raise TooLarge(
+            f"the value has more than {VALUE_BYTES_HIGHEST:,} bytes, the highest limit (limits.value_bytes_max)"
+        )
+    return value
 
 
 def get(
@@ -184,6 +195,11 @@ def watch(
     *,
     command: Annotated[list[str] | None, Argument(metavar="-- CMD", help="What to run for each change.")] = None,
     prefix: Annotated[bool, Option("--prefix", help="All keys that begin with KEY.")] = False,
+    end: Annotated[
+        str | None, Option("--end", metavar="END", help="All keys from KEY on, up to END and without it.")
+    ] = None,
+    no_puts: Annotated[bool, Option("--no-puts", help="Leave out puts.")] = False,
+    no_deletes: Annotated[bool, Option("--no-deletes", help="Leave out deletes.")] = False,
     from_revision: Annotated[
         int | None,
         Option("--from-revision", min=1, max=NUMBER_MAX, metavar="N", help="Begin with the changes of revision N."),
@@ -203,10 +219,13 @@ def watch(
     """
     from zraft.cli.kvwatch import follow  # noqa: PLC0415 - as above
 
-    where = {"prefix": _raw(key)} if prefix else {"key": _raw(key)}
+    if prefix and end is not None:
+        raise ConfigError("--prefix and --end both say which keys to watch; give one of them")
+    where = {"prefix": _raw(key)} if prefix else {"key": _raw(key), "end": None if end is None else _raw(end)}
+    kinds = {"puts": not no_puts, "deletes": not no_deletes}
     with (
         _client(config_file, timeout, None) as client,
-        client.kv.watch(**where, start_revision=from_revision or 0) as changes,  # type: ignore[arg-type]
+        client.kv.watch(**where, **kinds, start_revision=from_revision or 0) as changes,  # type: ignore[arg-type]
     ):
         follow(changes, command or (), _change if as_json else None)
 

@@ -13,6 +13,7 @@ from zraft.cli.status import block
 from zraft.cli.terminal import duration, paint
 from zraft.client.elections import Candidacy, Election
 from zraft.client.happenings import Happening
+from zraft.client.status import StoreUse
 from zraft.client.verdict import Level
 from zraft.monitor.model import Scene
 from zraft.monitor.noderow import NodeRow
@@ -82,7 +83,8 @@ def frame(
         Whether to use colours.
     """
     style = _Style(colour=colour)
-    top = [*_verdict(scene, look, columns, style), "", *_table(scene, look, columns, style), ""]
+    top = [*_verdict(scene, look, columns, style), "", *_table(scene, look, columns, style)]
+    top += [*_store(scene, columns, style), ""]
     room = max(0, height - len(top) - 1)
     below = _below(scene, look, columns, room, texts=texts, style=style)
     keys = fit(KEYS, columns)
@@ -122,6 +124,12 @@ def _table(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]:
         else:
             lines.append(style(line, {"*": "leader", "!": "down", "?": "warning"}.get(node.mark, "")))
     return lines
+
+
+def _store(scene: Scene, columns: int, style: _Style) -> list[str]:
+    """Return the line with the size of the store, if it is known."""
+    use = StoreUse.of(node.status for node in scene.nodes)
+    return [] if use is None else [style(fit(f"  store: {use}", columns), "warning" if use.is_nearly_full else "")]
 
 
 def _row(node: NodeRow, width: int, *, is_wide: bool) -> str:

@@ -10,10 +10,12 @@ _HEADERS = ("NODE", "ROLE", "TERM", "LEADER", "VOTED", "COMMIT", "APPLIED", "LAS
 
 
 def table_lines(rows: Sequence[Row], *, colour: bool = False, width: int | None = None) -> list[str]:
-    """Return the lines of the table, and under it the warnings of the nodes."""
+    """Return the lines of the table, and under it the size of the store and the warnings of the nodes."""
     warnings = [f"{row.node}: {one_line(warning)}" for row in rows for warning in row.warnings]
     under = [paint(text if width is None else fit(text, width), "down" if colour else "") for text in warnings]
-    return [*grid(_HEADERS, [_line(row) for row in rows], colour=colour, width=width), *under]
+    newest = max((row for row in rows if row.store), key=lambda row: row.last_applied or 0, default=None)
+    store = [] if newest is None else [f"store: {newest.store}"[:width]]
+    return [*grid(_HEADERS, [_line(row) for row in rows], colour=colour, width=width), *store, *under]
 
 
 def _line(row: Row) -> Line:

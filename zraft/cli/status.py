@@ -11,7 +11,7 @@ from zraft.cli.arguments import Argument, Option
 from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
-from zraft.client.status import ask_all, ask_statuses, differences, is_removed
+from zraft.client.status import StoreUse, ask_all, ask_statuses, differences, is_removed
 from zraft.client.verdict import Process, Verdict, judge
 from zraft.config import Config
 from zraft.errors import ConfigError, Unavailable
@@ -35,6 +35,8 @@ _KEYS = (
         "feature_level",
         "http",
         "warnings",
+        "store_bytes",
+        "store_bytes_max",
     ),
 )
 _HEADERS = (
@@ -157,7 +159,7 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
 
 
 def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) -> list[str]:
-    """Return the table of all nodes, followed by the script lease and the warnings."""
+    """Return the table of all nodes, followed by the size of the store, the script lease and the warnings."""
     whole = {name: _with_removal(answer, answers.values()) for name, answer in answers.items()}
     rows = [_line(name, config.node(name).client, answer) for name, answer in whole.items()]
     warned = {name: answer.warnings for name, answer in answers.items() if answer is not None}
@@ -171,7 +173,8 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     places = [place for place, header in enumerate(_HEADERS) if wide or header not in _WIDE]
     shown = [Line(tuple(row.cells[place] for place in places), row.style) for row in rows]
     headers = [_HEADERS[place] for place in places]
-    return [*grid(headers, shown, colour=colour), *scripts, *(f"warning: {warning}" for warning in warnings)]
+    store = [f"store: {use}"] if (use := StoreUse.of(answers.values())) else []
+    return [*grid(headers, shown, colour=colour), *store, *scripts, *(f"warning: {warning}" for warning in warnings)]
 
 
 def _with_removal(answer: Status | None, others: Iterable[Status | None]) -> Status | None:
@@ -215,6 +218,8 @@ def block(status: Status) -> list[str]:
         "uptime": f"{duration(status.uptime_s)} (pid {status.pid})",
         "version": f"zraft {status.version or '0.1.0'}, Python {status.python or '?'}, feature level {status.feature_level}",
     }
+    if use := StoreUse.of([status]):
+        facts["store"] = str(use)
     if status.script is not None:
         facts["leader script"] = _run_text(status.script)
     width = max(map(len, facts))

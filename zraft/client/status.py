@@ -17,12 +17,13 @@ import zmq
 from zraft.config import Config, Node
 from zraft.errors import ProtocolError
 from zraft.raft.types import Endpoints, NodeId, Role
+from zraft.text import size_text
 from zraft.wire import names, requests
 from zraft.wire.addressing import Misdirected, receive_reply
 from zraft.wire.codec import Codec, new_boot_id
 from zraft.wire.comparison import Difference
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Link
-from zraft.wire.requests import Status, StatusRequest
+from zraft.wire.requests import STORE_WARNED_FROM, Status, StatusRequest
 from zraft.wire.sockets import Context, Socket
 
 TIMEOUT_S = 0.5
@@ -275,3 +276,30 @@ def _receive(socket: Socket, codec: Codec, node: NodeId) -> _Answer:
     except ProtocolError:
         return None
     return reply if reply.id == _REQUEST_ID else None
+
+
+class StoreUse(NamedTuple):
+    """How full the store is, as one node says."""
+
+    used_bytes: int
+    bytes_max: int | None
+
+    @classmethod
+    def of(cls, statuses: Iterable[Status | None]) -> "StoreUse | None":
+        """Return what the node says that has applied most; None if no node tells."""
+        known = [each for each in statuses if each is not None and each.store_bytes is not None]
+        best = max(known, key=lambda status: status.last_applied, default=None)
+        return None if best is None else cls(best.store_bytes or 0, best.store_bytes_max)
+
+    @property
+    def is_nearly_full(self) -> bool:
+        """Whether nodes warn of it."""
+        return bool(self.bytes_max and self.used_bytes >= STORE_WARNED_FROM * self.bytes_max)
+
+    def __str__(self) -> str:
+        if not self.bytes_max:
+            return f"{size_text(self.used_bytes)}, no quota yet"
+        text = (
+            f"{size_text(self.used_bytes)} of {size_text(self.bytes_max)} ({100 * self.used_bytes // self.bytes_max} %)"
+        )
+        return f"{text}; delete keys, or raise limits.store_bytes_max" if self.is_nearly_full else text

@@ -46,7 +46,7 @@ QUERY_BYTES_MAX = 1 << 20
 BEHIND_MAX, BEHIND_BYTES_MAX = 10_000, 16 << 20
 """So many changes, or changes of this size, may wait to be read; then a watch pauses until half of them are."""
 REGROUP_SHARE = 8
-"""Closed watches stay in the query until they and the changes since are an eighth of its watches: forming it anew costs by all."""
+"""Closed watches stay in the query until they and the changes since are an eighth of its watches: forming it costs by all."""
 _encode = commands.encode
 
 

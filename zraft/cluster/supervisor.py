@@ -32,7 +32,7 @@ from zraft.system.clock import boot_ms
 from zraft.wire.requests import Status
 from zraft.wire.sockets import Context
 
-FAST_MS, SLOW_MS = 25, 1_000
+FAST_MS, SLOW_MS = 25, 2_000
 """Time between two status requests to a node: until it answers and the cluster is ready, and at most afterwards."""
 FAST_FOR_MS = 15_000
 """How long after its start a node is polled at the fast rate, at most."""

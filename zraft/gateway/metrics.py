@@ -1,8 +1,8 @@
 """Metrics of the node for which the gateway speaks, in the text format of Prometheus.
 
 Names that begin with ``etcd_``, ``grpc_`` and ``process_`` are those of etcd, so that its dashboards and alerts work.
-Each means for zraft what it means there. Names of etcd without a counterpart in zraft are left out, such as the quota
-of its database. All other names begin with ``zraft_``.
+Each means for zraft what it means there. Names of etcd without a counterpart in zraft are left out.
+All other names begin with ``zraft_``.
 
 A node that does not answer has ``zraft_up`` 0. A node of an older version has only the metrics that its status gives.
 """
@@ -19,7 +19,7 @@ from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_l
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from zraft.client.status import TIMEOUT_S, survey
+from zraft.client.status import TIMEOUT_S, StoreUse, survey
 from zraft.client.status import differences as known_differences
 from zraft.errors import Unavailable
 from zraft.gateway.backend import FRESH_S, Backend
@@ -74,9 +74,9 @@ _STATUS_COUNTERS: list[Value[Status]] = [
 _GAUGES: list[Value[Counters]] = [
     ("etcd_server_proposals_pending", "Changes that clients wait for.", lambda seen: seen.proposals_waiting),
     (
-        "etcd_mvcc_db_total_size_in_bytes",
-        "Size of the log and the snapshots on disk.",
-        lambda seen: seen.log_bytes + seen.snapshot_bytes,
+        "zraft_longest_turn_seconds",
+        "The longest turn of the event loop since the start.",
+        lambda seen: seen.longest_turn_s,
     ),
     ("zraft_log_size_bytes", "Size of the log on disk.", lambda seen: seen.log_bytes),
     ("zraft_snapshots_size_bytes", "Size of the snapshots on disk.", lambda seen: seen.snapshot_bytes),
@@ -108,6 +108,7 @@ _HISTOGRAMS: list[tuple[str, str, Callable[[Counters], Histogram]]] = [
         "Time to write a batch of entries to the log and sync it.",
         lambda seen: seen.log_writes,
     ),
+    ("zraft_turn_seconds", "Turns of the event loop; heartbeats wait for their end.", lambda seen: seen.turns),
     ("zraft_leaderless_seconds", "Time between one leader and the next.", lambda seen: seen.leaderless),
     (
         "zraft_snapshot_pause_seconds",
@@ -137,6 +138,7 @@ class _Collected(Collector):
         yield GaugeMetricFamily("etcd_server_has_leader", "Whether this node knows a leader.", has_leader)
         if status is not None:
             yield from _from_status(status)
+            yield from _sizes(status, counters)
         if counters is not None:
             yield from _from_counters(counters)
         if differences is not None:
@@ -175,6 +177,23 @@ def _from_status(status: Status) -> Iterator[Metric]:
         held.add_metric([lease.node], lease.held)
         yield held
         yield GaugeMetricFamily("zraft_script_lease_term", "The term of the last script lease.", lease.term)
+
+
+def _sizes(status: Status, counters: Counters | None) -> Iterator[Metric]:
+    """Yield the size of the store and its quota. The alerts of etcd compare the two, so its "database" is what the quota counts."""
+    used, name = status.store_bytes, "etcd_mvcc_db_total_size_in_bytes"
+    if used is None and counters is not None:  # A node without a quota.
+        yield GaugeMetricFamily(
+            name, "Size of the log and the snapshots on disk.", counters.log_bytes + counters.snapshot_bytes
+        )
+    if used is not None:
+        for each in ("zraft_store_size_bytes", name, "etcd_mvcc_db_total_size_in_use_in_bytes"):
+            yield GaugeMetricFamily(each, "What keys, leases and the catalog count for the quota.", used)
+    if status.store_bytes_max:
+        for each in ("zraft_store_quota_bytes", "etcd_server_quota_backend_bytes"):
+            yield GaugeMetricFamily(each, "The quota of the store.", status.store_bytes_max)
+        is_near = StoreUse(used or 0, status.store_bytes_max).is_nearly_full
+        yield GaugeMetricFamily("zraft_store_nearly_full", "Whether the store has 80 % of its quota, or more.", is_near)
 
 
 def _from_counters(counters: Counters) -> Iterator[Metric]:

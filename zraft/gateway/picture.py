@@ -13,6 +13,7 @@ import msgspec
 
 from zraft.client.elections import WON, Candidacy, Election
 from zraft.client.leaderperiods import LeaderPeriod, leader_periods
+from zraft.client.status import StoreUse
 from zraft.client.verdict import without_term
 from zraft.config import Config
 from zraft.monitor.feed import Arrival
@@ -133,6 +134,7 @@ class Picture:
             "majority": scene.majority,
             "groups": scene.groups,
             "nodes": [node_part(node, wall_ms) for node in scene.nodes],
+            "store": store_part(StoreUse.of(node.status for node in scene.nodes)),
             "script": self._script(scene),
             "elections": [
                 election_part(self._with_leader(each), self._reasons) for each in scene.elections[-ELECTIONS_MAX:]
@@ -175,6 +177,11 @@ class Picture:
         if last and not any(line.startswith(last.removesuffix("..").removesuffix("…")) for line in lines):
             lines = [*lines, last][-OUTPUT_MAX:]
         return {"node": node, "text": text, "is_bad": is_bad, "program": self._program, "output": lines}
+
+
+def store_part(use: StoreUse | None) -> dict[str, Any]:
+    """Return what the page says of the size of the store."""
+    return {"text": "" if use is None else f"Store: {use}", "is_bad": use is not None and use.is_nearly_full}
 
 
 def move_of(event: Event, heartbeat_ms: int) -> dict[str, Any] | None:

@@ -18,6 +18,7 @@ from zraft.errors import (
     OutcomeUnknown,
     ProtocolError,
     SessionExpired,
+    StoreFull,
     Unavailable,
     ZraftError,
 )
@@ -29,6 +30,7 @@ _CODES: dict[type[ZraftError], int] = {
     ProtocolError: 503,
     OutcomeUnknown: 503,
     SessionExpired: 503,
+    StoreFull: 507,
 }
 METHODS = ["GET", "HEAD", "OPTIONS", "POST", "PUT", "PATCH", "DELETE"]
 GRACE_S = 1.0

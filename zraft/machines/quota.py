@@ -10,9 +10,7 @@ the quota is waived until the data fits, or until another quota is set.
 from collections.abc import Callable
 
 from zraft.errors import StoreFull
-
-WARNED_FROM = 0.8
-"""The share of the quota from which nodes warn."""
+from zraft.wire.requests import STORE_WARNED_FROM
 
 
 class Quota:
@@ -60,7 +58,7 @@ class Quota:
     def warning(self) -> str:
         """Return what an operator should know of the size; empty if there is enough room."""
         used = self.used_bytes
-        if not self.bytes_max or used < WARNED_FROM * self.bytes_max:
+        if not self.bytes_max or used < STORE_WARNED_FROM * self.bytes_max:
             return ""
         effect = "writes beyond it are refused"
         if self.inherited_bytes and used > self.bytes_max:

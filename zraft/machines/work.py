@@ -1,6 +1,6 @@
 """Work that can pause, so that a node sends its heartbeats in time however long a request takes.
 
-Such work is a generator. It yields nothing, wherever it may be paused, and returns its result. Whoever drives it decides when to
+Such work is a generator. It yields nothing, wherever it may be paused, and returns its result. Its driver decides when to
 go on (`zraft.replica.budget`). The work itself never learns of a pause, so no result depends on a clock.
 """
 

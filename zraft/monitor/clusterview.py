@@ -5,6 +5,7 @@ from typing import Any
 
 import msgspec
 
+from zraft.client.status import StoreUse
 from zraft.raft.types import NodeId, Role
 from zraft.wire.events import Event
 
@@ -31,6 +32,7 @@ class Row(msgspec.Struct, frozen=True):
     """Time since its last event."""
     warnings: tuple[str, ...] = ()
     """The warnings in its last status."""
+    store: StoreUse | None = None
 
 
 class ClusterView:
@@ -123,6 +125,7 @@ class ClusterView:
             healthy=known.healthy and state == "up",
             age_ms=age,
             warnings=known.warnings if state == "up" else (),
+            store=known.store if state == "up" else None,
         )
 
 
@@ -144,6 +147,7 @@ class _NodeView:
         self.last_index: int | None = None
         self.healthy = False
         self.warnings: tuple[str, ...] = ()
+        self.store: StoreUse | None = None
         self.seen_at: float | None = None
         self.stopped = False
 
@@ -176,6 +180,8 @@ class _NodeView:
             self.commit_index = _number(data, "commit_index")
             self.last_applied = _number(data, "last_applied")
             self.last_index = _number(data, "last_index")
+            used = _number(data, "store_bytes")
+            self.store = None if used is None else StoreUse(used, _number(data, "store_bytes_max"))
 
     def applied_up_to(self, index: int | None) -> None:
         """Record that the entry at `index` was committed and applied."""

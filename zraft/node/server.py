@@ -135,16 +135,17 @@ class Node:
         The data directory is damaged, belongs to another node, or cannot be used.
     """
 
+    _longest_turn_ms = 0.0
+    """Since the last status."""
+
     def __init__(self, config: Config, node_id: NodeId, listening: NodeConfig | None = None) -> None:
         self._config = config = with_bundled(config)
         self._id = node_id
         self._me = config.node(node_id)
         self._clock = NodeClock()
-        self._budget = by_clock(self._clock.now_ms)
         self._started_at = self._clock.now_ms()
         self._boot_id = new_boot_id()
         bootstrap.check_scripts(config)
-        memory.check(config)
         self._mounted, self._describers = mount(config)
         self._rejected = Rejections(self._clock.now_ms)
         self._storage = bootstrap.open_storage(config, node_id)
@@ -181,7 +182,6 @@ class Node:
         """How often to log a line of status, and when to log the next one."""
         self._next_status_at = self._started_at
         """When to publish the next status."""
-        self._longest_turn_ms = 0.0
         self._quota_log = memory.QuotaLog()
 
     def _new_transport(self, listening: NodeConfig) -> Transport:
@@ -258,6 +258,7 @@ class Node:
         count = len(self._storage.recovered.entries)
         self._storage.recovered.entries.clear()  # The log has a list of its own; this one would keep them for ever.
         logger.info("node {} started: {} log entries recovered", self._id, count)
+        memory.check(self._config)
         self._publisher.publish("started", version=__version__, pid=os.getpid(), entries=count)
         if status_every_s:
             self._line_every_ms = status_every_s * 1_000
@@ -278,6 +279,10 @@ class Node:
         deadline = min(replica.deadline, self._next_status_at, self._clean_stop.deadline, self._next_line_at, check_at)
         due = 0.0 if replica.busy else deadline - self._clock.now_ms()
         found = transport.poller.poll(max(0, math.ceil(due)))
+        reports = self._guard.receive() if self._guard in found else []
+        if found == {self._guard} and not reports and due > 0 and self._clock.now_ms() < deadline:
+            self._guard.flush()
+            return  # Only the answer to a ping or a renewal.
         began = replica.tick()
         if self._disk in found:
             replica.disk_done()
@@ -289,9 +294,8 @@ class Node:
         if self._event_file in found:
             for client, reply in self._event_file.answers():
                 transport.reply(client, reply)
-        if self._guard in found:
-            for report in self._guard.receive():
-                replica.guard_reported(report)
+        for report in reports:
+            replica.guard_reported(report)
         if self._checkup is not None and self._checkup.turn(began):
             replica.lease_holder.fitness_changed()
         replica.turn()
@@ -304,7 +308,9 @@ class Node:
         self._do_periodic_work(began)
 
     def _receive_requests(self) -> None:
-        for client, request, batch in self._transport.receive_clients(MESSAGES_PER_TURN_MAX, self._budget()):
+        for client, request, batch in self._transport.receive_clients(
+            MESSAGES_PER_TURN_MAX, by_clock(self._clock.now_ms)()
+        ):
             match request:
                 case PastEvents():
                     self._event_file.ask(client, request)

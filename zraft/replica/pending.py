@@ -241,9 +241,8 @@ class PendingRequests:
         return self._can_answer() or self._backups.can_start
 
     def _can_answer(self) -> bool:
-        return (
-            bool(self._confirmed) and self._confirmed[0][0] <= self._raft.log.last_applied
-        )  # Indices rise along the queue.
+        """Return whether the first confirmed read has its index applied. Indices rise along the queue."""
+        return bool(self._confirmed) and self._confirmed[0][0] <= self._raft.log.last_applied
 
     def answer_reads(self, is_late: IsLate, now_ms: Callable[[], float]) -> Work[None]:
         """Answer the reads of `has_reads`; a `Job`."""

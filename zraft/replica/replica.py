@@ -131,15 +131,8 @@ class Replica:
         self.pending = PendingRequests(self.raft, machines, environment.network, self._addresses)
         self._leader_tasks = LeaderTasks(self.raft, machines, environment.random)
         self._levels = self.pending.levels
-        self._compaction = Compaction(
-            self.raft,
-            machines,
-            environment.disk,
-            environment.network,
-            environment.clock,
-            bytes_min=snapshot_bytes,
-            log=log,
-        )
+        outside = (environment.disk, environment.network, environment.clock)
+        self._compaction = Compaction(self.raft, machines, *outside, bytes_min=snapshot_bytes, log=log)
         self.lease_holder = LeaseHolder(
             *(self.raft, machines, scheduler),
             clock=environment.clock,
@@ -447,10 +440,13 @@ class Replica:
         return own + lost + logtext.different_pythons(self.raft.id, self.raft.settings.python, pythons)
 
     def publish_status(self) -> None:
-        """Publish `status` as an event, without log entries."""
-        status = msgspec.to_builtins(self.status())
+        """Publish `status` as an event, without log entries. It is made only when a subscriber wants it."""
+        self._publisher.publish_made("status", self._status_data)
+
+    def _status_data(self) -> dict[str, Any]:
+        status: dict[str, Any] = msgspec.to_builtins(self.status())
         status.pop("log")
-        self._publisher.publish("status", **status)
+        return status
 
     def _election_timer_ms(self) -> int:
         role = self.raft.role

@@ -8,6 +8,8 @@ try:
 except (ImportError, OSError):
     _library = None
 _PR_GET_CHILD_SUBREAPER = 37
+_ATTRIBUTES_LONGS = 32
+"""More room than a pthread_attr_t takes on any system."""
 
 
 def call(name: str, *arguments: object) -> int:
@@ -29,3 +31,14 @@ def has_subreapers() -> bool:
 def lock_page() -> bool:
     """Lock one page of memory; return whether that has worked."""
     return _library is not None and call("mlock", ctypes.create_string_buffer(1), ctypes.c_size_t(1)) == 0
+
+
+def set_stack_bytes(size: int) -> None:
+    """Give threads that begin later stacks of this size, also those of C libraries; only where pthread_setattr_default_np(3) is."""
+    if _library is None:
+        return
+    attributes = (ctypes.c_long * _ATTRIBUTES_LONGS)()
+    if call("pthread_attr_init", attributes) == 0:
+        call("pthread_attr_setstacksize", attributes, ctypes.c_size_t(size))
+        call("pthread_setattr_default_np", attributes)
+        call("pthread_attr_destroy", attributes)

@@ -12,6 +12,8 @@ from zraft.system import libc
 
 _MCL_CURRENT = 1
 _MCL_FUTURE = 2
+_LOCKED_STACK_BYTES = 512 << 10
+"""A locked stack takes memory whole, and the usual one has 8 MiB."""
 _OPEN_FILES_MAX = 1 << 20
 _OPEN_MAX = 10_240
 """macOS refuses a limit above `kern.maxfilesperproc` even without a hard limit; its setrlimit(2) advises this one."""
@@ -106,7 +108,10 @@ def lock_memory() -> bool:
 
     It does nothing if the process has a limit for locked memory, because later allocations could fail then.
     """
-    return _may_lock_anything() and libc.call("mlockall", _MCL_CURRENT | _MCL_FUTURE) == 0
+    if not _may_lock_anything():
+        return False
+    libc.set_stack_bytes(_LOCKED_STACK_BYTES)
+    return libc.call("mlockall", _MCL_CURRENT | _MCL_FUTURE) == 0
 
 
 def _may_lock_anything() -> bool:

@@ -185,6 +185,12 @@ function drawNodes() {
   }));
 }
 
+function drawStore() {
+  const {text, is_bad: isBad} = scene.store;
+  byId('store').textContent = text;
+  byId('store').classList.toggle('bad', isBad);
+}
+
 function drawScript() {
   const {text, is_bad: isBad, program, output} = scene.script;
   byId('script').textContent = isBad ? `✕ ${text}` : text;
@@ -283,6 +289,7 @@ async function harm(verb) {
 
 const DRAWN_FROM = [
   [drawVerdict, ['verdict', 'cluster']],
+  [drawStore, ['store']],
   [drawRing, ['nodes', 'groups']],
   [drawNodes, ['nodes']],
   [drawScript, ['script']],

@@ -47,6 +47,8 @@ VALUE_BYTES_MAX = 1 << 20
 """Default limit for values, until the log has a `SetLimits`."""
 KEY_BYTES_HIGHEST = 1 << 16
 """The highest limit for keys that a configuration can set. No store contains a longer key."""
+VALUE_BYTES_HIGHEST = 8 << 20
+"""The same for values."""
 PAGE_BYTES_MAX = 1 << 20
 """A `Page` ends with the entry that reaches this size."""
 

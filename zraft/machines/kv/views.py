@@ -87,7 +87,7 @@ class OldView(View):
         return present
 
     def count(self, start: bytes, end: bytes) -> Work[int]:
-        """Return how many keys a range had. This looks at its keys or at the later changes, whichever are fewer."""
+        """Return how many keys a range had. This looks at its keys, or at the later changes if these are fewer."""
         count = self._space.keys.count(start, end)
         if count < self._history.count_after(self._revision):
             count = 0

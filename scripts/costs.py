@@ -1,0 +1,307 @@
+#!/usr/bin/env python3
+"""Measures the processor time of some kinds of work: compared with an earlier commit, or with a tenth of the size.
+
+    scripts/costs.py --against 235df60            # all kinds
+    scripts/costs.py --against 235df60 put idle
+    scripts/costs.py --growth                     # each operation beside ten times as many keys, watches, leases or waiters
+
+Both sides run a cluster of their own, and take turns in each round. A figure is the mean of the rounds, since a median would
+leave out the rare snapshots. It needs Linux.
+"""
+
+import argparse
+import asyncio
+import itertools
+import json
+import os
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from processortime import family_of, processor_s
+
+from zraft import AsyncClient, Client
+from zraft.machines.kv.commands import Grant, Range, encode
+
+ROOT = Path(__file__).parent.parent
+VALUE = b"v" * 256
+IN_FLIGHT = 256
+WAIT_S = 4.0
+"""How long a round looks at work that only waits."""
+Figures = Iterator[float]
+"""Prepares the work, and then yields the figure of one round after the other."""
+
+
+class Cluster:
+    """A cluster in a directory, and a client of it."""
+
+    def __init__(self, place: str, nodes: int) -> None:
+        self.place, self.config = place, f"{place}/.zraft/cluster.yaml"
+        self.run("cluster", "up", "--nodes", str(nodes), "--detach", "--timeout", "60")
+        self.nodes = [node["pid"] for node in json.loads(self.run("cluster", "status", "--json"))["nodes"]]
+        self.supervisor = os.getsid(self.nodes[0])
+        self.client = self.connect()
+        self.client.kv.put("ready", b"")
+
+    def run(self, *words: str) -> str:
+        """Run a command of zraft, and return what it prints."""
+        command = [sys.executable, "-m", "zraft", *words]
+        return subprocess.run(command, cwd=self.place, stdout=subprocess.PIPE, text=True, check=True).stdout  # noqa: S603
+
+    def connect(self) -> Client:
+        """Return a new client."""
+        return Client(self.config, timeout_s=120)
+
+    def node_s(self) -> float:
+        """Return the processor time of the nodes."""
+        return processor_s(self.nodes)
+
+    def all_s(self) -> float:
+        """Return the processor time of all processes of the cluster, and of this one."""
+        return processor_s([self.supervisor]) + time.process_time()
+
+    def put(self, count: int, keys: int) -> int:
+        """Put so many values into so many keys, each as soon as an earlier one is answered; return the store's revision."""
+        numbers, ended = itertools.count(), threading.Semaphore(0)
+        last: list[Future[int]] = []
+
+        def ask(before: Future[int] | None = None) -> None:
+            if (number := next(numbers)) < count and (before is None or before.exception() is None):
+                self.client.kv.submit_put(b"key/%07d" % (number % keys), VALUE).add_done_callback(ask)
+            else:
+                last.extend(filter(None, [before]))
+                ended.release()
+
+        for _ in range(IN_FLIGHT):
+            ask()
+        for _ in range(IN_FLIGHT):
+            ended.acquire()
+        return max(future.result() for future in last)
+
+
+def each_us(clock: Callable[[], float], count: int, work: Callable[[], object]) -> float:
+    """Return the microseconds of a clock for each of the operations of some work."""
+    before = clock()
+    work()
+    return (clock() - before) / count * 1e6
+
+
+def percent(clock: Callable[[], float]) -> float:
+    """Return the share of a core that a clock counts while this thread waits."""
+    return each_us(clock, 1, lambda: time.sleep(WAIT_S)) / WAIT_S / 1e4
+
+
+# -- kinds of work -------------------------------------------------------------------------------------------------------
+
+
+def watchers(cluster: Cluster, size: int) -> Figures:
+    """Node's µs for a put, beside clients with 25 watches of other keys each."""
+    first = cluster.put(1_000, 1_000) + 1
+    others = [cluster.connect() for _ in range(size)]
+    held = [each.kv.watch(f"other/{n}/{m}", start_revision=first) for n, each in enumerate(others) for m in range(25)]
+    for number in range(size):
+        cluster.client.kv.put(f"other/{number}/0", b"")
+        next(held[25 * number])
+    while True:
+        yield each_us(cluster.node_s, 10_000, lambda: cluster.put(10_000, 10_000))
+
+
+def leases(cluster: Cluster, size: int) -> Figures:
+    """Client's % of a core to keep leases of 20 s alive."""
+    held = [cluster.client.lease(20) for _ in range(size)]
+    while not any(lease.lost.is_set() for lease in held):
+        yield percent(time.process_time)
+
+
+def old(cluster: Cluster, size: int) -> Figures:
+    """Node's µs to read one key, so many revisions ago; in turn one that has changed since, one that has not, and none."""
+    cluster.client.kv.put("still", VALUE)
+    revisions = itertools.count(cluster.put(size + 1_000, size // 2) - size)
+    keys = [b"key/%07d" % 5, b"still", b"none"] * 4
+    while True:
+        yield each_us(
+            cluster.node_s, 12, lambda: [cluster.client.kv.read(Range(key, None, next(revisions))) for key in keys]
+        )
+
+
+@contextmanager
+def line(cluster: Cluster, size: int) -> Iterator[None]:
+    """Have so many tasks wait for a lock during a block, and take their turns after it."""
+
+    async def take_turns() -> None:
+        async def take_turn() -> None:
+            async with client.lock("job", 60):
+                pass
+
+        async with AsyncClient(cluster.config, timeout_s=120) as client:
+            await asyncio.gather(*[take_turn() for _ in range(size)])
+
+    waiting = threading.Thread(target=lambda: asyncio.run(take_turns()), daemon=True)
+    with cluster.client.lock("job", 60), cluster.client.kv.watch(prefix="job/") as joined:
+        waiting.start()
+        for _ in range(size):
+            next(joined)
+        joined.close()
+        time.sleep(1)  # Nothing tells when the last one has looked at the line.
+        yield
+    waiting.join()
+
+
+def waiters(cluster: Cluster, size: int) -> Figures:
+    """Node's % of a core while tasks wait for a lock."""
+    while True:
+        with line(cluster, size):
+            figure = percent(cluster.node_s)
+        yield figure
+
+
+def turns(cluster: Cluster, size: int) -> Figures:
+    """All processes' µs to give a lock to the next one in a line."""
+    while True:
+        with line(cluster, size):
+            before = cluster.all_s()
+        yield (cluster.all_s() - before) / size * 1e6
+
+
+def put(cluster: Cluster, size: int) -> Figures:
+    """All processes' µs for a put into one of so many keys, with 256 under way and a full history."""
+    lasting = len(family_of([cluster.supervisor]))
+
+    def work(count: int) -> None:
+        cluster.put(count, size)
+        while len(family_of([cluster.supervisor])) > lasting:  # Snapshots are written with a low priority.
+            time.sleep(0.05)
+
+    work(size + 150_000)
+    while True:
+        yield each_us(cluster.all_s, 50_000, lambda: work(50_000))
+
+
+def idle(cluster: Cluster, size: int) -> Figures:
+    """All processes' % of a core for nodes without work."""
+    while True:
+        yield percent(cluster.all_s)
+
+
+def watches(cluster: Cluster, size: int) -> Figures:
+    """All processes' µs for a put and its change, beside so many watches of single keys in that client."""
+    kv = cluster.client.kv
+    first = kv.put("first", b"") + 1
+    held = [kv.watch(f"watched/{number}", start_revision=first) for number in range(size)]
+
+    def work() -> None:
+        for number in range(0, size, size // 100):
+            kv.put(f"watched/{number}", b"")
+            next(held[number])
+
+    work()
+    while True:
+        yield each_us(cluster.all_s, 100, work)
+
+
+def grants(cluster: Cluster, size: int) -> Figures:
+    """All processes' µs to grant and revoke a lease, beside so many that the client keeps alive, and ten times as many others."""
+    client = cluster.client
+    for future in [client.submit_command("kv", encode(Grant(number + 1, 3_600))) for number in range(10 * size)]:
+        future.result()
+    held = [client.lease(60) for _ in range(size)]
+    while not any(lease.lost.is_set() for lease in held):
+        yield each_us(cluster.all_s, 200, lambda: [client.lease(60).revoke() for _ in range(200)])
+
+
+class Kind(NamedTuple):
+    """A kind of work, with its usual size."""
+
+    figures: Callable[[Cluster, int], Figures]
+    size: int
+    nodes: int = 1
+
+
+KINDS = {
+    "watchers": Kind(watchers, 200),
+    "leases": Kind(leases, 3_000),
+    "old": Kind(old, 90_000),
+    "waiters": Kind(waiters, 400),
+    "put": Kind(put, 10_000, 3),
+    "idle": Kind(idle, 0, 5),
+    "keys": Kind(put, 500_000),
+    "watches": Kind(watches, 5_000),
+    "grants": Kind(grants, 3_000),
+    "turns": Kind(turns, 400),
+}
+COMPARED = ("watchers", "leases", "old", "waiters", "put", "idle")
+GROWING = ("keys", "old", "watchers", "watches", "grants", "turns")
+
+
+# -- two sides -----------------------------------------------------------------------------------------------------------
+
+
+def serve(name: str, size: int) -> None:
+    """Be one side: print a figure for each line of input."""
+    kind = KINDS[name]
+    with tempfile.TemporaryDirectory(prefix="zc-") as place:
+        cluster = Cluster(place, kind.nodes)
+        try:
+            for _, figure in zip(sys.stdin, kind.figures(cluster, size), strict=False):
+                print(figure, flush=True)
+        finally:
+            cluster.run("cluster", "down")
+
+
+def compare(name: str, sides: list[tuple[Path, int]], rounds: int) -> list[float]:
+    """Return the figure of each side, which is a directory with a package zraft, and a size. A first round does not count."""
+    clean = {name: text for name, text in os.environ.items() if not name.startswith("ZRAFT_")}
+    found: list[list[float]] = [[] for _ in sides]
+    with ExitStack() as stack:
+        running = []
+        for code, size in sides:
+            command = [sys.executable, __file__, "--serve", str(size), name]
+            pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "env": clean | {"PYTHONPATH": str(code)}}
+            running.append(stack.enter_context(subprocess.Popen(command, text=True, **pipes)))  # type: ignore[call-overload]  # noqa: S603
+        for number in range(rounds + 1):
+            for side, figures in list(zip(running, found, strict=True))[:: -1 if number % 2 else 1]:
+                print(file=side.stdin, flush=True)
+                figures.append(float(side.stdout.readline() or sys.exit(f"{name} has failed")))
+    return [statistics.mean(figures[1:]) for figures in found]
+
+
+def main() -> None:
+    """Measure, and print a line for each kind of work."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    what = parser.add_mutually_exclusive_group(required=True)
+    what.add_argument("--against", metavar="COMMIT")
+    what.add_argument("--growth", action="store_true")
+    what.add_argument("--serve", type=int, help=argparse.SUPPRESS)
+    parser.add_argument("--rounds", type=int, default=4)
+    parser.add_argument("kinds", nargs="*", metavar="KIND", help=", ".join(KINDS))
+    args = parser.parse_args()
+    if unknown := [name for name in args.kinds if name not in KINDS]:
+        parser.error(f"no such kind: {', '.join(unknown)}")
+    if args.serve is not None:
+        serve(args.kinds[0], args.serve)
+        return
+    with tempfile.TemporaryDirectory(prefix="zc-") as place:
+        if args.against:
+            archive = subprocess.run(["git", "archive", args.against], cwd=ROOT, stdout=subprocess.PIPE, check=True)  # noqa: S603, S607
+            subprocess.run(["tar", "-x", "--no-same-permissions"], input=archive.stdout, cwd=place, check=True)  # noqa: S607
+            subprocess.run([sys.executable, "-m", "compileall", "-q", f"{place}/zraft", ROOT / "zraft"], check=True)  # noqa: S603
+        for name in args.kinds or (GROWING if args.growth else COMPARED):
+            size = KINDS[name].size
+            first = (ROOT, size // 10) if args.growth else (Path(place), size)
+            before, after = compare(name, [first, (ROOT, size)], args.rounds)
+            print(
+                f"{name:9}{size:>8,}{before:>11,.2f} ->{after:>9,.2f}{after / before:>8.3f}x  {KINDS[name].figures.__doc__}",
+                flush=True,
+            )
+
+
+if __name__ == "__main__":
+    main()

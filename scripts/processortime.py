@@ -1,0 +1,36 @@
+"""The processor time of processes on Linux, with that of their descendants: also of those that have ended, as snapshot writers do."""
+
+import os
+import time
+from pathlib import Path
+
+TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+
+
+def family_of(pids: list[int]) -> list[int]:
+    """Return these processes, and their descendants."""
+    found = list(pids)
+    for pid in found:
+        for children in Path(f"/proc/{pid}/task").glob("*/children"):
+            found += map(int, children.read_text().split())
+    return found
+
+
+def processor_s(pids: list[int]) -> float:
+    """Return the time of these processes and their descendants so far."""
+    while True:
+        try:
+            family = family_of(pids)
+            used = sum(map(_time_of, family))
+            if family == family_of(pids):
+                return used
+        except OSError:  # A descendant has ended meanwhile, and its time has gone to its parent.
+            if not all(Path(f"/proc/{pid}").exists() for pid in pids):
+                raise
+
+
+def _time_of(pid: int) -> float:
+    """Return the time of a process, and that of the children for which it has waited (proc_pid_stat(5))."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    own = time.clock_gettime(~pid << 3 | 2)  # Its clock, as clock_getcpuclockid(3) makes it; finer than the ticks.
+    return own + (int(fields[13]) + int(fields[14])) / TICKS_PER_S
