@@ -29,7 +29,7 @@ from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, Tran
 from zraft.system.clock import boot_ms
 
 LOOK_S = 0.5
-"""How often a call that waits for another call of the same object looks whether that has lost its turn; it asks no node."""
+"""The pause after a failed read; and how often a call that waits for another one of the same object looks whether that is lost."""
 
 
 class Member(Protocol):
@@ -167,11 +167,18 @@ class Place(ABC):
             if _shows_removal(self._own):
                 self.lease.lose()
         except Compacted:  # This program was out of touch.
-            self._submit_read(Range(self.key, keys_only=True), self._found_own_key)
+            self._read_own_key()
+
+    def _read_own_key(self) -> None:
+        self._submit_read(Range(self.key, keys_only=True), self._found_own_key)
 
     def _found_own_key(self, found: Found | None) -> None:
-        """Watch the key again if it is still there. If no node can tell, the lease counts as lost."""
-        if found is not None and [entry.create_revision for entry in found.entries] == [self.token]:
+        """Watch the key again if it is still there. Under load a read may fail, so it is repeated while the lease lasts."""
+        if self.lease.lost.is_set():
+            return
+        if found is None:
+            self._read_own_key()
+        elif [entry.create_revision for entry in found.entries] == [self.token]:
             self._watch_own_key(found.revision + 1)
         else:
             self.lease.lose()
@@ -241,8 +248,10 @@ class Turn(Place):
     def _submit_read(self, query: Range, then: Callable[[Found | None], None]) -> None:
         def read() -> None:
             found = None
-            with suppress(ZraftError):
+            try:
                 found = self._kv.read(query)
+            except ZraftError:
+                self.lease.lost.wait(LOOK_S)  # An error may come at once, and this read is repeated.
             then(found)
 
         threading.Thread(target=read, name="zraft-lock", daemon=True).start()
