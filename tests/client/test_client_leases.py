@@ -9,6 +9,7 @@ from awaiting import PATIENCE_S, eventually
 from fake_cluster import SERVE, SWALLOW
 from fake_store import FAILS, FakeStore, done, fake_store
 
+from zraft.client.leases import Lease, Renewals
 from zraft.errors import InvalidRequest
 from zraft.linux import boot_ms
 from zraft.machines.kv import commands
@@ -164,3 +165,13 @@ def test_late_answer_does_not_bring_a_lease_back(cluster: FakeStore, connect) ->
     other = client.lease(2)
     cluster.wait_for(lambda: len(cluster.kept_alive) >= 2)
     assert cluster.kept_alive[-1][1] == [other.number] and lease.lost.is_set()
+
+
+def test_leases_fall_into_step() -> None:
+    renewals, sizes = Renewals(), []
+    for number in range(100):
+        renewals.add(Lease(renewals, number, 10, number * 19.0))
+    while (now := renewals.wakes_at()) < 10_000:
+        sizes.append(len(renewals.due(now).leases))
+        renewals.answered([10_000] * sizes[-1], now)
+    assert len(sizes) <= 9 and sum(sizes) >= 400

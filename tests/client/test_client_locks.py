@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import pytest
 from awaiting import PATIENCE_S, eventually
+from fake_cluster import SERVE
 from fake_store import FAILS, FakeStore, fake_store
 
 from zraft import Client
@@ -135,7 +136,7 @@ def test_candidates_lead_in_the_order_of_their_line(
     line.observe()
 
 
-@pytest.mark.parametrize("meanwhile", ["nothing", "put", "deleted", "put again", "no answer"])
+@pytest.mark.parametrize("meanwhile", ["nothing", "put", "deleted", "put again", "no answer at first"])
 def test_holder_that_missed_changes_looks_at_its_key(cluster: FakeStore, connect, meanwhile: str) -> None:
     """The changes are compacted before it hears of them. A new key of the same name is not its own."""
     lock, kv = connect().lock("job", 600), connect().kv
@@ -150,9 +151,12 @@ def test_holder_that_missed_changes_looks_at_its_key(cluster: FakeStore, connect
         kv.put("other", b"")
         last = kv.put("other", b"")
         kv.compact(last)
-        if meanwhile == "no answer":
-            cluster.answer_queries(MACHINE, FAILS)
-    if meanwhile in ("nothing", "put"):
+        if meanwhile == "no answer at first":
+            answers = iter([FAILS])
+            cluster.behaviour = lambda _, asked, __: (
+                next(answers, SERVE) if getattr(asked, "machine", "") == MACHINE else SERVE
+            )
+    if meanwhile in ("nothing", "put", "no answer at first"):
         cluster.wait_for(lambda: [query.first for query in cluster.watched()] == [last + 1])
         assert not lock.lost.is_set()
         kv.delete(entry.key)
@@ -263,3 +267,23 @@ def test_observer_skips_compacted_leaders(connect) -> None:
 def test_lock_needs_a_name(connect) -> None:
     with pytest.raises(InvalidRequest, match="the name is empty"):
         connect().lock("")
+
+
+def test_waiting_asks_nothing_but_keep_alives(cluster: FakeStore, connect, threads) -> None:
+    asked = []
+    with connect().lock("job", 600):
+        waiting = threads.submit(connect().lock("job", 2).acquire)
+        cluster.wait_for(lambda: len(cluster.watched()) == 2)
+        cluster.behaviour = lambda _, request, __: asked.append(getattr(request, "machine", LEASE_TIMES)) or SERVE
+        cluster.wait_for(lambda: len(cluster.kept_alive) >= 4)
+        assert set(asked) == {LEASE_TIMES}
+    assert waiting.result(PATIENCE_S)
+
+
+def test_waiting_ends_when_it_is_given_up(cluster: FakeStore, connect, threads) -> None:
+    lock, given_up = connect().lock("job", 600), Event()
+    with connect().lock("job", 600):
+        waiting = threads.submit(lock.join, b"", None, given_up)
+        cluster.wait_for(lambda: len(cluster.watched()) == 2)
+        lock.give_up(given_up)
+        assert waiting.result(PATIENCE_S) is None and len(cluster.store.space.leases) == 1

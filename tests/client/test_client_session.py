@@ -6,6 +6,7 @@ import pytest
 from zraft.client.route import Route
 from zraft.client.session import BACKOFF_UPPER_S, Call, ClientSession, PendingRequest
 from zraft.errors import OutcomeUnknown, SessionExpired, Unavailable
+from zraft.machines.kv.commands import LEASE_TIMES
 from zraft.wire import requests
 from zraft.wire.codec import REQUEST_KINDS, Codec
 from zraft.wire.requests import Answer, From, Outcome, Reply
@@ -351,3 +352,42 @@ def test_outcome_of_command_that_may_be_applied_is_unknown(talk: Talk, how: str,
     talk.receive(talk.send("n2")[0], Outcome.REFUSED, node="n2")
     talk.at(51.0)
     assert isinstance(call.exception(0), OutcomeUnknown if may_be_applied else Unavailable)
+
+
+def test_deferred_commands_go_first_into_the_next_batch(talk: Talk) -> None:
+    calls = [talk.write(b"%d" % number) for number in range(5)]
+    talk.open()
+    id, _ = talk.send()
+    calls.append(talk.write(b"later"))
+    talk.receive(id, Outcome.DONE, done(b"a") + [bytes([Answer.DEFERRED])] * 4)
+    for sequence, commands in enumerate(([b"1", b"2"], [b"3", b"4", b"later"]), 2):
+        id, request = talk.send()
+        assert (batch_of(request).sequence, batch_of(request).commands) == (sequence, commands)
+        talk.receive(id, Outcome.DONE, done(*commands))
+    assert [call.result(0) for call in calls] == [b"a", b"1", b"2", b"3", b"4", b"later"]
+
+
+def test_deferred_command_that_times_out_has_not_happened(talk: Talk) -> None:
+    talk.write(b"first", 1.0)
+    call = talk.write(b"second", 1.0)
+    talk.open()
+    talk.receive(talk.send()[0], Outcome.DONE, [*done(b""), bytes([Answer.DEFERRED])])
+    talk.at(2.0)
+    assert type(call.exception(0)) is Unavailable
+
+
+def test_keep_alive_waits_for_no_other_request(talk: Talk) -> None:
+    """It goes to the node that has answered the last one, although that is silent to a read."""
+
+    def submit(machine: str) -> None:
+        talk.session.queue_of(machine, From.LEADER).append(Call(machine, b"", 100.0, bytes))
+
+    submit(LEASE_TIMES)
+    talk.receive(talk.send()[0], Outcome.DONE, done(b""))
+    submit("kv")
+    talk.send()
+    submit("kv")
+    talk.at(PATIENCE_S)
+    submit(LEASE_TIMES)
+    due = [(each.message.machine, talk.session.order(each, talk.now)[0]) for each in talk.session.due(talk.now)]
+    assert due == [(LEASE_TIMES, "n1"), ("kv", "n2")]

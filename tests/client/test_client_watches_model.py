@@ -283,3 +283,26 @@ def test_closed_client_leaves_no_descriptor_of_a_watch(cluster: FakeStore) -> No
     before = descriptors()
     use()
     eventually("the nodes have closed their ends too", lambda: descriptors() <= before)
+
+
+def test_watch_leaves_a_node_that_tells_no_progress(
+    cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watches, "SILENCE_S", 600)
+    monkeypatch.setattr(watches, "ANSWER_S", 0.05)
+    with cluster.untold(), connect().kv.watch("a") as watch:
+        cluster.wait_for(cluster.watched)
+        watch.ask_again()
+        cluster.wait_for(lambda: all(node.waiting for node in cluster.nodes.values()))
+
+
+def test_closed_watch_leaves_the_query(cluster: FakeStore, connect) -> None:
+    kv = connect().kv
+    quiet, loud = [kv.watch(f"quiet/{number}") for number in range(20)], kv.watch("loud")
+    cluster.wait_for(lambda: [len(query.ranges) for query in cluster.watched()] == [21])
+    loud.close()
+    for _ in range(3):
+        kv.put("loud", b"")
+    cluster.wait_for(lambda: [len(query.ranges) for query in cluster.watched()] == [20])
+    kv.put("quiet/7", b"1")
+    assert values(quiet[7], 1) == [b"1"]

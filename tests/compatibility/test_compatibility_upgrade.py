@@ -63,7 +63,7 @@ class Writer:
 
 
 @contextmanager
-def old_cluster(place: str, commit: str = FIRST) -> Iterator[tuple[Clusters, Path]]:
+def old_cluster(place: str, commit: str = FIRST, nodes: int = 3) -> Iterator[tuple[Clusters, Path]]:
     """Start a cluster of a released version, whose leader script notes its node; give it with the directory of its code."""
     with lent(place) as made:
         code = unpack(commit, made.place / "code")
@@ -73,7 +73,7 @@ def old_cluster(place: str, commit: str = FIRST) -> Iterator[tuple[Clusters, Pat
         script = made.place / "lead.sh"
         script.write_text(f'#!/bin/sh\necho "$ZRAFT_NODE $ZRAFT_TERM" >> {made.place}/led\nexec sleep 1000\n')
         script.chmod(0o755)
-        made.run("cluster", "up", "--nodes", "3", "--detach", "--leader-script", str(script))
+        made.run("cluster", "up", "--nodes", str(nodes), "--detach", "--leader-script", str(script))
         made.remember()
         yield made, code
 
@@ -143,7 +143,8 @@ def await_healthy(cluster: Clusters, node: str) -> None:
 @pytest.mark.processes
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(
-    ("commit", "last_words"), [(FIRST, "requires-zraft-0.2"), (SECOND, "has feature level 2"), (THIRD, "")]
+    ("commit", "last_words"),
+    [(FIRST, "requires-zraft-0.2"), (SECOND, "has feature level 3"), (THIRD, "has feature level 3")],
 )
 def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
     with old_cluster("zu", commit) as (cluster, _):
@@ -168,7 +169,7 @@ def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
         for upgraded, node in enumerate((*NODES, *NODES)):  # To the new version, and once more, as a later restart.
             fill(config, upgraded)
             if upgraded == 2:
-                check_last_node_is_named(cluster, config, has_old_level=bool(last_words))
+                check_last_node_is_named(cluster, config, has_old_level=commit != THIRD)
             processes[node].terminate()
             assert processes[node].wait(30) == 0
             writer.goes_on()
@@ -180,12 +181,7 @@ def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
         check_new_features(cluster, config)
         processes["n3"].terminate()
         assert processes["n3"].wait(30) == 0
-        if last_words:
-            check_older_version(cluster, last_words)
-        else:  # It has the same data format, and takes the orders to compare for time updates.
-            start("n3", cluster.place / "code")
-            await_healthy(cluster, "n3")
-            eventually("it follows", lambda: "n3 runs a version" in cluster.run("verify", code=3, **NEW).stderr)
+        check_older_version(cluster, last_words)
         for node in ("n1", "n2"):
             processes[node].terminate()
         assert [processes[node].wait(30) for node in ("n1", "n2")] == [0, 0]
@@ -224,6 +220,7 @@ def check_new_features(cluster: Clusters, config: Path) -> None:
         client.catalog.topic.register("Topic Name -1")
         names = [topic.name for topic in client.catalog.topic.list() if not topic.name.startswith("topic-")]
         assert names == ["Topic Name -1"], "refused, also in a replay"
+        assert {status.store_bytes_max for status in client.status().values()} == {1 << 30}
         before = client.kv.list("written/0")
         with client.lock("job") as lock:
             assert lock.token > before[0].mod_revision, "the numbers of the store go on"

@@ -6,10 +6,15 @@ from typing import Any
 
 from msgspec.structs import astuple, replace
 
+from zraft.machines import featurelevel
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Change, Field, Grant, KeyValue, Range, Remove, Transaction, Write
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied
+from zraft.machines.registry import builtin_machines
+from zraft.machines.state import Machines
+from zraft.raft.types import Entry, EntryKind
+from zraft.wire.requests import Batch, SessionChange
 
 KEYS = [b"\0", b"a", b"a\0", b"a\0\0", b"aa", b"b", b"c", b"\xff"]
 LEASES = (1, 2)
@@ -129,3 +134,51 @@ class History:
             for entry in (found[::-1] if query.descending else found)
             if lies_in(entry.mod_revision, *query.changed) and lies_in(entry.create_revision, *query.created)
         ]
+
+
+class Log:
+    """The built-in machines and some others, and a client whose batches are applied to them."""
+
+    def __init__(self, level: int = 3, **others: Any) -> None:
+        mounted = builtin_machines(key_bytes_max=4_096, value_bytes_max=1 << 20)
+        self.store, self.machines = mounted["kv"], Machines(mounted | others)
+        self.pauses = 0
+        """How often the last entry could have paused."""
+        self.raise_level(level)
+        self._batch = Batch(self._apply(EntryKind.SESSION, SessionChange()), 0, "", [])
+
+    def _apply(self, kind: EntryKind, data: Any) -> Any:
+        def applying():
+            results.append((yield from self.machines.applying(entry)))
+
+        entry, results = (
+            Entry(index=self.machines.index + 1, term=1, time_ms=0, kind=kind, data=commands.encode(data)),
+            [],
+        )
+        self.pauses = sum(1 for _ in applying())
+        return results[0].value
+
+    def raise_level(self, level: int) -> None:
+        self._apply(EntryKind.COMMAND, Batch(0, 0, featurelevel.MACHINE, [commands.encode(level)]))
+
+    def own(self, command: Any) -> bytes:
+        """Apply a command of the leader, and return its answer."""
+        return self._apply(EntryKind.COMMAND, Batch(0, 0, "kv", [commands.encode(command)]))[0]
+
+    def send(self, *batch: Any, machine: str = "kv") -> list[bytes]:
+        self._batch = Batch(self._batch.session, self._batch.sequence + 1, machine, [*map(commands.encode, batch)])
+        return self.repeat()
+
+    def repeat(self) -> list[bytes]:
+        return self._apply(EntryKind.COMMAND, self._batch)
+
+    def kinds(self, *batch: Any, machine: str = "kv") -> list[int]:
+        """Send a batch, and return the first byte of each answer."""
+        return [answer[0] for answer in self.send(*batch, machine=machine)]
+
+    def restored(self) -> "Log":
+        """Return another node that has got a snapshot of this one."""
+        other = Log(0)
+        other.machines.restore(self.machines.snapshot())
+        other._batch = self._batch
+        return other

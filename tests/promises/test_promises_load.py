@@ -105,7 +105,9 @@ def test_heaviest_requests_cause_no_election(cluster: Cluster) -> None:
         lock.acquire()
 
         def delete_many() -> None:
-            await_all(other.kv.submit_puts((f"doomed/{n}", b"") for n in range(DOOMED)))
+            for first in range(0, DOOMED, 10_000):
+                steps = [[Put(f"doomed/{n}") for n in range(at, at + 100)] for at in range(first, first + 10_000, 100)]
+                await_all([other.kv.submit_transaction(then=each) for each in steps])
             assert other.kv.transaction(then=[Delete("doomed/", prefix=True)]).results[0].count == DOOMED
             seen["large deletes"] += 1
 
@@ -167,7 +169,8 @@ def test_writing_without_end_is_refused_in_time(cluster: Cluster) -> None:
                 while True:
                     await_all(write(client, numbers))
             if write is large_values:  # Writes that do not grow it go on, and fill the history and the log.
-                await_all([client.kv.submit_put(f"k/{first + n % 8}", bytes(MIB)) for n in range(size(100, 800))])
+                for _ in range(size(2, 30)):
+                    await_all([client.kv.submit_put(f"k/{first + n % 8}", bytes(MIB)) for n in range(50)])
             wait_for(
                 "a warning",
                 lambda: all("% of its quota" in "".join(row["warnings"]) for row in cluster.told().values()),

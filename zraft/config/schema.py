@@ -94,7 +94,7 @@ class Storage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Each node uses a subdirectory with its own name."""
     segment_bytes: Annotated[int, msgspec.Meta(ge=1 << 16, le=1 << 30)] = 16 << 20
     snapshot_bytes: Annotated[int, msgspec.Meta(ge=1 << 10, le=1 << 40)] = 16 << 20
-    """Size of the log between two snapshots of a node; raised by half until the newest snapshot is not larger."""
+    """Size of the log between two snapshots of a node; raised in steps until the newest snapshot is not larger."""
 
 
 class HookProgram(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

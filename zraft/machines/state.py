@@ -76,7 +76,7 @@ OWN_SESSION = 0
 REPLY_BYTES_MAX = 1 << 20
 """Once the answers in a reply reach this size, the remaining queries are deferred: the client sends them again."""
 EFFORT_MAX = 200_000
-"""Once the commands of a batch have looked at or removed so many keys, the others are deferred: after about 0.3 s."""
+"""Once the commands of a batch have had so much `KeyValueStore.effort`, the others are deferred: after about 0.4 s."""
 PIECE_BYTES_MAX = 256 << 10
 """Length of the pieces in which `write_snapshot` yields the stream."""
 _DONE = bytes([Answer.DONE])

@@ -24,7 +24,7 @@ from zraft.storage.segments import SETTLE_MS
 from zraft.storage.snapshots import SnapshotFiles
 from zraft.storage.writequeue import DiskNews, Draft, State, Unsaved
 from zraft.system.clock import boot_ms
-from zraft.system.descriptors import Bell
+from zraft.system.descriptors import Bell, is_readable
 
 AWAIT_MS = 1.0
 """How long the loop waits for a small write, if the last write took less."""
@@ -146,6 +146,14 @@ class DiskThread:
         if awaited:
             self._write_done.acquire(timeout=AWAIT_MS / 1_000)
             self._awaited = False
+
+    def give_way(self, for_ms: float) -> None:
+        """If a write has been pending for so long, wait for it as long again; for a loop that has work without end.
+
+        The thread needs the interpreter after each system call. Beside such a loop, a sound disk would seem to stall.
+        """
+        if self.oldest_pending_ms(self._now_ms()) > for_ms:
+            is_readable(self._bell.fileno(), for_ms / 1_000)
 
     def completed(self) -> list[int]:
         """Return the ids durable since the last call, in order.

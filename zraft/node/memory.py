@@ -10,8 +10,8 @@ from zraft.system.resources import memory_limit
 
 BASE_BYTES = 128 << 20
 """What a node needs with an empty store: Python, the stacks of its threads, and messages under way."""
-COPIES = 5
-"""How often data may be in memory: in the state, in up to three periods of the log, and once more while a snapshot is written."""
+COPIES = 6
+"""How often data may be in memory: in the state, in three periods of the log, in pages that change during a snapshot, and as gaps."""
 PERIODS = 4
 """How many shortest periods of the log are in memory even with an empty store."""
 REPEAT_MS = 600_000.0

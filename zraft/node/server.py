@@ -39,7 +39,7 @@ from zraft.node.transport import FaultyLinks, Rejections, Transport
 from zraft.raft.types import FEATURE_LEVEL, Membership, NodeId
 from zraft.replica import logtext
 from zraft.replica.addressee import Addressee
-from zraft.replica.budget import by_clock
+from zraft.replica.budget import BUDGET_MS, by_clock
 from zraft.replica.environment import Clock, Environment
 from zraft.replica.replica import Replica
 from zraft.signals import StopSignals
@@ -278,6 +278,8 @@ class Node:
         check_at = math.inf if self._checkup is None else self._checkup.deadline
         deadline = min(replica.deadline, self._next_status_at, self._clean_stop.deadline, self._next_line_at, check_at)
         due = 0.0 if replica.busy else deadline - self._clock.now_ms()
+        if replica.busy:
+            self._disk.give_way(BUDGET_MS)
         found = transport.poller.poll(max(0, math.ceil(due)))
         reports = self._guard.receive() if self._guard in found else []
         if found == {self._guard} and not reports and due > 0 and self._clock.now_ms() < deadline:

@@ -1,8 +1,11 @@
 """Log compaction (paper §7): decides when to take a snapshot, and moves snapshots between disk, core and peers.
 
-A snapshot is due after a certain length of log, the period. The period is `snapshot_bytes`, raised by half until it is
+A snapshot is due after a certain length of log, the period. The period is `snapshot_bytes`, raised in steps until it is
 at least the size of the newest snapshot. So a small state keeps the log short, and a large state is not written too
 often.
+
+The log is in memory, from the snapshot before the newest one on. If it grows by a whole period while a snapshot is being
+written, the node takes no more entries until that is done. So it has three periods at most, however slow its snapshots are.
 
 A snapshot is written by a forked process. The fork stops the node while the system copies its page tables, and
 afterwards every page that the node changes must be copied. Clients hardly notice this on one node, since the others are
@@ -25,6 +28,8 @@ from zraft.storage.writequeue import Damaged, Draft, Fetched, Saved, Stored, Uns
 
 HEARTBEAT_MS = 250
 """How long a due snapshot waits for a heartbeat, sent or received. The only node of a cluster has none."""
+LARGE_PERIOD_BYTES = 64 << 20
+"""A period below this rises by half, and a larger one by an eighth. The log may always grow by half of this during a snapshot."""
 RETRY_MS = 5_000
 """Delay after a failed snapshot, if the node has no snapshot of the entries that its log no longer holds."""
 
@@ -112,11 +117,21 @@ class Compaction:
     def _has_waited_enough(self) -> bool:
         return self.deadline < math.inf and self._clock.now_ms() >= self.deadline
 
-    def _next_mark(self) -> int:
-        """Return the next position of this node after the start of the newest snapshot."""
+    @property
+    def is_overrun(self) -> bool:
+        """Whether the log grows faster than snapshots shorten it, so that the node must take no entries for now."""
+        grown = self._machines.log_bytes - self._started_at
+        return self._saving and grown > LARGE_PERIOD_BYTES // 2 and grown > self._period()
+
+    def _period(self) -> int:
         period = self._bytes_min
         while period < self._size:
-            period += period // 2
+            period += period // (2 if period < LARGE_PERIOD_BYTES else 8)
+        return period
+
+    def _next_mark(self) -> int:
+        """Return the next position of this node after the start of the newest snapshot."""
+        period = self._period()
         members = self._raft.memberships.current.members
         place = members.index(self._raft.id) if self._raft.id in members else 0
         ahead = period * place // max(1, len(members))

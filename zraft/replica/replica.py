@@ -18,7 +18,7 @@ from zraft.machines.work import Work
 from zraft.raft import invariants
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
-from zraft.raft.messages import Heartbeat, InstallSnapshot, Message, PreVote, RequestVote
+from zraft.raft.messages import AppendEntries, Heartbeat, InstallSnapshot, Message, PreVote, RequestVote
 from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
@@ -37,6 +37,7 @@ from zraft.wire.comparison import Difference, Inquiry, Report
 from zraft.wire.events import Publisher
 from zraft.wire.requests import (
     BackupRequest,
+    Commands,
     Hello,
     Outcome,
     Queries,
@@ -190,6 +191,8 @@ class Replica:
             self.lease_holder.notices.handle_attached(source, message.notice)
         if isinstance(message, Heartbeat):
             self._heartbeat("received", source, message.round)
+        if isinstance(message, AppendEntries) and self._compaction.is_overrun and _has_commands(message):
+            return  # As if it were lost: the leader sends it again.
         self.raft.step(source, message, self._now)
 
     def request(self, client: bytes, request: Any, batch: bytes | None) -> None:
@@ -206,6 +209,9 @@ class Replica:
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, recent, self.raft.leader))
             case VerifyRequest():
                 self._verifier.request(client, request, self._now)
+            case Commands() if self._compaction.is_overrun:
+                why = "busy: its log grows faster than it can write snapshots"
+                self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
             case _ if self.raft.differs and (why := self._distrust(request)):
                 self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
             case _:
@@ -452,3 +458,7 @@ class Replica:
         role = self.raft.role
         since = role.rounds.confirmed_sent_at if isinstance(role, Leader) else role.timer_from
         return max(0, int(self._environment.clock.now_ms() - since))
+
+
+def _has_commands(message: AppendEntries) -> bool:
+    return any(entry.kind == EntryKind.COMMAND for entry in message.entries)

@@ -67,7 +67,7 @@ class Rehearsal:
         self._pages: dict[int, Page] = {}
         """What ranges have read, by their `id`."""
         self._changed = self._read_bytes = self._growth = 0
-        self.looked_at = 0
+        self.looked_at = self.kept_bytes = 0
 
     def compare(self, key: bytes, end: bytes | None) -> Work[None]:
         """Count a condition on a range."""
@@ -125,6 +125,7 @@ class Rehearsal:
         self._read_bytes += len(old) if old and step.previous else 0
         value, lease = kept_by(step, old)
         if self._has_quota and step.keep_value:
+            self.kept_bytes += len(value)
             self._look_at(len(value) // BYTES_PER_KEY)
         kept = None if old is None else decode_kept(old)
         created, version = (revision, 1) if kept is None else (kept.create_revision, kept.version + 1)

@@ -148,7 +148,7 @@ class KeyValueStore:
         self._has_quota = False
         """Whether feature level 3 has begun."""
         self.effort = 0
-        """Rises by the keys and operations that commands look at or remove; by as much on all nodes. Not part of the state."""
+        """Rises with the work of commands, by one for a key that is looked at; by as much on all nodes. Not part of the state."""
 
     @property
     def revision(self) -> int:

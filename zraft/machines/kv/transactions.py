@@ -37,6 +37,8 @@ from zraft.machines.quota import Quota
 from zraft.machines.work import Work
 
 _COMPARE = {Relation.EQUAL: eq, Relation.GREATER: gt, Relation.LESS: lt, Relation.NOT_EQUAL: ne}
+OPERATION_EFFORT, BYTES_PER_EFFORT = 8, 512
+"""An operation takes as long as it takes to look at so many keys; and to copy so many bytes of kept values as long as one."""
 Step = Range | Write | Remove
 
 
@@ -91,8 +93,9 @@ class Run:
 
     @property
     def effort(self) -> int:
-        """How many operations and keys it has looked at or removed, also if it was refused; the same on all nodes."""
-        return self._operations + self._rehearsal.looked_at + self._removed
+        """Its work so far in keys looked at, also if it was refused; the same on all nodes."""
+        copying = self._rehearsal.kept_bytes // BYTES_PER_EFFORT
+        return OPERATION_EFFORT * self._operations + self._rehearsal.looked_at + self._removed + copying
 
     def carry_out(self, transaction: Transaction) -> Work[bytes]:
         """Return the encoded `commands.TransactionResult`; raise `InvalidRequest` or `StoreFull` to refuse it."""
