@@ -120,7 +120,7 @@ storage:
   # 16 MiB, new files are rare and disk space is freed soon.
   segment_bytes: 16777216
   # A node takes a snapshot each time it has written this much log, and then deletes the log before its previous
-  # snapshot. If a snapshot is larger than this, the value is raised by half until it is not. The nodes take turns, so
+  # snapshot. If a snapshot is larger than this, the value is raised in steps until it is not. The nodes take turns, so
   # they never pause together. A smaller value makes nodes start faster, but write more. Default: 16 MiB.
   snapshot_bytes: 16777216
 

@@ -87,7 +87,7 @@ def test_catalog_shares_the_quota() -> None:
     assert log.kinds(catalog.ChangeTopic(catalog.TopicKey("a"), "a" * 240), machine="catalog") == [DONE]
     assert log.kinds(catalog.ChangeTopic(catalog.TopicKey("b"), "b" * 240), machine="catalog") == [FULL]
     assert log.restored().machines.quota.used_bytes == log.machines.quota.used_bytes
-    log.send(catalog.Delete(catalog.TopicKey("a")), machine="catalog")
+    log.send(catalog.Delete(catalog.TopicKey("b")), machine="catalog")
     assert log.kinds(Put(b"a", bytes(200))) == [DONE]
 
 

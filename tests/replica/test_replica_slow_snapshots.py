@@ -4,7 +4,9 @@ import pytest
 from test_replica_snapshots import grow, state, unheard_snapshots
 from virtual_cluster import VirtualCluster
 
+from zraft.replica import compaction
 from zraft.storage.writequeue import DiskNews, Draft, State, Unsaved
+from zraft.wire.requests import Outcome
 
 BYTES = 4_000
 
@@ -54,3 +56,22 @@ def test_failed_snapshot_is_logged_and_next_one_is_taken(
     assert leader.replica.raft.snapshots.kept
     assert leader.lines.count(warning) == 1
     assert len({state(node) for node in cluster.nodes.values()}) == 1
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_log_waits_for_a_snapshot_that_it_outgrows(is_leader: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(compaction, "LARGE_PERIOD_BYTES", BYTES)
+    cluster = VirtualCluster(snapshot_bytes=BYTES).start()
+    leader = cluster.settled()
+    slow = next(node for node in cluster.running if (node is leader) is is_leader)
+    session = cluster.open_session(leader)
+    with unheard_snapshots(slow, monkeypatch):
+        replies = []
+        for _ in range(100):
+            replies.append(cluster.answered(cluster.put(leader, session, b"k", bytes(200))))
+            cluster.run(20)
+        assert slow.machines.log_bytes < 3 * BYTES
+        assert ("busy" in replies[-1].message) is is_leader, "a follower holds up no other node"
+    cluster.run(10)
+    assert cluster.answered(cluster.put(leader, session, b"k")).outcome == Outcome.DONE
+    assert cluster.settled() is leader and len({state(node) for node in cluster.nodes.values()}) == 1

@@ -8,6 +8,8 @@ from zraft.text import one_line
 PROCESSES_MAX = 32
 THREADS_MAX = 4
 """How many processes of the scripts, and threads of each, one search looks at. The event loop of the node waits for it."""
+EVERY_MS = 2_500
+"""How often to search while nothing is found."""
 
 
 class ForeignProcessWatch:
@@ -28,6 +30,13 @@ class ForeignProcessWatch:
         self._log = log
         self._found: int | None = None
         """The process that the last search found."""
+        self._looks_at = 0.0
+
+    def look_if_due(self, now_ms: float) -> None:
+        """Search if the last search has found a process, or was `EVERY_MS` ago. Called about once a second."""
+        if self._found is not None or now_ms >= self._looks_at:
+            self._looks_at = now_ms + EVERY_MS
+            self.look()
 
     def look(self) -> None:
         """Search once. A process counts when two searches find it, since a short ``sudo`` command does no harm."""

@@ -10,7 +10,7 @@ from zraft.system.resources import memory_limit
 
 BASE_BYTES = 128 << 20
 """What a node needs with an empty store: Python, the stacks of its threads, and messages under way."""
-COPIES = 6
+COPIES = 7
 """How often data may be in memory: in the state, in three periods of the log, in pages that change during a snapshot, and as gaps."""
 PERIODS = 4
 """How many shortest periods of the log are in memory even with an empty store."""

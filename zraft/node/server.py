@@ -57,6 +57,8 @@ GARBAGE_OBJECTS_MAX = 20_000
 """How many objects may accumulate before the garbage collector looks for cycles among them."""
 STATUS_EVERY_MS = 1_000
 """How often a node publishes its status and pings its guard."""
+STATUS_SLACK_MS = 120
+"""How long that waits for a turn that comes anyway, as with the next heartbeat."""
 MISSES_MAX = 2
 """How many renewals the guard may leave unanswered before it counts as hung."""
 SILENT_INTERVALS = 3
@@ -180,7 +182,7 @@ class Node:
         )
         self._line_every_ms = self._next_line_at = math.inf
         """How often to log a line of status, and when to log the next one."""
-        self._next_status_at = self._started_at
+        self._next_status_at = self._started_at - STATUS_SLACK_MS
         """When to publish the next status."""
         self._quota_log = memory.QuotaLog()
 
@@ -276,7 +278,8 @@ class Node:
         """Wait for events or a deadline, and handle them."""
         replica, transport = self._replica, self._transport
         check_at = math.inf if self._checkup is None else self._checkup.deadline
-        deadline = min(replica.deadline, self._next_status_at, self._clean_stop.deadline, self._next_line_at, check_at)
+        status_by = self._next_status_at + STATUS_SLACK_MS
+        deadline = min(replica.deadline, status_by, self._clean_stop.deadline, self._next_line_at, check_at)
         due = 0.0 if replica.busy else deadline - self._clock.now_ms()
         if replica.busy:
             self._disk.give_way(BUDGET_MS)
@@ -345,7 +348,7 @@ class Node:
             logger.info("status {}", logtext.status_line(self._replica.status()))
         if now < self._next_status_at:
             return
-        self._next_status_at = now + STATUS_EVERY_MS
+        self._next_status_at = max(now - STATUS_SLACK_MS, self._next_status_at) + STATUS_EVERY_MS
         self._peer_membership.disconnect_removed(self._replica.raft)
         self._peer_membership.renew_addresses()
         if self._replica.raft.leader is None:
@@ -358,7 +361,7 @@ class Node:
         self._longest_turn_ms = 0.0
         self._rejected.log_rest()
         self._guard.ping(now)
-        self._foreign_processes.look()
+        self._foreign_processes.look_if_due(now)
         logsinks.publish_pending()
 
     def failed(self, error: BaseException) -> None:

@@ -7,7 +7,7 @@ virtual ones.
 Read in this order:
 
 1. `environment`: the interfaces to the outside.
-2. `replica`: one turn of a node, and the only function that carries out a `Ready` of the core.
+2. `replica`: one turn of a node, and the only function that carries out a `Ready` of the core; `budget`: how long it works.
 3. `pending`: client requests until they are answered. `members` answers those about the membership, `backup` those for
    backups.
 4. `compaction`: when to take a snapshot, and how snapshots move.

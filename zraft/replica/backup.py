@@ -178,6 +178,8 @@ class Backups:
 
     def drop_unused(self, now: float) -> None:
         """Drop the backups that are no longer read. Called in every turn."""
+        if not self._backups:
+            return
         for number in [number for number, backup in self._backups.items() if now - backup.requested_at > IDLE_MS_MAX]:
             del self._backups[number]
 

@@ -89,7 +89,7 @@ class Expiry:
 
     def propose(self, now: float, is_late: IsLate) -> None:
         """End the leases that have run out, if this node leads. Called in every turn."""
-        self._follow_term()
+        self.follow_term()
         while self._changed:
             for _ in range(min(SLICE_ITEMS, len(self._changed))):
                 self._timer_of(self._changed.popleft(), now)
@@ -108,7 +108,7 @@ class Expiry:
                 return bytes([Answer.INVALID]) + b"not a question about leases"
             return bytes([Answer.DONE]) + _encode([self._left_ms(number, now, asked.renews) for number in asked.leases])
 
-        self._follow_term()
+        self.follow_term()
         return finish(answer_all(answering, queries, is_late))
 
     def _left_ms(self, number: int, now: float, renews: bool) -> int:
@@ -123,7 +123,7 @@ class Expiry:
         if self._term:
             self._changed.append(number)
 
-    def _follow_term(self) -> None:
+    def follow_term(self) -> None:
         """Forget all timers when this node no longer leads; as a new leader, begin to count all leases."""
         term = self._raft.term if self._raft.is_established else 0
         if self._term != term:

@@ -294,6 +294,7 @@ class PendingRequests:
         """Refuse all requests that need this node as leader. Reads did not happen; commands may still be committed."""
         self._membership_requests.leadership_lost()
         self._backups.leadership_lost()
+        self.expiry.follow_term()
         proposals, self._proposals = self._proposals, {}
         self._commands_waiting = self._repetitions = 0
         self._batches_waiting.clear()

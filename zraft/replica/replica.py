@@ -262,31 +262,36 @@ class Replica:
         self.busy = False
         is_late, now_ms = self._budget(), self._environment.clock.now_ms
         self.pending.handle_early(self._now)
-        self._leader_tasks.propose(self._now)
-        if not self._levels.is_done:
-            self._levels.propose(self._now)
-        self.pending.expiry.propose(self._now, is_late)
+        if self._led:
+            self._propose(is_late)
         self._verifier.turn(self._now)
         while not self.busy and (ready := self.raft.ready()) is not None:
             self._carry_out(ready, is_late)
             self.busy = bool(ready.committed) and ready.committed[-1].index < self.raft.log.commit_index
         applied = self.raft.log.last_applied
         self.busy = self._worker.run(is_late) or self.busy
-        self.busy = self.pending.answer_keep_alives(self._budget, now_ms) or self.busy
+        self.busy = (self._led and self.pending.answer_keep_alives(self._budget, now_ms)) or self.busy
         self.busy = self.busy or self.raft.log.last_applied != applied  # The core may have something to say to that.
         self.pending.turn(self._now)
         invariants.check(self.raft)
-        now = self._environment.clock.now_ms()
+        now = now_ms()
         self.busy = self.lease_holder.turn(now) or self.busy
         self.deadline = min(
             self.raft.deadline,
             self.pending.deadline,
-            self.pending.expiry.deadline,
             self.pending.watches.deadline,
-            self._leader_tasks.deadline(now),
             self._compaction.deadline,
             self.lease_holder.deadline,
         )
+        if self._led:
+            self.deadline = min(self.deadline, self.pending.expiry.deadline, self._leader_tasks.deadline(now))
+
+    def _propose(self, is_late: IsLate) -> None:
+        """Propose what a leader does without a request."""
+        self._leader_tasks.propose(self._now)
+        if not self._levels.is_done:
+            self._levels.propose(self._now)
+        self.pending.expiry.propose(self._now, is_late)
 
     def _carry_out(self, ready: Ready, is_late: IsLate) -> None:
         """Carry out `ready` in the order of its fields. Safety depends on this order."""
@@ -306,8 +311,10 @@ class Replica:
         if ready.committed:
             self._committed += ready.committed
             self._worker.run(is_late)
-        self.pending.confirmed(self._leader_tasks.confirmed(ready.reads))
-        self.pending.reads_lost(ready.lost_reads)
+        if ready.reads:
+            self.pending.confirmed(self._leader_tasks.confirmed(ready.reads))
+        if ready.lost_reads:
+            self.pending.reads_lost(ready.lost_reads)
         for note in ready.notes:
             self._report(note)
         if ready.role_change is not None:

@@ -28,7 +28,8 @@ An *event* is one item of the heap, such as a message that arrives, a sync that 
 a step of a client. An item that has become obsolete, such as a timer that was reset, does not count.
 
 A *node* has three actors with queues between them: the event loop, the disk thread and the guard. So a disk can stall
-while heartbeats continue, and scripts run while the loop hangs.
+while heartbeats continue, and scripts run while the loop hangs. Work takes no virtual time, so its budget is spent at
+random points: messages, snapshots and crashes then meet an entry that is applied in part.
 
 A *disk* has two images, one visible and one durable. A write becomes visible and durable when its sync ends. If the
 process ends before that, the write is interrupted at any operation. Bits can flip on a stopped disk, in data that a
