@@ -141,3 +141,16 @@ def test_jobs_take_turns_and_go_on_where_they_paused() -> None:
     worker = Worker(lambda: lambda: True, [job("a"), job("b")])
     turns = next(number for number in count() if not worker.run(lambda: True))
     assert done == ["a begins", "a ends", "b begins", "b ends"] * 2 and turns == 8
+
+
+def test_watch_that_is_asked_again_and_again_gets_a_long_revision(
+    cluster: VirtualCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(changes, "SLICE_ITEMS", 8)
+    leader, asked = cluster.settled(), []
+    cluster.call(leader, Commands(0), cluster.batch(cluster.open_session(leader), WRITES))
+    slow_down(leader)
+    for _ in range(20):
+        asked.append(watch(cluster, leader, Watch(2, ALL)))
+        cluster.run(50)
+    assert any(news(cluster, each).changes for each in asked[:-1])

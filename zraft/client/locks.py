@@ -1,8 +1,8 @@
 """Locks and elections: programs that stand in a line, and take turns.
 
 The line is a set of keys, one for each program that waits, which goes with the lease of the program. The oldest key has
-its turn. The others each watch the key before their own, so the end of one turn wakes one program only, and none asks anything meanwhile. The keys are laid
-out as etcd's clients do: the name, a slash, and the lease in hexadecimal.
+its turn. The others each watch the key before their own, so the end of one turn wakes one program only, and
+none asks anything meanwhile. The keys are laid out as etcd's clients do: the name, a slash, and the lease in hexadecimal.
 
 The revision in which a program's key was created is its token. It rises with each turn. Send it along with everything that
 the lock protects, and refuse lower ones there: then a program that has lost its lock without noticing can do no harm.
@@ -223,7 +223,7 @@ class Turn(Place):
         self.joined(_transact(kv, self.joining(value)))
 
     def wait(self, timeout_s: float | None, given_up: threading.Event) -> bool:
-        """Wait until all who came before have gone; return False if that takes too long, or if the event is set, and then `woken`.
+        """Wait until all who came before have gone; return False if that takes too long, or if `given_up` is set before `woken`.
 
         Raises
         ------

@@ -92,7 +92,7 @@ class Watches:
         self._clients: dict[bytes, _Client] = {}
         """By name, in the order of their `until`."""
         self._due: dict[_Client, None] = {}
-        """Those for which there may be news, in order."""
+        """Those for which there may be news, in order. One that asks again keeps its place."""
         self._idle: dict[_Client, None] = {}
         """Those whose query has no news up to `_seen`."""
         self._gone: deque[_Client] = deque()
@@ -186,24 +186,27 @@ class Watches:
 
     def _look(self, space: KeySpace, client: _Client) -> Work[None]:
         """Answer a query if there is something for it; otherwise let it wait. It may be replaced while this pauses."""
+        if client.request is None:
+            del self._due[client]
+            return
         query = client.query
         key = (client.encoded_ranges, query.first, query.previous, query.known)
-        if key in self._shared:
-            self._send(client, self._shared[key])
-            return
-        news = yield from changes.read(space, query, self._machines.term)
-        has_more = news.next <= space.revision  # Than one answer looks at.
-        has_news = news.changes or news.compacted or has_more or client.asked_from < space.compacted
-        if not has_news and not client.is_indexed:
-            yield from self._put_into_index(client, query.ranges)
-            client.is_indexed = client.query.ranges is query.ranges
-        if client.query is not query or client.request is None:
-            return
-        if has_news:
-            self._send(client, self._share(key, news))
+        answer, first = self._shared.get(key), query.first
+        if answer is None:
+            news = yield from changes.read(space, query, self._machines.term)
+            first, has_more = news.next, news.next <= space.revision  # Than one answer looks at.
+            if news.changes or news.compacted or has_more or client.asked_from < space.compacted:
+                answer = self._share(key, news)
+            elif not client.is_indexed:
+                yield from self._put_into_index(client, query.ranges)
+                client.is_indexed = client.query.ranges is query.ranges
+        if client.query != query or client.request is None or (answer is None and not client.is_indexed):
+            return  # It is looked at again.
+        del self._due[client]
+        if answer is not None:
+            self._send(client, answer)
         else:
-            client.go_on_from(news.next)
-            del self._due[client]
+            client.go_on_from(first)
             self._idle[client] = None
 
     def _share(self, key: tuple[bytes, int, bool, int], news: changes.News) -> bytes:
@@ -270,14 +273,13 @@ class Watches:
 
     def refuse_all(self, why: str) -> None:
         """Send all waiting clients to another node."""
-        for client in [*self._due, *self._idle]:
+        for client in [each for each in (*self._due, *self._idle) if each.request is not None]:
             self._refuse(client.name, self._take_request(client), Outcome.REFUSED, why)
 
     def _take_request(self, client: _Client) -> int:
         """Return the id of a query that waits, which then waits no more."""
         request, client.request = client.request, None
         assert request is not None, "each query gets one answer"
-        self._due.pop(client, None)
         self._idle.pop(client, None)
         return request
 
