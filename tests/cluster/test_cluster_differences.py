@@ -23,11 +23,11 @@ BUG = """
 import os, sys
 
 if os.path.exists("faulty") and "--id n1" in " ".join(sys.orig_argv):
-    from zraft.machines.kv.store import KeyValueStore
+    from zraft.machines.kv.keyspace import KeySpace
 
-    put = KeyValueStore._put
-    KeyValueStore._put = lambda self, key, value: put(
-        self, b"lost" if key == b"loud" else key, b"wrong" if key == b"quiet" else value
+    replace = KeySpace._replace
+    KeySpace._replace = lambda self, key, value, *others: replace(
+        self, b"lost" if key == b"loud" else key, b"wrong" if key == b"quiet" else value, *others
     )
 """
 """Stores the key ``loud`` under another name, which shows in the answer to its removal, and ``quiet`` with another value."""

@@ -93,7 +93,8 @@ def test_old_revisions_until_a_compaction(client: Client, app: Clusters) -> None
     client.kv.delete("old/1")
     assert app.run("kv", "list", "old/", "--revision", str(first)).stdout == "old/1\n"
     app.run("kv", "compact", str(first + 1))
-    app.run("kv", "list", "old/", "--revision", str(first), code=2)
+    app.run("kv", "list", "old/", "--revision", str(first), code=1)
+    app.run("kv", "compact", str(first), code=2)
 
 
 @contextmanager

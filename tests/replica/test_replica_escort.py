@@ -96,9 +96,11 @@ def test_leader_proposals_are_readable_in_log() -> None:
     leader = cluster.settled()
     command(cluster, leader, March(vector(1, 0)))
     cluster.until(lambda: arrived(leader), "it arrives")
-    step, march, level, place = (entry.text for entry in leader.replica.status(20).log if entry.kind == "command")
+    texts = [entry.text for entry in leader.replica.status(20).log if entry.kind == "command"]
+    texts.remove("limit the store to 1073741824 B")
+    step, march, level, place = texts
     assert (step, march) == ("escort step 1 of march 1", "escort march to 1 0, a step every 100 ms")
-    assert level == "requires-zraft-0.2 feature level 2"
+    assert level == "requires-zraft-0.2 feature level 3"
     assert re.fullmatch(r"escort place n\d at \[-?\d+, -?\d+\], n\d at \[-?\d+, -?\d+\] from the head", place)
 
 

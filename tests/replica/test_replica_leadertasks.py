@@ -249,7 +249,7 @@ def test_leader_draws_random_values_for_all_nodes() -> None:
     assert len({dice for _, dice, _ in taken}) == 10
     assert all(walk(node).steps.taken == taken for node in cluster.nodes.values())
     batches = [msgspec.msgpack.decode(entry.data, type=Batch) for entry in entries(leader, EntryKind.COMMAND)]
-    assert [(batch.session, batch.sequence, batch.machine) for batch in batches[2:]] == [(0, 0, "walk")] * 10
+    assert [(batch.session, batch.sequence, batch.machine) for batch in batches[3:]] == [(0, 0, "walk")] * 10
 
 
 def test_only_established_leader_asks_machines() -> None:

@@ -284,6 +284,7 @@ def test_snapshot_has_committed_membership_and_time(cluster: VirtualCluster) -> 
     assert raft.log.last_time_ms > applied.time_ms
     compaction._due_at = 0
     compaction.after_heartbeat = True
-    compaction.take_if_due()
+    assert compaction.is_due()
+    list(compaction.take(lambda: False))
     ((_, draft),) = [effect for effect in leader.effects if effect[0] == "save"]
     assert draft == Draft(applied.id, applied.time_ms, before)

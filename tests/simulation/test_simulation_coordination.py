@@ -68,6 +68,8 @@ def test_watch_cut_short_by_one_within_it(monkeypatch: Patch) -> None:
     merged = watches.merged
 
     def cut_short(ranges: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+        if not (ranges := [*ranges]):
+            return []
         *others, (start, _) = merged(ranges)
         return [*others, (start, max(ranges)[1])]
 

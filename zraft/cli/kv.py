@@ -11,7 +11,7 @@ from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout, standard_
 from zraft.cli.target import find_config
 from zraft.client.client import Client
 from zraft.client.transactions import end_of_prefix
-from zraft.errors import ConfigError, NotFound, TooLarge
+from zraft.errors import Compacted, ConfigError, InvalidRequest, NotFound, TooLarge
 from zraft.machines.kv.commands import (
     VALUE_BYTES_HIGHEST,
     Change,
@@ -241,7 +241,10 @@ def compact(
     The store does so by itself when its history is larger than limits.history_bytes_max.
     """
     with _client(config_file, timeout, None) as client:
-        client.kv.compact(revision)
+        try:
+            client.kv.compact(revision)
+        except Compacted as error:  # Here it is a wrong argument, and not something that was looked for.
+            raise InvalidRequest(str(error)) from error
 
 
 COMMANDS = Group(

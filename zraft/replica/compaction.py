@@ -119,7 +119,7 @@ class Compaction:
 
     @property
     def is_overrun(self) -> bool:
-        """Whether the log grows faster than snapshots shorten it, so that the node must take no entries for now."""
+        """Whether the log grows faster than snapshots shorten it, so that the node must take no entries."""
         grown = self._machines.log_bytes - self._started_at
         return self._saving and grown > LARGE_PERIOD_BYTES // 2 and grown > self._period()
 
