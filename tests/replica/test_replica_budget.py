@@ -5,6 +5,7 @@ from itertools import count
 import pytest
 from test_replica_expiry import LEASE, grant
 from test_replica_featurelevel import levels
+from test_replica_snapshots import grow, state
 from test_replica_watches import ALL, news, watch
 from virtual_cluster import VirtualCluster, VirtualNode
 
@@ -143,9 +144,7 @@ def test_jobs_take_turns_and_go_on_where_they_paused() -> None:
     assert done == ["a begins", "a ends", "b begins", "b ends"] * 2 and turns == 8
 
 
-def test_watch_that_is_asked_again_and_again_gets_a_long_revision(
-    cluster: VirtualCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_watch_that_keeps_asking_gets_a_long_revision(cluster: VirtualCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(changes, "SLICE_ITEMS", 8)
     leader, asked = cluster.settled(), []
     cluster.call(leader, Commands(0), cluster.batch(cluster.open_session(leader), WRITES))
@@ -154,3 +153,19 @@ def test_watch_that_is_asked_again_and_again_gets_a_long_revision(
         asked.append(watch(cluster, leader, Watch(2, ALL)))
         cluster.run(50)
     assert any(news(cluster, each).changes for each in asked[:-1])
+
+
+def test_snapshot_of_the_leader_ends_a_paused_entry() -> None:
+    cluster = VirtualCluster(snapshot_bytes=4_000).start()
+    cluster.until(lambda: levels(cluster) == [3, 3, 3], "all nodes have level 3")
+    leader = cluster.settled()
+    slow = next(node for node in cluster.running if node is not leader)
+    slow_down(slow, 50)
+    cluster.call(leader, Commands(0), cluster.batch(cluster.open_session(leader), *[WRITES] * 5))
+    cluster.until(lambda: b"w001" in slow.machines.store.space.entries, "it is applied in part", 60_000)
+    cluster.isolate(slow.id)
+    grow(cluster, 200)
+    cluster.heal()
+    assert slow.machines.store.space.history.unfinished, "it is in the middle of a revision"
+    cluster.until(lambda: slow.machines.index == leader.machines.index, "it has caught up", 200_000)
+    assert state(slow) == state(leader) and slow.replica.raft.log.base.index

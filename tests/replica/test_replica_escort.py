@@ -97,7 +97,7 @@ def test_leader_proposals_are_readable_in_log() -> None:
     command(cluster, leader, March(vector(1, 0)))
     cluster.until(lambda: arrived(leader), "it arrives")
     texts = [entry.text for entry in leader.replica.status(20).log if entry.kind == "command"]
-    texts.remove("limit the store to 1073741824 B")
+    texts.remove("kv limit the store to 1073741824 B")
     step, march, level, place = texts
     assert (step, march) == ("escort step 1 of march 1", "escort march to 1 0, a step every 100 ms")
     assert level == "requires-zraft-0.2 feature level 3"

@@ -7,7 +7,7 @@ and a loop can hang while scripts run.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from random import Random
 from typing import Any
@@ -629,18 +629,29 @@ class CheckedMachines(Machines):
     """Set right after both are created."""
     _carried_out: tuple[int, int] | None = None
     """Session and sequence number of the batch that the current entry has carried out, if any."""
+    _applying: Entry | None = None
+    """The entry that is applied in part."""
 
     def applying(self, entry: Entry, *, batch: Batch | None = None) -> Work[Result]:
         """Apply an entry."""
         self._carried_out = None
         context = self.process.context
         context.applied_at.setdefault(entry.index, context.now)
+        self._applying = entry
         result = yield from super().applying(entry, batch=batch)
+        self._applying = None
         self.process.checker.check_applied(self.process, entry, result, self._carried_out)
         return result
 
+    def snapshot(self) -> Iterator[bytes]:
+        """Take a snapshot, which must be of whole entries."""
+        if self._applying is not None:
+            raise Violation("I16", f"{self.process.id} takes a snapshot while it applies {self._applying.id}")
+        return super().snapshot()
+
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Restore a snapshot."""
+        self._applying = None
         super().restore(chunks)
         self.process.checker.states.check_restored(self.process)
 
