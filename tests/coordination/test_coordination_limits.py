@@ -58,6 +58,8 @@ def test_errors_have_codes_and_answers_have_headers(client: Client) -> None:
     with pytest.raises(errors.Compacted) as refused:
         client.kv.read(Range(b"a", None, first))
     assert (refused.value.code, copy.copy(refused.value).revision) == ("compacted", last)
+    with pytest.raises(errors.Compacted), client.kv.watch("a", start_revision=first) as watch:
+        watch.progress()
     with pytest.raises(errors.LeaseNotFound):
         client.kv.put("a", b"", lease=5)
     deep = Nested()

@@ -213,3 +213,12 @@ def test_command_does_not_begin_after_its_lock_has_ended() -> None:
     traced = ["strace", "-qq", "-e", "trace=clone"] if shutil.which("strace") else []
     done = subprocess.run([*traced, *command], input="begin 7 1\n", capture_output=True, text=True, check=True)
     assert (done.stdout, done.stderr) == ("lost", "")
+
+
+def test_delete_of_a_prefix(client: Client, app: Clusters) -> None:
+    for key in ("gone/1", "gone/2", "gone0"):
+        last = client.kv.put(key, b"")
+    app.run("kv", "delete", "", "--prefix", code=2)
+    app.run("kv", "delete", "gone/", "--prefix")
+    app.run("kv", "delete", "gone/", "--prefix", code=1)
+    assert ([entry.key for entry in client.kv.list("gone")], client.kv.revision()) == ([b"gone0"], last + 1)

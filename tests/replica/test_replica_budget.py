@@ -12,6 +12,7 @@ from virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv import changes
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.commands import LEASE_TIMES, Grant, KeepAlive, Put, Range, Revoke, Transaction, Watch, Write
+from zraft.replica import compaction
 from zraft.replica.budget import Worker
 from zraft.wire.requests import Commands, From, Header, Outcome, Queries
 
@@ -169,3 +170,26 @@ def test_snapshot_of_the_leader_ends_a_paused_entry() -> None:
     assert slow.machines.store.space.history.unfinished, "it is in the middle of a revision"
     cluster.until(lambda: slow.machines.index == leader.machines.index, "it has caught up", 200_000)
     assert state(slow) == state(leader) and slow.replica.raft.log.base.index
+
+
+def test_client_that_gives_up_piles_up_no_batches(cluster: VirtualCluster) -> None:
+    leader = cluster.settled()
+    other, asked = cluster.open_session(leader), begin_long_entry(cluster, leader)
+    (session,) = leader.replica.pending._newest
+    assert "earlier batch" in cluster.answered(cluster.put(leader, session, b"a")).message
+    later = cluster.put(leader, other, b"b")
+    cluster.run(3_100)
+    assert cluster.answer(asked) is None and "still applying its log" in leader.replica.status().warnings[0]
+    assert cluster.until(lambda: cluster.answer(later), "the answer", 60_000).outcome == Outcome.DONE
+    assert not leader.replica.status().warnings
+
+
+def test_heavy_requests_get_a_snapshot(cluster: VirtualCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(compaction, "EFFORT_MIN", 2_000)
+    leader, counts = cluster.settled(), []
+    session = cluster.open_session(leader)
+    for _ in range(4):
+        cluster.call(leader, Commands(0), cluster.batch(session, WRITES))
+        cluster.run(500)
+        counts.append(len(leader.replica.raft.snapshots.kept))
+    assert counts == [0, 1, 1, 2]

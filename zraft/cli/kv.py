@@ -10,7 +10,7 @@ from zraft.cli.arguments import Argument, Group, Option
 from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout, standard_input
 from zraft.cli.target import find_config
 from zraft.client.client import Client
-from zraft.client.transactions import end_of_prefix
+from zraft.client.transactions import Delete, end_of_prefix
 from zraft.errors import Compacted, ConfigError, InvalidRequest, NotFound, TooLarge
 from zraft.machines.kv.commands import (
     VALUE_BYTES_HIGHEST,
@@ -105,6 +105,7 @@ def get(
 def delete(
     key: Key,
     *,
+    prefix: Annotated[bool, Option("--prefix", help="All keys that begin with KEY, in one revision.")] = False,
     if_value: IfValue = None,
     if_revision: IfRevision = None,
     node: Node = None,
@@ -117,8 +118,13 @@ def delete(
     Exit code 1: there is no such key, or the condition is false.
     """
     expected = _expected(if_value, if_revision)
+    if prefix and (expected is not None or not key):
+        raise ConfigError("--prefix needs a KEY that is not empty, and has no conditions; use zraft kv txn")
     with _client(config_file, timeout, node) as client:
-        if expected is not None:
+        if prefix:
+            (removed,) = client.kv.transaction(then=[Delete(_raw(key), prefix=True)]).results
+            existed = isinstance(removed, Removed) and removed.count > 0
+        elif expected is not None:
             existed = _compare_and_set(client, key, expected, None) > 0
         else:
             existed = client.kv.delete(_raw(key))

@@ -20,7 +20,7 @@ from zraft.client.session import Call
 from zraft.client.status import ask, read_status
 from zraft.client.topology import Topology
 from zraft.config import Config, Limits
-from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
+from zraft.errors import ConfigError, InvalidRequest, TooLarge, Unavailable, ZraftError
 from zraft.raft.types import NodeId
 from zraft.wire import requests
 from zraft.wire.requests import From, HooksPause, Outcome
@@ -252,7 +252,7 @@ class Client:
         if self._closed or self._forks != len(_FORKS):
             raise self._unusable()
         if len(payload) > requests.BATCH_BYTES_MAX - _BATCH_OVERHEAD_BYTES:
-            raise InvalidRequest(f"the request has {len(payload):,} bytes; the limit is {requests.BATCH_BYTES_MAX:,}")
+            raise TooLarge(f"the request has {len(payload):,} bytes; the limit is {requests.BATCH_BYTES_MAX:,}")
         return Call(machine, payload, time.monotonic() + self._timeout_s, read, source)
 
     def _unusable(self) -> Unavailable:

@@ -111,14 +111,19 @@ class Watch:
     def progress(self) -> int:
         """Return the store's present revision, as soon as all changes up to it have arrived; `take` then has them at once.
 
-        It is an earlier one if the watch has ended, or if so many changes wait to be read that it pauses.
+        It is an earlier one if the watch was closed, or if so many changes wait to be read that it pauses.
 
         Raises
         ------
+        Compacted
+            The store no longer knows the next changes.
         Unavailable
             No node has answered within the time that each call may take.
         """
-        return self._watcher.catch_up(self)
+        revision = self._watcher.catch_up(self)
+        if self._failure is not None:
+            raise self._failure
+        return revision
 
     def ask_again(self) -> None:
         """Have the node say how far it has come, and return at once. If it does not, the watch goes on at another node."""

@@ -76,7 +76,7 @@ OWN_SESSION = 0
 REPLY_BYTES_MAX = 1 << 20
 """Once the answers in a reply reach this size, the remaining queries are deferred: the client sends them again."""
 EFFORT_MAX = 200_000
-"""Once the commands of a batch have had so much `KeyValueStore.effort`, the others are deferred: after about 0.4 s."""
+"""Once the commands of a batch have had so much `KeyValueStore.effort`, the others are deferred: after about half a second."""
 PIECE_BYTES_MAX = 256 << 10
 """Length of the pieces in which `write_snapshot` yields the stream."""
 _DONE = bytes([Answer.DONE])
@@ -364,6 +364,11 @@ class Machines:
     def quota(self) -> Quota:
         """The quota of the key-value store and the catalog."""
         return Quota() if self._store is None else self._store.quota
+
+    @property
+    def effort(self) -> int:
+        """See `KeyValueStore.effort`."""
+        return 0 if self._store is None else self._store.effort
 
     @property
     def header(self) -> Header:

@@ -2,7 +2,7 @@
 
 A snapshot is due after a certain length of log, the period. The period is `snapshot_bytes`, raised in steps until it is
 at least the size of the newest snapshot. So a small state keeps the log short, and a large state is not written too
-often.
+often. A short log of heavy requests would take as long to replay as it took to apply, so it also gets a snapshot.
 
 The log is in memory, from the snapshot before the newest one on. If it grows by a whole period while a snapshot is being
 written, the node takes no more entries until that is done. So it has three periods at most, however slow its snapshots are.
@@ -30,6 +30,8 @@ HEARTBEAT_MS = 250
 """How long a due snapshot waits for a heartbeat, sent or received. The only node of a cluster has none."""
 LARGE_PERIOD_BYTES = 64 << 20
 """A period below this rises by half, and a larger one by an eighth. The log may always grow by half of this during a snapshot."""
+EFFORT_MIN, BYTES_PER_EFFORT = 3_000_000, 16
+"""A snapshot is due after so much `Machines.effort`, some seconds of work; for a large state, after more."""
 RETRY_MS = 5_000
 """Delay after a failed snapshot, if the node has no snapshot of the entries that its log no longer holds."""
 
@@ -74,6 +76,8 @@ class Compaction:
         """Size of the newest snapshot."""
         self._started_at = machines.log_bytes
         """`Machines.log_bytes` when the newest snapshot was started."""
+        self._effort_at = machines.effort
+        """`Machines.effort` at that time."""
         self._due_at = self._next_mark()
         """`Machines.log_bytes` at which the next snapshot is due."""
         self._saving = False
@@ -104,11 +108,13 @@ class Compaction:
         assert self._machines.index == log.last_applied, "the state machines are behind the last applied index"
         self._saving, self._started_at = True, self._machines.log_bytes
         self._due_at = self._next_mark()
+        self._effort_at = self._machines.effort
         draft = Draft(EntryId(term, log.last_applied), self._machines.time_ms, membership)
         self._disk.save(draft, self._machines.snapshot)
 
     def _is_due(self, after_heartbeat: bool) -> bool:
-        if self._machines.log_bytes < self._due_at:
+        effort = self._machines.effort - self._effort_at
+        if self._machines.log_bytes < self._due_at and (effort < EFFORT_MIN or effort < self._size // BYTES_PER_EFFORT):
             return False
         if not after_heartbeat and self.deadline == math.inf:
             self.deadline = self._clock.now_ms() + HEARTBEAT_MS

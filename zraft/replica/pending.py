@@ -365,6 +365,10 @@ class PendingRequests:
             return f"busy: {self._commands_waiting:,} commands are waiting"
         if self._batches_waiting[batch.session] >= SESSION_BATCHES_MAX:
             return f"busy: {SESSION_BATCHES_MAX} batches of session {batch.session} are waiting"
+        # A client that gives up batch after batch would otherwise pile up work that none waits for.
+        earlier, log = self._newest.get(batch.session), self._raft.log
+        if earlier is not None and log.last_applied < log.commit_index and earlier.batch != batch:
+            return f"busy: an earlier batch of session {batch.session} waits to be applied"
         return ""
 
     def _count_batch(self, batch: Batch, times: int) -> None:

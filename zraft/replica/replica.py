@@ -51,6 +51,8 @@ from zraft.wire.scriptlease import Notice, PeerMessage
 
 ROUNDS_LOST_EVERY_MS = 10_000.0
 """A leader without a quorum loses several heartbeat rounds before it steps down. One line of the log says so."""
+BEHIND_MS = 3_000
+"""A node that has had entries to apply for so long without a break says so."""
 ENTRY_KEPT_BYTES_MAX = 16 << 10
 """The event text of a larger entry is made at once; otherwise the queued event would keep the whole entry in memory."""
 
@@ -92,6 +94,8 @@ class Replica:
 
     _rounds_lost = 0, -ROUNDS_LOST_EVERY_MS
     """How many lost heartbeat rounds have no line in the log, and when the last line was written."""
+    _behind_since = 0.0
+    """Since when entries have waited to be applied."""
     _led = False
     """Whether this node was leader at the last role change."""
     busy = False
@@ -309,6 +313,7 @@ class Replica:
             self._levels.applied()
             self.comparison.restored()
         if ready.committed:
+            self._behind_since = self._behind_since if self._committed else self._now
             self._committed += ready.committed
             self._worker.run(is_late)
         if ready.reads:
@@ -446,6 +451,8 @@ class Replica:
         role = self.raft.role
         own = [f"{each.text}; {each.advice}" for each in self.comparison.differences.values()]
         own += filter(None, [self._machines.quota.warning()])
+        if self._committed and self._now > self._behind_since + BEHIND_MS:
+            own.append("is still applying its log, which has heavy requests; reads and writes wait for that")
         if not isinstance(role, Leader):
             return own
         lost = [logtext.line(Note("data_lost", {"node": node}))[1] for node in sorted(role.reconfiguration.lost)]
