@@ -359,8 +359,9 @@ class PendingRequests:
         # The effect of a pause depends on the lease before it.
         if kind == EntryKind.OFFICE and self._raft.log.has_unapplied(kind):
             return "busy: another change of the script lease is not committed yet"
-        if batch is None:
-            return ""
+        return "" if batch is None else self._exceeded_by(batch)
+
+    def _exceeded_by(self, batch: Batch) -> str:
         if self._commands_waiting + len(batch.commands) > COMMANDS_MAX:
             return f"busy: {self._commands_waiting:,} commands are waiting"
         if self._batches_waiting[batch.session] >= SESSION_BATCHES_MAX:
