@@ -190,3 +190,12 @@ def test_forgotten_entries_leave_the_index() -> None:
 def test_kept_values_count_as_work() -> None:
     log = filled(1, bytes(1 << 20))
     assert log.kinds(*[transaction(Write(b"k000000", keep_value=True))] * 100) == [DONE] * 92 + [DEFERRED] * 8
+
+
+def test_revision_that_moves_to_a_new_block_counts_once() -> None:
+    history, many = kv_history.History({}, 1), kv_history.BLOCK_CHANGES + 1
+    for count in (1, many):
+        for number in range(count):
+            history.add((b"%d" % number, None, b"entry"))
+        history.finish()
+    assert [history.count_after(revision) for revision in (1, 2, 3)] == [many + 1, many, 0]

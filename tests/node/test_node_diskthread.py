@@ -465,3 +465,17 @@ def test_failure_at_the_moment_of_waking_is_raised(monkeypatch: pytest.MonkeyPat
     with pytest.raises(StorageError, match="the disk failed"):
         disk.completed()
     disk.close()
+
+
+def test_busy_loop_waits_only_for_a_write_that_is_late(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk, now, waits = GatedDisk(), [0.0], []
+    monkeypatch.setattr(diskthread, "is_readable", lambda _descriptor, timeout_s: waits.append((now[0], timeout_s)))
+    with disk_thread(disk.write, now_ms=lambda: now[0]) as thread:
+        thread.submit(write(1))
+        for at in (19.0, 21.0):
+            now[0] = at
+            thread.give_way(20)
+        disk.gate.release()
+        assert wait_for(thread, 1) == [1]
+        thread.give_way(20)
+    assert waits == [(21.0, 0.02)]

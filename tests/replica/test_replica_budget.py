@@ -193,3 +193,14 @@ def test_heavy_requests_get_a_snapshot(cluster: VirtualCluster, monkeypatch: pyt
         cluster.run(500)
         counts.append(len(leader.replica.raft.snapshots.kept))
     assert counts == [0, 1, 1, 2]
+
+
+def test_only_the_client_that_asks_gets_the_previous_entry(cluster: VirtualCluster) -> None:
+    leader = cluster.settled()
+    session = cluster.open_session(leader)
+    cluster.answered(cluster.put(leader, session, b"k", b"old"))
+    asked = [watch(cluster, leader, Watch(3, ALL, previous), b"%d" % previous) for previous in (False, True)]
+    cluster.run(10)
+    cluster.answered(cluster.put(leader, session, b"k", b"new"))
+    plain, with_previous = (news(cluster, each).changes[0] for each in asked)
+    assert (plain.previous, with_previous.previous.value) == (None, b"old")
