@@ -72,7 +72,8 @@ def check_processes(cluster: Cluster, led: Led) -> None:
 
 
 def check_monitor(cluster: Cluster, led: Led) -> None:
-    header, *rows = cluster.place.zraft("monitor", "--once", "--config", cluster.file).splitlines()
+    header, *rows, store = cluster.place.zraft("monitor", "--once", "--config", cluster.file).splitlines()
+    assert store.startswith("store: ")
     assert header.split()[:4] == ["NODE", "ROLE", "TERM", "LEADER"]
     told = {cells[0]: (cells[1], int(cells[2])) for cells in map(str.split, rows)}
     assert told == roles(led)
