@@ -89,26 +89,29 @@ class Liveness:
 
     def _choose_majority(self) -> list[NodeId] | None:
         """Choose nodes that are a majority of each membership that any node uses; None if that takes all nodes."""
-        simulation, ids = self._simulation, self._context.ids
-        running = list(simulation.running())
-        if len(running) < len(ids):
+        ids = self._context.ids
+        if len(list(self._simulation.running())) < len(ids):
             return None
-        memberships = [process.raft.memberships.current for process in running]
         intact = [id for id in ids if id != self._nemesis.operator.restoring]
-        # A vote counts only if the membership has the node's disk id. A new cluster has no disk ids yet, and all votes
-        # count.
-        groups = [
-            (voters, [id for id in intact if not each.disk_ids or simulation.nodes[id].is_registered_in(each)])
-            for each in memberships
-            for voters in (each.voters, each.outgoing)
-            if voters
-        ]
         chosen: list[NodeId] = []
         for id in self._random.sample(intact, len(intact)):
-            if all(len({*voters} & {*able} & {*chosen}) > len(voters) // 2 for voters, able in groups):
-                return chosen if groups else None
+            if self._are_majority(chosen):
+                return chosen or None
             chosen.append(id)
         return None
+
+    def _are_majority(self, nodes: list[NodeId]) -> bool:
+        """Return whether the votes of `nodes` are a majority in each membership that a running node uses."""
+        simulation = self._simulation
+        for process in simulation.running():
+            membership = process.raft.memberships.current
+            # A vote counts only if the membership has the node's disk id. A new cluster has no disk ids yet, and all
+            # votes count.
+            able = {id for id in nodes if not membership.disk_ids or simulation.nodes[id].is_registered_in(membership)}
+            for voters in (membership.voters, membership.outgoing):
+                if voters and len(able & {*voters}) <= len(voters) // 2:
+                    return False
+        return True
 
     def _check_majority(self, majority: list[NodeId]) -> None:
         """Connect only `majority` completely, and check that it makes progress."""
@@ -125,6 +128,9 @@ class Liveness:
         if not simulation.run_until(
             lambda: len(context.committed) > committed and self._is_writable(context.ids), within
         ):
+            if not self._are_majority(majority):  # The leader has changed the voters since these were chosen.
+                restore_links()
+                return
             raise Violation("L2", f"{', '.join(majority)} are connected, and make no progress within {within:.0f} ms")
         terms = len(context.checker.leaders)
         simulation.run_for(OBSERVED_TIMEOUTS * context.plan.election_upper_ms)
