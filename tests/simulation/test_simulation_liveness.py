@@ -1,0 +1,24 @@
+"""The liveness phase asks progress of a majority, and of nothing less."""
+
+import pytest
+from test_simulation_links import established
+
+from zraft.simulation.faults import Nemesis
+from zraft.simulation.liveness import Liveness
+from zraft.simulation.network import between
+from zraft.simulation.violation import Violation
+
+
+def test_nodes_that_are_no_majority_need_no_progress(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, leader, others = established(4)
+    monkeypatch.setattr(Liveness, "_disconnect", lambda self, rest, majority: between(rest, majority))
+    Liveness(cluster, Nemesis(cluster), None)._check_majority([leader, others[0]])
+    assert not list(cluster.leaders()), "two of four cannot lead"
+    assert cluster.run_until(lambda: list(cluster.leaders()), 20_000), "the links are restored"
+
+
+def test_majority_without_progress_is_a_violation() -> None:
+    cluster, leader, others = established(4)
+    cluster.context.network.cut(between([leader, others[0]], others[1:]))
+    with pytest.raises(Violation, match="make no progress"):
+        Liveness(cluster, Nemesis(cluster), None)._check_majority([leader, *others[:2]])
