@@ -120,8 +120,9 @@ storage:
   # 16 MiB, new files are rare and disk space is freed soon.
   segment_bytes: 16777216
   # A node takes a snapshot each time it has written this much log, and then deletes the log before its previous
-  # snapshot. If a snapshot is larger than this, the value is raised in steps until it is not. The nodes take turns, so
-  # they never pause together. A smaller value makes nodes start faster, but write more. Default: 16 MiB.
+  # snapshot. The value is raised in steps: to three times the size of a snapshot while that is within five times this
+  # value, and always to the size itself. The nodes take turns, so they never pause together. A smaller value makes
+  # nodes start faster and take less memory, but write more. Default: 16 MiB.
   snapshot_bytes: 16777216
 
 # Programs that run when the role of a node changes. Each one is null (runs nothing), the path of an executable that

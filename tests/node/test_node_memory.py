@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[2]
 MIB = 1 << 20
 
 
-@pytest.mark.parametrize(("limit_mib", "warns"), [(752, False), (751, True)])
+@pytest.mark.parametrize(("limit_mib", "warns"), [(880, False), (879, True)])
 def test_warning_names_the_need_and_the_limit(limit_mib: int, warns: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     settings = config.load(ROOT / "config" / "cluster.yaml", env={"ZRAFT_LIMITS_STORE_BYTES_MAX": str(16 * MIB)})
     monkeypatch.setattr(memory, "memory_limit", lambda: MemoryLimit(limit_mib * MIB, "ulimit -d"))
@@ -21,7 +21,7 @@ def test_warning_names_the_need_and_the_limit(limit_mib: int, warns: bool, monke
     sink = logger.add(lines.append, format="{message}")
     memory.check(settings)
     logger.remove(sink)
-    assert ["needs 752 MiB, and ulimit -d is 751 MiB" in line for line in lines] == [True] * warns
+    assert ["needs 880 MiB, and ulimit -d is 879 MiB" in line for line in lines] == [True] * warns
 
 
 def test_manual_has_the_same_rule() -> None:

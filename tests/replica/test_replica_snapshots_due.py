@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from itertools import pairwise
 
+import pytest
 from test_replica_snapshots import BYTES, grow
 from virtual_cluster import VirtualCluster, VirtualNode
 
@@ -54,6 +55,15 @@ def test_period_grows_to_size_of_newest_snapshot() -> None:
     assert first < period, "nothing was known of the size then"
     assert [mark // period for mark in marks] == [1, 2, 3]
     assert all(mark % period < 400 for mark in marks)
+
+
+@pytest.mark.parametrize(("size", "period"), [(0.5, 2.25), (1.5, 5.0625), (4, 5.0625)])
+def test_small_state_gets_a_period_of_several_sizes(size: float, period: float) -> None:
+    cluster = without_history()
+    leader = cluster.led()
+    cluster.answered(cluster.put(leader, cluster.open_session(leader), b"large", bytes(int(size * BYTES))))
+    *_, before, last = begun(cluster, 20 * BYTES, lambda _: b"k")["n1"]
+    assert last - before == pytest.approx(period * BYTES, abs=400)
 
 
 def test_single_node_does_not_wait_for_heartbeat() -> None:

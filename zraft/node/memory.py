@@ -12,8 +12,8 @@ BASE_BYTES = 128 << 20
 """What a node needs with an empty store: Python, the stacks of its threads, and messages under way."""
 COPIES = 7
 """How often data may be in memory: in the state, in three periods of the log, in pages that change during a snapshot, and as gaps."""
-PERIODS = 4
-"""How many shortest periods of the log are in memory even with an empty store."""
+PERIODS = 12
+"""How many shortest periods of the log may also be in memory: a small store has periods of several times its size."""
 REPEAT_MS = 600_000.0
 """How often the log repeats that the store is nearly full."""
 _MIB = 1 << 20

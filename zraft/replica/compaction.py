@@ -2,7 +2,8 @@
 
 A snapshot is due after a certain length of log, the period. The period is `snapshot_bytes`, raised in steps until it is
 at least the size of the newest snapshot. So a small state keeps the log short, and a large state is not written too
-often. A short log of heavy requests would take as long to replay as it took to apply, so it also gets a snapshot.
+often. Since the log takes memory, only a state of medium size gets a period of several times its size.
+A short log of heavy requests would take as long to replay as it took to apply, so it also gets a snapshot.
 
 The log is in memory, from the snapshot before the newest one on. If it grows by a whole period while a snapshot is being
 written, the node takes no more entries until that is done. So it has three periods at most, however slow its snapshots are.
@@ -30,6 +31,8 @@ HEARTBEAT_MS = 250
 """How long a due snapshot waits for a heartbeat, sent or received. The only node of a cluster has none."""
 LARGE_PERIOD_BYTES = 64 << 20
 """A period below this rises by half, and a larger one by an eighth. The log may always grow by half of this during a snapshot."""
+SPREAD, SPREAD_PERIODS = 3, 5
+"""The period is three times the size of the newest snapshot, as long as that is within five shortest periods."""
 EFFORT_MIN, BYTES_PER_EFFORT = 3_000_000, 16
 """A snapshot is due after so much `Machines.effort`, some seconds of work; for a large state, after more."""
 RETRY_MS = 5_000
@@ -131,7 +134,8 @@ class Compaction:
 
     def _period(self) -> int:
         period = self._bytes_min
-        while period < self._size:
+        wanted = max(self._size, min(SPREAD * self._size, SPREAD_PERIODS * self._bytes_min))
+        while period < wanted:
             period += period // (2 if period < LARGE_PERIOD_BYTES else 8)
         return period
 
