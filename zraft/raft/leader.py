@@ -240,6 +240,8 @@ class Leader:
         self._confirm_rounds()
 
     def _confirm_rounds(self) -> None:
+        if not self.rounds.under_way:
+            return
         answered = {
             peer: progress.round for peer, progress in self.progress.items() if self.reconfiguration.counts(peer)
         }

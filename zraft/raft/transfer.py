@@ -182,6 +182,8 @@ class LeadershipTransfer:
 
     def _preferred(self) -> NodeId | None:
         progress, committed = self._reconfiguration.progress, self._state.log.commit_index
+        if all(each.priority <= self._state.priority for each in progress.values()):
+            return None
         able = [peer for peer in self.successors() if progress[peer].match_index >= committed]
         best = max(able, key=lambda peer: progress[peer].priority, default=None)
         above = best is not None and progress[best].priority > self._state.priority

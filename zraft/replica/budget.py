@@ -6,7 +6,6 @@ that take turns, each to the end of an entry or a request. A job that has not en
 """
 
 from collections.abc import Callable, Sequence
-from itertools import cycle
 
 from zraft.machines.work import Work
 
@@ -50,7 +49,11 @@ class Worker:
 
     def run(self, is_late: IsLate) -> bool:
         """Work until no job is ready, or until it is late; return whether work may be left."""
-        work, self._rounds = self._rounds or self._run_rounds(), None
+        work, self._rounds = self._rounds, None
+        if work is None:
+            if (first := self._next_ready(0)) is None:
+                return False
+            work = self._run_rounds(first)
         for _ in work:
             if is_late():
                 self._rounds = work
@@ -63,13 +66,19 @@ class Worker:
             self._rounds.close()
             self._rounds = None
 
-    def _run_rounds(self) -> Work[None]:
-        """Give each job its turn, until all of them in a row were not ready."""
-        idle = 0
-        for is_ready, job in cycle(self._jobs):
+    def _run_rounds(self, place: int | None) -> Work[None]:
+        """Give each job that is ready its turn, from the one at `place` on, until none is."""
+        while place is not None:
+            _, job = self._jobs[place]
+            yield from job(self._budget())
+            yield
+            place = self._next_ready(place + 1)
+
+    def _next_ready(self, first: int) -> int | None:
+        """Return the place of the next job that is ready, in one round from `first` on."""
+        count = len(self._jobs)
+        for place in range(first, first + count):
+            is_ready, _ = self._jobs[place % count]
             if is_ready():
-                idle = 0
-                yield from job(self._budget())
-                yield
-            elif (idle := idle + 1) == len(self._jobs):
-                return
+                return place % count
+        return None
