@@ -3,7 +3,7 @@
 from random import Random
 
 import pytest
-from kv_rig import History, Log, random_range
+from kv_rig import KEYS, History, Log, random_range
 from test_machines_kv_costs import Model, clashes, random_transaction
 
 from zraft.machines import state, work
@@ -199,3 +199,25 @@ def test_revision_that_moves_to_a_new_block_counts_once() -> None:
             history.add((b"%d" % number, None, b"entry"))
         history.finish()
     assert [history.count_after(revision) for revision in (1, 2, 3)] == [many + 1, many, 0]
+
+
+@pytest.mark.parametrize("history_bytes", [0, 1_000, 20_000])
+def test_puts_in_one_pass_leave_what_single_ones_do(history_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    random = Random(history_bytes)
+    monkeypatch.setattr(kv_history, "BLOCK_CHANGES", 7)
+    monkeypatch.setattr(kv_history, "SWEPT_MAX", 3)
+    together, single = History(Random(1), 3), History(Random(1), 3)
+    for each in (together, single):
+        each.store.space.history.bytes_max = history_bytes
+    for _ in range(60):
+        puts = [Put(random.choice(KEYS), random.randbytes(random.randrange(9))) for _ in range(random.randint(1, 12))]
+        assert [*together.store.apply_puts([*map(kv.encode, puts)])] == [*map(single.apply, puts)]
+        assert [*together.store.snapshot()] == [*single.store.snapshot()]
+        assert together.store.quota.used_bytes == single.store.quota.used_bytes
+        assert all(block.revisions for block in together.store.space.history._blocks)
+        for revision in range(single.store.compacted, single.store.revision + 1):
+            for query in (Range(b"\0", b"", revision), Range(b"\0", b"", revision, count_only=True)):
+                assert together.store.query(kv.encode(query)) == single.store.query(kv.encode(query))
+        if single.store.compacted < single.store.revision and random.random() < 0.1:
+            compact = Compact(single.store.revision)
+            assert together.apply(compact) == single.apply(compact)

@@ -6,7 +6,7 @@ import pytest
 from test_replica_expiry import LEASE, grant
 from test_replica_featurelevel import levels
 from test_replica_snapshots import grow, state
-from test_replica_watches import ALL, news, watch
+from test_replica_watches import ALL, cluster, news, watch
 from virtual_cluster import VirtualCluster, VirtualNode
 
 from zraft.machines.kv import changes
@@ -16,16 +16,10 @@ from zraft.replica import compaction
 from zraft.replica.budget import Worker
 from zraft.wire.requests import Commands, From, Header, Outcome, Queries
 
+__all__ = ["cluster"]
+
 WRITES = Transaction([], [Write(b"w%03d" % number) for number in range(128)], [])
 COUNT = kv.encode(Range(b"w", b"x", count_only=True))
-
-
-@pytest.fixture
-def cluster() -> VirtualCluster:
-    made = VirtualCluster().start()
-    made.until(lambda: levels(made) == [3, 3, 3], "all nodes have level 3")
-    made.settled()
-    return made
 
 
 def slow_down(node: VirtualNode, step_ms: float = 20) -> None:

@@ -5,11 +5,12 @@ from typing import Any
 import pytest
 from virtual_cluster import VirtualCluster, VirtualNode
 
+from zraft.machines.kv.commands import Put, encode
 from zraft.raft.messages import RequestVote
 from zraft.raft.types import Role
 from zraft.wire import events
 from zraft.wire.events import Event, Publisher
-from zraft.wire.requests import TransferRequest
+from zraft.wire.requests import Batch, Commands, TransferRequest
 
 
 def told(node: VirtualNode, kind: str) -> list[dict[str, Any]]:
@@ -107,3 +108,16 @@ def test_events_for_file_are_recorded_without_subscriber() -> None:
     assert recorded[-1].data == {"state": "ended"}
     assert emitted == []
     assert [event.kind for event in publisher.recent(100)][: len(events.KINDS)] == list(events.KINDS)
+
+
+@pytest.mark.parametrize(("count", "size"), [(5, 10), (500, 100), (5, 20_000), (1, 20_000)])
+def test_event_of_an_entry_has_its_text_at_any_size(
+    cluster: VirtualCluster, leader: VirtualNode, session: int, count: int, size: int
+) -> None:
+    puts = [encode(Put(b"k%d" % number, bytes(size))) for number in range(count)]
+    cluster.answered(cluster.ask(leader, Commands(0), encode(Batch(session, 1, "kv", puts))))
+    cluster.settled()
+    for node in cluster.nodes.values():
+        text = told(node, "entry")[-1]["text"]
+        assert text == node.replica.status(log=1).log[-1].text
+        assert "k0" in text and text.endswith(f"; and {count - 3} more") == (count > 3)

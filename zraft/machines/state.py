@@ -154,8 +154,13 @@ class Machines:
         """Size of all entries applied: their data, and `ENTRY_BYTES` for each."""
         self.feature_level = 0
         """The feature level of the cluster; see `featurelevel`."""
-        self.last_machine = ""
-        """The machine to which the last entry applied was sent; empty if there is none. Not part of the state."""
+        self.last_batch: Batch | None = None
+        """The commands of the last entry applied; None if it has none. Not part of the state."""
+
+    @property
+    def last_machine(self) -> str:
+        """The machine to which the last entry applied was sent; empty if there is none."""
+        return "" if self.last_batch is None else self.last_batch.machine
 
     def apply(self, entry: Entry, *, batch: Batch | None = None) -> Result:
         """Apply the next committed entry without a pause; see `applying`."""
@@ -181,7 +186,7 @@ class Machines:
         assert entry.index == self.index + 1, f"entry {entry.index} applied right after {self.index}"
         assert entry.time_ms >= self.time_ms, f"time fell from {self.time_ms} to {entry.time_ms} at {entry.index}"
         self.sessions.expire(entry.time_ms)
-        self.last_machine = ""
+        self.last_batch = None
         is_command = entry.kind == EntryKind.COMMAND
         result = (yield from self._apply_command(entry, batch)) if is_command else self._apply_other(entry)
         self.index, self.term, self.time_ms = entry.index, entry.term, entry.time_ms
@@ -215,7 +220,7 @@ class Machines:
                 batch = _decode_batch(entry.data)
             except (msgspec.MsgspecError, ValueError):
                 return Result(Outcome.INVALID, message="not a batch of commands")
-        self.last_machine = batch.machine
+        self.last_batch = batch
         if batch.session == OWN_SESSION:
             return (yield from self._apply_batch(batch, entry))
         session = self.sessions.use(batch.session, entry.time_ms)

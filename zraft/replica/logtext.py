@@ -157,6 +157,13 @@ def entry_text(entry: Entry, describers: Mapping[str, Describer]) -> str:
         return f"{len(entry.data)} bytes that cannot be decoded: {error}"
 
 
+def abridged(entry: Entry, batch: Batch) -> Entry:
+    """Return an entry with the same text, whose commands are empty where the text only counts them."""
+    shown = batch.commands[:COMMANDS_SHOWN_MAX]
+    short = msgspec.structs.replace(batch, commands=shown + [b""] * (len(batch.commands) - len(shown)))
+    return msgspec.structs.replace(entry, data=msgspec.msgpack.encode(short))
+
+
 def _entry_text(entry: Entry, describers: Mapping[str, Describer]) -> str:
     match entry.kind:
         case EntryKind.NOOP:

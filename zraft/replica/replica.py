@@ -356,6 +356,8 @@ class Replica:
     def _report_applied(self, entry: Entry, result: Result) -> None:
         self.pending.applied(entry, result)
         self.comparison.applied(entry, result, self._now)
+        if len(entry.data) > ENTRY_KEPT_BYTES_MAX and self._machines.last_batch is not None:
+            entry = logtext.abridged(entry, self._machines.last_batch)
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX:
             data = self._entry_data(entry)
             self._publisher.publish_made("entry", lambda: data)

@@ -119,20 +119,19 @@ class History:
             self.sweep()
 
     def add_puts(self, puts: list[Change]) -> None:
-        """Record changes that remove nothing, each as a revision; in one pass if nothing must be forgotten meanwhile."""
-        size = size_of(puts)
-        if self.bytes + size > self.bytes_max or self.first < self.compacted:
-            for change in puts:
-                self.add(change)
-                self.finish()
-            return
+        """Record changes that remove nothing, each as a revision; in less time than `add` and `finish` take."""
         block = self._open_block()
-        block.revisions += zip(puts)
-        block.count += len(puts)
-        self.bytes += size
-        remember = block.replaced.setdefault
-        for key, before, _after in puts:
-            remember(key, before)
+        for change in puts:
+            key, before, _after = change
+            block.revisions.append((change,))
+            block.count += 1
+            block.replaced.setdefault(key, before)
+            self.bytes += CHANGE_BYTES if before is None else CHANGE_BYTES + len(before)
+            if self.bytes > self.bytes_max or self.first < self.compacted:
+                self.sweep()
+                block = self._open_block()
+        if not block.revisions:
+            self._blocks.pop()
 
     def _close_revision(self) -> None:
         changes = tuple(self.unfinished)

@@ -23,16 +23,6 @@ _SHORT_RAW, _MEDIUM_RAW = 2 + 0xFF, 3 + 0xFFFF
 """The longest encodings of bytes that have a header of two bytes in msgpack, and of three. Longer ones have five."""
 
 
-class _Unleased(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A `KeyValue` without a lease, as version 0.1.0 encodes it."""
-
-    key: bytes
-    value: bytes
-    create_revision: int
-    mod_revision: int
-    version: int
-
-
 class Kept(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A `KeyValue` whose key and value are not decoded."""
 
@@ -108,7 +98,7 @@ class KeySpace:
             self.used_bytes += LEASED_BYTES
             entry = _encode(KeyValue(key, value, created, revision, version, lease))
         else:
-            entry = _encode(_Unleased(key, value, created, revision, version))
+            entry = _encode((key, value, created, revision, version))
         self.entries[key] = entry
         return key, old, entry
 
@@ -204,7 +194,7 @@ def value_bytes(kept: Kept) -> int:
 
 
 def encoded(entry: KeyValue) -> bytes:
-    """Return an entry as the store keeps it."""
+    """Return an entry as the store keeps it: without a lease, as version 0.1.0 encodes it."""
     if entry.lease:
         return _encode(entry)
-    return _encode(_Unleased(entry.key, entry.value, entry.create_revision, entry.mod_revision, entry.version))
+    return _encode((entry.key, entry.value, entry.create_revision, entry.mod_revision, entry.version))
