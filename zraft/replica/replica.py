@@ -22,7 +22,7 @@ from zraft.raft.messages import AppendEntries, Heartbeat, InstallSnapshot, Messa
 from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
-from zraft.replica import logtext
+from zraft.replica import earlycommit, logtext
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.compaction import Compaction
 from zraft.replica.comparison import Comparison
@@ -151,6 +151,7 @@ class Replica:
             self.raft, machines, environment.digester, known=differences, log=log, on_change=self._difference_changed
         )
         self._verifier = Verifier(self.raft, self.comparison, environment.network)
+        self._early_commit = earlycommit.EarlyCommit(self.raft)
         self._waiting: deque[Write] = deque()
         """Writes whose responses wait for the disk, in order."""
         self._committed: deque[Entry] = deque()
@@ -280,10 +281,12 @@ class Replica:
         invariants.check(self.raft)
         now = now_ms()
         self.busy = self.lease_holder.turn(now) or self.busy
+        self.busy = self._early_commit.turn(now, is_watched=self.pending.watches.is_waiting) or self.busy
         self.deadline = min(
             self.raft.deadline,
             self.pending.deadline,
             self.pending.watches.deadline,
+            self._early_commit.deadline,
             self._compaction.deadline,
             self.lease_holder.deadline,
         )
@@ -317,9 +320,10 @@ class Replica:
             self._committed += ready.committed
             self._worker.run(is_late)
         if ready.reads:
-            self.pending.confirmed(self._leader_tasks.confirmed(ready.reads))
+            reads = [read for read in ready.reads if read.context != earlycommit.CONTEXT]
+            self.pending.confirmed(self._leader_tasks.confirmed(reads))
         if ready.lost_reads:
-            self.pending.reads_lost(ready.lost_reads)
+            self.pending.reads_lost([context for context in ready.lost_reads if context != earlycommit.CONTEXT])
         for note in ready.notes:
             self._report(note)
         if ready.role_change is not None:

@@ -139,6 +139,11 @@ class Watches:
 
     # -- news --------------------------------------------------------------------------------------------------------------
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a query waits for the next changes."""
+        return bool(self._idle)
+
     def has_work(self) -> bool:
         """Return whether `serve` has anything to do."""
         if self._due or self._gone:

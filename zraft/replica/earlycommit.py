@@ -1,0 +1,42 @@
+"""Lets a follower learn early that its last entries are committed, while clients watch it.
+
+A leader tells its commit index with its next entries, or with its next heartbeat. So after the last write, a watch at a follower
+would wait for a heartbeat, and so would the next program in the line for a lock. Such a follower asks for a read index instead:
+the leader then starts a heartbeat round at once. Without watches, and while entries follow each other closely, this costs nothing.
+"""
+
+from math import inf
+
+from zraft.raft.core import Raft
+from zraft.raft.types import Index
+
+CONTEXT = -1
+"""Of the reads started here. Their answers are of no interest."""
+FIRST_MS, GROWTH = 2.0, 4
+"""How long to wait for news before the first question. Each further wait is so many times as long, up to a heartbeat interval."""
+
+
+class EarlyCommit:
+    """The questions of one node."""
+
+    def __init__(self, raft: Raft) -> None:
+        self._raft = raft
+        self._seen: tuple[Index, Index] | None = None
+        """The commit index and the last durable index, while a question may be due."""
+        self._wait_ms = FIRST_MS
+        self.deadline = inf
+        """When to call `turn` next, if nothing happens before."""
+
+    def turn(self, now: float, *, is_watched: bool) -> bool:
+        """Ask the leader if that is due; return whether the core has a message to send then."""
+        raft = self._raft
+        seen = raft.log.commit_index, raft.log.stable_index
+        if not is_watched or raft.log.stable_index <= raft.log.commit_index or raft.leader == raft.id:
+            self._seen, self.deadline = None, inf
+        elif seen != self._seen:
+            self._seen, self._wait_ms, self.deadline = seen, FIRST_MS, now + FIRST_MS
+        elif now >= self.deadline:
+            self._wait_ms *= GROWTH
+            self.deadline = now + self._wait_ms if self._wait_ms < raft.settings.heartbeat_interval_ms else inf
+            return raft.read_index(CONTEXT, now, follower=True)
+        return False
