@@ -391,3 +391,33 @@ def test_keep_alive_waits_for_no_other_request(talk: Talk) -> None:
     submit(LEASE_TIMES)
     due = [(each.message.machine, talk.session.order(each, talk.now)[0]) for each in talk.session.due(talk.now)]
     assert due == [(LEASE_TIMES, "n1"), ("kv", "n2")]
+
+
+@pytest.mark.parametrize(
+    ("answered_at", "then", "blames_load"), [(4.0, "", True), (2.9, "", False), (4.0, "disconnects", False)]
+)
+def test_timeout_behind_own_calls_names_busy_leader(
+    talk: Talk, answered_at: float, then: str, blames_load: bool
+) -> None:
+    _, sent = talk.write(b"1", 5.0), talk.write(b"2", 5.0)
+    talk.open()
+    id, _ = talk.send()
+    talk.now = answered_at
+    talk.receive(id, Outcome.DONE, [*done(b""), bytes([Answer.DEFERRED])])
+    talk.send()
+    queued = talk.write(b"3", 5.0)
+    if then:
+        talk.session.route.disconnected("n1", talk.now)
+    talk.at(5.0)
+    errors = [sent.exception(0), queued.exception(0)]
+    assert [type(error) for error in errors] == [OutcomeUnknown, Unavailable]
+    assert ["the leader n1 is busy with earlier calls" in str(error) for error in errors] == [blames_load] * 2
+
+
+def test_timeout_after_all_was_answered_blames_no_load(talk: Talk) -> None:
+    talk.write(b"1")
+    talk.open()
+    talk.receive(talk.send()[0], Outcome.DONE, done(b""))
+    late = talk.write(b"2", 0.5)
+    talk.at(0.5)
+    assert "is a majority of the nodes up?" in str(late.exception(0))

@@ -33,6 +33,8 @@ class Route:
         """For each node that was not connected when last tried: since when."""
         self._reasons: dict[NodeId, str] = {}
         """Why each node did not serve its last request; absent if it did."""
+        self._busy: tuple[NodeId, float] | None = None
+        """The leader that has left calls of this client waiting with its last answer, and until when that explains a timeout."""
 
     def order(self, now: float, avoid: NodeId | None) -> list[NodeId]:
         """Return all nodes, best first: the leader, then the others in turn, then `avoid`, then suspected nodes."""
@@ -63,6 +65,15 @@ class Route:
         self.leader = node
         self._reasons.pop(node, None)
         self._suspected_until.pop(node, None)
+
+    def left_waiting(self, node: NodeId, now: float, *, has_calls: bool) -> None:
+        """Record whether calls still wait after an answer of the leader."""
+        self._busy = (node, now + 2 * self._suspicion_s) if has_calls else None
+
+    def busy_leader(self, now: float) -> NodeId | None:
+        """Return the leader if it is working through the calls of this client."""
+        node, until = self._busy or (None, now)
+        return node if now < until and node not in self._unreachable_since else None
 
     def refused(self, node: NodeId, leader: NodeId | None, reason: str, now: float) -> bool:
         """Record that `node` refused and named `leader`; return whether this hint is new, to be followed at once."""

@@ -468,6 +468,7 @@ class ClientSession:
             self._opened(request, reply, now)
         else:
             self._finish(request)
+        self.route.left_waiting(node, now, has_calls=any(self._queues))
 
     def _try_elsewhere(self, request: PendingRequest, node: NodeId, reply: requests.Reply, now: float) -> None:
         is_new_hint = self.route.refused(node, reply.leader, reply.message, now)
@@ -574,7 +575,7 @@ class ClientSession:
 
         `is_transferring` says whether a long message is on its way to or from a node. Such a node is not silent.
         """
-        unavailable = partial(_unavailable_error, self.route)
+        unavailable = partial(_unavailable_error, self.route, now)
         for request in self._pending():
             if request.current is not None and request.silent_at <= now:
                 node = request.attempts[request.current]
@@ -610,7 +611,7 @@ class ClientSession:
         """
         make_error = _unknown_outcome_error if batch.unresolved else _unavailable_error
         before = batch.expired
-        is_left = batch.expire(now, partial(make_error, self.route))
+        is_left = batch.expire(now, partial(make_error, self.route, now))
         if is_left and (batch.unresolved or batch.expired == before):
             return
         self._finish(batch)
@@ -709,7 +710,9 @@ def _refusal_error(code: int, reason: str, node: NodeId | None) -> ZraftError:
     return REFUSALS.get(code, InvalidRequest)(reason)
 
 
-def _unavailable_error(route: Route) -> Unavailable:
+def _unavailable_error(route: Route, now: float) -> Unavailable:
+    if leader := route.busy_leader(now):
+        return Unavailable(f"the request was not served in time; nothing happened; {_too_much_for(leader)}")
     advice = (
         "is the cluster running? zraft cluster up"
         if route.is_disconnected
@@ -722,11 +725,16 @@ def _unavailable_error(route: Route) -> Unavailable:
     )
 
 
-def _unknown_outcome_error(route: Route) -> OutcomeUnknown:
+def _unknown_outcome_error(route: Route, now: float) -> OutcomeUnknown:
+    leader = route.busy_leader(now)
     return OutcomeUnknown(
-        f"the command was sent and not answered in time ({route.reasons()}); it is applied once or never; "
-        "read the data back, or repeat the command if applying it twice does no harm"
+        f"the command was sent and not answered in time ({_too_much_for(leader) if leader else route.reasons()}); "
+        "it is applied once or never; read the data back, or repeat the command if applying it twice does no harm"
     )
+
+
+def _too_much_for(leader: NodeId) -> str:
+    return f"the leader {leader} is busy with earlier calls of this client: make fewer at a time, or raise timeout_s"
 
 
 def _session_expired_error() -> SessionExpired:
