@@ -216,6 +216,9 @@ def test_puts_in_one_pass_leave_what_single_ones_do(history_bytes: int, monkeypa
         assert together.store.quota.used_bytes == single.store.quota.used_bytes
         assert all(block.revisions for block in together.store.space.history._blocks)
         for revision in range(single.store.compacted, single.store.revision + 1):
+            assert together.store.space.history.count_after(revision) == single.store.space.history.count_after(
+                revision
+            )
             for query in (Range(b"\0", b"", revision), Range(b"\0", b"", revision, count_only=True)):
                 assert together.store.query(kv.encode(query)) == single.store.query(kv.encode(query))
         if single.store.compacted < single.store.revision and random.random() < 0.1:

@@ -51,12 +51,16 @@ def test_questions_end_while_an_entry_is_not_committed() -> None:
     session = cluster.open_session(leader)
     cluster.run(1_000)
     follower, *others = (node for node in cluster.running if node is not leader)
-    asked = watch(cluster, follower, Watch(0, ALL))
-    for node in others:
-        node.disk.stalled = True
-    cluster.put(leader, session, b"a")
-    cluster.run(400)
-    assert (sent(follower, ReadIndex), cluster.answer(asked)) == (3, None)
+    for round in (1, 2):
+        asked = watch(cluster, follower, Watch(0, ALL))
+        for node in others:
+            node.disk.stalled = True
+        cluster.put(leader, session, b"a")
+        cluster.run(400)
+        assert (sent(follower, ReadIndex), cluster.answer(asked)) == (3 * round, None)
+        for node in others:
+            node.disk.stalled = False
+        assert shown(news(cluster, asked)) == [(b"a", b"v")]
 
 
 def test_question_is_forgotten_with_its_leader(

@@ -9,9 +9,8 @@ from math import inf
 
 from zraft.raft.core import Raft
 from zraft.raft.types import Index
+from zraft.replica.leadertasks import ROUND
 
-CONTEXT = -1
-"""Of the reads started here. Their answers are of no interest."""
 FIRST_MS, GROWTH = 2.0, 4
 """How long to wait for news before the first question. Each further wait is so many times as long, up to a heartbeat interval."""
 
@@ -38,5 +37,5 @@ class EarlyCommit:
         elif now >= self.deadline:
             self._wait_ms *= GROWTH
             self.deadline = now + self._wait_ms if self._wait_ms < raft.settings.heartbeat_interval_ms else inf
-            return raft.read_index(CONTEXT, now, follower=True)
+            return raft.read_index(ROUND, now, follower=True)
         return False

@@ -22,12 +22,13 @@ from zraft.raft.messages import AppendEntries, Heartbeat, InstallSnapshot, Messa
 from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
-from zraft.replica import earlycommit, logtext
+from zraft.replica import logtext
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.compaction import Compaction
 from zraft.replica.comparison import Comparison
+from zraft.replica.earlycommit import EarlyCommit
 from zraft.replica.environment import Environment, Host
-from zraft.replica.leadertasks import LeaderTasks
+from zraft.replica.leadertasks import ROUND, LeaderTasks
 from zraft.replica.logtext import Describer
 from zraft.replica.members import Addresses
 from zraft.replica.pending import PendingRequests
@@ -151,7 +152,7 @@ class Replica:
             self.raft, machines, environment.digester, known=differences, log=log, on_change=self._difference_changed
         )
         self._verifier = Verifier(self.raft, self.comparison, environment.network)
-        self._early_commit = earlycommit.EarlyCommit(self.raft)
+        self._early_commit = EarlyCommit(self.raft)
         self._waiting: deque[Write] = deque()
         """Writes whose responses wait for the disk, in order."""
         self._committed: deque[Entry] = deque()
@@ -320,10 +321,9 @@ class Replica:
             self._committed += ready.committed
             self._worker.run(is_late)
         if ready.reads:
-            reads = [read for read in ready.reads if read.context != earlycommit.CONTEXT]
-            self.pending.confirmed(self._leader_tasks.confirmed(reads))
+            self.pending.confirmed(self._leader_tasks.confirmed(ready.reads))
         if ready.lost_reads:
-            self.pending.reads_lost([context for context in ready.lost_reads if context != earlycommit.CONTEXT])
+            self.pending.reads_lost([context for context in ready.lost_reads if context != ROUND])
         for note in ready.notes:
             self._report(note)
         if ready.role_change is not None:
