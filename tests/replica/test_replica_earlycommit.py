@@ -73,3 +73,15 @@ def test_question_is_forgotten_with_its_leader(
     cluster.until(lambda: sent(follower, ReadIndex), "the follower asks")
     leader.kill()
     assert shown(news(cluster, asked)) == [(b"a", b"v")]
+
+
+def test_watched_leader_starts_no_further_round(cluster: VirtualCluster, leader: VirtualNode, session: int) -> None:
+    cluster.settled()
+    watch(cluster, leader, Watch(0, ALL))
+    for node in cluster.running:
+        node.disk.stalled = node is not leader
+    after_heartbeat(cluster, leader)
+    before = sent(leader, Heartbeat)
+    cluster.put(leader, session, b"a")
+    cluster.run(50)
+    assert sent(leader, Heartbeat) == before
