@@ -309,7 +309,7 @@ class Nemesis:
             return False
         notice = self._random.choice(sent[-RECENT_NOTICES:])
         if forged:
-            newest = max(context.checker.scripts.tokens)
+            newest = max(context.checker.scripts.tokens, default=notice.term)
             notice = Notice(newest, self._random.randbytes(SECRET_BYTES), tuple(context.ids))
         receivers = list(self._simulation.running())
         for process in receivers:
