@@ -242,7 +242,8 @@ def test_forged_and_repeated_notices_have_no_effect() -> None:
 
 def test_accepting_forged_notices_is_a_violation(monkeypatch: Patch) -> None:
     monkeypatch.setattr(scriptlease, "shows", lambda notice, lease: "released" if notice.term == lease.term else "")
-    assert "I23" in {run(plan(seed, faults=FALSE_NOTICES)).broken for seed in SEEDS}
+    # About half of the seeds show it, and each change of timing changes which. The search ends at the first.
+    assert any(run(plan(seed, faults=FALSE_NOTICES)).broken == "I23" for seed in range(30))
 
 
 def time_without_lease(seed: int, *, lose_notices: bool) -> float:
