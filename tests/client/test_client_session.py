@@ -394,10 +394,10 @@ def test_keep_alive_waits_for_no_other_request(talk: Talk) -> None:
 
 
 @pytest.mark.parametrize(
-    ("answered_at", "then", "blames_load"), [(4.0, "", True), (2.9, "", False), (4.0, "disconnects", False)]
+    ("answered_at", "disconnects", "blames_load"), [(4.0, False, True), (2.9, False, False), (4.0, True, False)]
 )
 def test_timeout_behind_own_calls_names_busy_leader(
-    talk: Talk, answered_at: float, then: str, blames_load: bool
+    talk: Talk, answered_at: float, disconnects: bool, blames_load: bool
 ) -> None:
     _, sent = talk.write(b"1", 5.0), talk.write(b"2", 5.0)
     talk.open()
@@ -406,7 +406,7 @@ def test_timeout_behind_own_calls_names_busy_leader(
     talk.receive(id, Outcome.DONE, [*done(b""), bytes([Answer.DEFERRED])])
     talk.send()
     queued = talk.write(b"3", 5.0)
-    if then:
+    if disconnects:
         talk.session.route.disconnected("n1", talk.now)
     talk.at(5.0)
     errors = [sent.exception(0), queued.exception(0)]

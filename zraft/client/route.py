@@ -66,9 +66,9 @@ class Route:
         self._reasons.pop(node, None)
         self._suspected_until.pop(node, None)
 
-    def left_waiting(self, node: NodeId, now: float, *, has_calls: bool) -> None:
+    def note_backlog(self, node: NodeId, now: float, *, has_backlog: bool) -> None:
         """Record whether calls still wait after an answer of the leader."""
-        self._busy = (node, now + 2 * self._suspicion_s) if has_calls else None
+        self._busy = (node, now + 2 * self._suspicion_s) if has_backlog else None
 
     def busy_leader(self, now: float) -> NodeId | None:
         """Return the leader if it is working through the calls of this client."""

@@ -468,7 +468,7 @@ class ClientSession:
             self._opened(request, reply, now)
         else:
             self._finish(request)
-        self.route.left_waiting(node, now, has_calls=any(self._queues))
+        self.route.note_backlog(node, now, has_backlog=any(self._queues))
 
     def _try_elsewhere(self, request: PendingRequest, node: NodeId, reply: requests.Reply, now: float) -> None:
         is_new_hint = self.route.refused(node, reply.leader, reply.message, now)
@@ -712,7 +712,7 @@ def _refusal_error(code: int, reason: str, node: NodeId | None) -> ZraftError:
 
 def _unavailable_error(route: Route, now: float) -> Unavailable:
     if leader := route.busy_leader(now):
-        return Unavailable(f"the request was not served in time; nothing happened; {_too_much_for(leader)}")
+        return Unavailable(f"the request was not served in time; nothing happened; {_busy_advice(leader)}")
     advice = (
         "is the cluster running? zraft cluster up"
         if route.is_disconnected
@@ -728,12 +728,12 @@ def _unavailable_error(route: Route, now: float) -> Unavailable:
 def _unknown_outcome_error(route: Route, now: float) -> OutcomeUnknown:
     leader = route.busy_leader(now)
     return OutcomeUnknown(
-        f"the command was sent and not answered in time ({_too_much_for(leader) if leader else route.reasons()}); "
+        f"the command was sent and not answered in time ({_busy_advice(leader) if leader else route.reasons()}); "
         "it is applied once or never; read the data back, or repeat the command if applying it twice does no harm"
     )
 
 
-def _too_much_for(leader: NodeId) -> str:
+def _busy_advice(leader: NodeId) -> str:
     return f"the leader {leader} is busy with earlier calls of this client: make fewer at a time, or raise timeout_s"
 
 

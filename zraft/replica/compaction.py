@@ -1,9 +1,9 @@
 """Log compaction (paper §7): decides when to take a snapshot, and moves snapshots between disk, core and peers.
 
-A snapshot is due after a certain length of log, the period. The period is `snapshot_bytes`, raised in steps until it is
-at least the size of the newest snapshot. So a small state keeps the log short, and a large state is not written too
-often. Since the log takes memory, only a state of medium size gets a period of several times its size.
-A short log of heavy requests would take as long to replay as it took to apply, so it also gets a snapshot.
+A snapshot is due after a certain length of log, the period. The period is `snapshot_bytes`, raised in steps with the size
+of the newest snapshot: to three times that size while this takes little memory, and always to the size itself. So a small state
+keeps the log short, and a large state is not written too often. A short log of heavy requests would take as long to replay as it
+took to apply, so it also gets a snapshot.
 
 The log is in memory, from the snapshot before the newest one on. If it grows by a whole period while a snapshot is being
 written, the node takes no more entries until that is done. So it has three periods at most, however slow its snapshots are.
@@ -31,8 +31,8 @@ HEARTBEAT_MS = 250
 """How long a due snapshot waits for a heartbeat, sent or received. The only node of a cluster has none."""
 LARGE_PERIOD_BYTES = 64 << 20
 """A period below this rises by half, and a larger one by an eighth. The log may always grow by half of this during a snapshot."""
-SPREAD, SPREAD_PERIODS = 3, 5
-"""The period is three times the size of the newest snapshot, as long as that is within five shortest periods."""
+SIZES_PER_PERIOD, STRETCH_MAX = 3, 5
+"""A period should be so many times the size of a snapshot. To that end the shortest period is stretched up to five times."""
 EFFORT_MIN, BYTES_PER_EFFORT = 3_000_000, 16
 """A snapshot is due after so much `Machines.effort`, some seconds of work; for a large state, after more."""
 RETRY_MS = 5_000
@@ -134,7 +134,7 @@ class Compaction:
 
     def _period(self) -> int:
         period = self._bytes_min
-        wanted = max(self._size, min(SPREAD * self._size, SPREAD_PERIODS * self._bytes_min))
+        wanted = max(self._size, min(SIZES_PER_PERIOD * self._size, STRETCH_MAX * self._bytes_min))
         while period < wanted:
             period += period // (2 if period < LARGE_PERIOD_BYTES else 8)
         return period

@@ -24,7 +24,7 @@ from zraft.wire.requests import Batch
 TICK_EVERY_MS = 1_000
 """Sessions that expire within the same interval of cluster time share one TICK."""
 ROUND = 0
-"""Context of the reads that only serve to start a round, here and in `earlycommit`; contexts of client reads start at 1."""
+"""Context of the reads that only serve to start a round, here and in `commitpoll`; contexts of client reads start at 1."""
 _encode = msgspec.msgpack.Encoder().encode
 
 

@@ -24,9 +24,9 @@ from zraft.raft.state import Settings
 from zraft.raft.types import Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
 from zraft.replica import logtext
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
+from zraft.replica.commitpoll import CommitPoll
 from zraft.replica.compaction import Compaction
 from zraft.replica.comparison import Comparison
-from zraft.replica.earlycommit import EarlyCommit
 from zraft.replica.environment import Environment, Host
 from zraft.replica.leadertasks import ROUND, LeaderTasks
 from zraft.replica.logtext import Describer
@@ -152,7 +152,7 @@ class Replica:
             self.raft, machines, environment.digester, known=differences, log=log, on_change=self._difference_changed
         )
         self._verifier = Verifier(self.raft, self.comparison, environment.network)
-        self._early_commit = EarlyCommit(self.raft)
+        self._commit_poll = CommitPoll(self.raft)
         self._waiting: deque[Write] = deque()
         """Writes whose responses wait for the disk, in order."""
         self._committed: deque[Entry] = deque()
@@ -282,12 +282,12 @@ class Replica:
         invariants.check(self.raft)
         now = now_ms()
         self.busy = self.lease_holder.turn(now) or self.busy
-        self.busy = self._early_commit.turn(now, is_watched=self.pending.watches.is_waiting) or self.busy
+        self.busy = self._commit_poll.turn(now, is_watched=self.pending.watches.is_waiting) or self.busy
         self.deadline = min(
             self.raft.deadline,
             self.pending.deadline,
             self.pending.watches.deadline,
-            self._early_commit.deadline,
+            self._commit_poll.deadline,
             self._compaction.deadline,
             self.lease_holder.deadline,
         )

@@ -98,7 +98,7 @@ class KeySpace:
             self.used_bytes += LEASED_BYTES
             entry = _encode(KeyValue(key, value, created, revision, version, lease))
         else:
-            entry = _encode((key, value, created, revision, version))
+            entry = _encode((key, value, created, revision, version))  # As `encoded` does.
         self.entries[key] = entry
         return key, old, entry
 
@@ -194,7 +194,7 @@ def value_bytes(kept: Kept) -> int:
 
 
 def encoded(entry: KeyValue) -> bytes:
-    """Return an entry as the store keeps it: without a lease, as version 0.1.0 encodes it."""
+    """Return an entry as the store keeps it. One that has no lease lacks that field, as in version 0.1.0."""
     if entry.lease:
         return _encode(entry)
     return _encode((entry.key, entry.value, entry.create_revision, entry.mod_revision, entry.version))

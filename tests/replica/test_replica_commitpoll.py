@@ -45,7 +45,7 @@ def test_nothing_is_asked_without_watch_or_entry(
     assert [sent(node, ReadIndex) for node in cluster.running] == [0, 0, 0]
 
 
-def test_questions_end_while_an_entry_is_not_committed() -> None:
+def test_polls_end_while_an_entry_is_not_committed() -> None:
     cluster = VirtualCluster(5).start()
     leader = cluster.settled()
     session = cluster.open_session(leader)
@@ -63,7 +63,7 @@ def test_questions_end_while_an_entry_is_not_committed() -> None:
         assert shown(news(cluster, asked)) == [(b"a", b"v")]
 
 
-def test_question_is_forgotten_with_its_leader(
+def test_poll_is_forgotten_with_its_leader(
     cluster: VirtualCluster, leader: VirtualNode, follower: VirtualNode, session: int
 ) -> None:
     cluster.settled()

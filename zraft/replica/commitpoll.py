@@ -1,4 +1,4 @@
-"""Lets a follower learn early that its last entries are committed, while clients watch it.
+"""A follower polls its leader for the commit index, while clients watch it and its last entries are not known to be committed.
 
 A leader tells its commit index with its next entries, or with its next heartbeat. So after the last write, a watch at a follower
 would wait for a heartbeat, and so would the next program in the line for a lock. Such a follower asks for a read index instead:
@@ -11,18 +11,18 @@ from zraft.raft.core import Raft
 from zraft.raft.types import Index
 from zraft.replica.leadertasks import ROUND
 
-FIRST_MS, GROWTH = 2.0, 4
-"""How long to wait for news before the first question. Each further wait is so many times as long, up to a heartbeat interval."""
+FIRST_WAIT_MS, BACKOFF_FACTOR = 2.0, 4
+"""How long to wait for news before the first poll. Each further wait is so many times as long, up to a heartbeat interval."""
 
 
-class EarlyCommit:
-    """The questions of one node."""
+class CommitPoll:
+    """Decides when one node polls."""
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
         self._seen: tuple[Index, Index] | None = None
-        """The commit index and the last durable index, while a question may be due."""
-        self._wait_ms = FIRST_MS
+        """The commit index and the last durable index, while a poll may be due."""
+        self._wait_ms = FIRST_WAIT_MS
         self.deadline = inf
         """When to call `turn` next, if nothing happens before."""
 
@@ -33,9 +33,9 @@ class EarlyCommit:
         if not is_watched or raft.log.stable_index <= raft.log.commit_index or raft.leader == raft.id:
             self._seen, self.deadline = None, inf
         elif seen != self._seen:
-            self._seen, self._wait_ms, self.deadline = seen, FIRST_MS, now + FIRST_MS
+            self._seen, self._wait_ms, self.deadline = seen, FIRST_WAIT_MS, now + FIRST_WAIT_MS
         elif now >= self.deadline:
-            self._wait_ms *= GROWTH
+            self._wait_ms *= BACKOFF_FACTOR
             self.deadline = now + self._wait_ms if self._wait_ms < raft.settings.heartbeat_interval_ms else inf
             return raft.read_index(ROUND, now, follower=True)
         return False
