@@ -93,8 +93,10 @@ def test_old_revisions_until_a_compaction(client: Client, app: Clusters) -> None
     client.kv.delete("old/1")
     assert app.run("kv", "list", "old/", "--revision", str(first)).stdout == "old/1\n"
     app.run("kv", "compact", str(first + 1))
-    app.run("kv", "list", "old/", "--revision", str(first), code=1)
+    app.run("kv", "list", "old/", "--revision", str(first), code=2)
     app.run("kv", "compact", str(first), code=2)
+    code, shown = txn(app, f"\nget old/1 --rev {first}\n\n\n")
+    assert code == 2 and "has been compacted" in shown, "1 would say that the third part was carried out"
 
 
 @contextmanager

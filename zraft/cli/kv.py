@@ -3,6 +3,8 @@
 import base64
 import json
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -151,7 +153,7 @@ def list_entries(
 
     One key per line, in order. With --json, an array of entries with their values.
     """
-    with _client(config_file, timeout, node) as client:
+    with _client(config_file, timeout, node) as client, _compacted_as_wrong_argument():
         if revision is None:
             entries = client.kv.list(_raw(prefix), from_follower=from_follower, stale=stale)
         else:
@@ -184,7 +186,7 @@ def txn(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJs
     conditions, then, otherwise = txntext.parts(lines)
     when = [txntext.condition(line) for line in conditions]
     steps = [[txntext.step(line) for line in part] for part in (then, otherwise)]
-    with _client(config_file, timeout, None) as client:
+    with _client(config_file, timeout, None) as client, _compacted_as_wrong_argument():
         done = client.kv.transaction(when=when, then=steps[0], otherwise=steps[1])
     if as_json:
         results = [_result(each) for each in done.results]
@@ -246,11 +248,17 @@ def compact(
 
     The store does so by itself when its history is larger than limits.history_bytes_max.
     """
-    with _client(config_file, timeout, None) as client:
-        try:
-            client.kv.compact(revision)
-        except Compacted as error:  # Here it is a wrong argument, and not something that was looked for.
-            raise InvalidRequest(str(error)) from error
+    with _client(config_file, timeout, None) as client, _compacted_as_wrong_argument():
+        client.kv.compact(revision)
+
+
+@contextmanager
+def _compacted_as_wrong_argument() -> Iterator[None]:
+    """Exit with code 2 for a compacted revision, as for one in the future. Only a watch exits with 1 then."""
+    try:
+        yield
+    except Compacted as error:
+        raise InvalidRequest(str(error)) from error
 
 
 COMMANDS = Group(
