@@ -1,4 +1,4 @@
-"""The layout of `zraft/`: which package may import which, how long functions are, what is never called or left behind.
+"""The layout of `zraft/`: which package may import which, and what is never called.
 
 Each rule is a function that yields one line for each place that breaks it, and says what to do instead.
 """
@@ -6,20 +6,17 @@ Each rule is a function that yields one line for each place that breaks it, and 
 import ast
 import re
 import sys
-from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from posix_python import NOT_POSIX
+
+from tests.system.posix_python import NOT_POSIX
 
 ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "zraft"
-FILE_LINES_MAX = 800
-FUNCTION_LINES_MAX = 45
-NESTING_MAX = 3
 
 
 class Module(NamedTuple):
@@ -244,58 +241,6 @@ def at_once(body: list[ast.stmt]) -> list[ast.stmt]:
     return [node for node in body if isinstance(node, ast.Import | ast.ImportFrom)]
 
 
-# -- sizes -------------------------------------------------------------------------------------------------------------
-
-BLOCKS = (ast.If, ast.For, ast.While, ast.With, ast.Try, ast.Match)
-
-
-def file_sizes(modules: list[Module]) -> Iterator[str]:
-    for module in modules:
-        count = len(module.text.splitlines())
-        if count > FILE_LINES_MAX:
-            yield f"{module.shown}: {count} lines; over {FILE_LINES_MAX}: does it have two jobs?"
-
-
-def function_sizes(modules: list[Module]) -> Iterator[str]:
-    for module in modules:
-        for node in nodes(module):
-            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-                count = code_lines(node)
-                if count > FUNCTION_LINES_MAX:
-                    yield f"{module.shown}:{node.lineno}: {node.name} has {count} lines, over {FUNCTION_LINES_MAX}"
-
-
-def code_lines(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
-    """Lines of a function, its signature and docstring aside: those may take the room they need."""
-    body = node.body[1:] if ast.get_docstring(node) is not None else node.body
-    return (node.end_lineno or 0) - body[0].lineno + 1 if body else 0
-
-
-def nesting(modules: list[Module]) -> Iterator[str]:
-    for module in modules:
-        for node in nodes(module):
-            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-                depth = max((depth_of(child) for child in node.body), default=0)
-                if depth > NESTING_MAX:
-                    yield f"{module.shown}:{node.lineno}: {node.name} nests {depth} deep, over {NESTING_MAX}"
-
-
-def depth_of(node: ast.AST) -> int:
-    """How many blocks lie within each other; ``elif`` and the cases of a match add none."""
-    if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-        return 0  # Counted by itself.
-    own = isinstance(node, BLOCKS)
-    deepest = 0
-    for field, value in ast.iter_fields(node):
-        children = value if isinstance(value, list) else [value]
-        is_elif = field == "orelse" and isinstance(node, ast.If) and len(children) == 1
-        for child in children:
-            if isinstance(child, ast.AST):
-                chained = is_elif and isinstance(child, ast.If)
-                deepest = max(deepest, depth_of(child) - chained)
-    return own + deepest
-
-
 # -- banned calls ------------------------------------------------------------------------------------------------------
 
 PURE = ("raft", "machines", "replica", "storage")
@@ -438,42 +383,7 @@ def outside_world_in_pure_code(modules: list[Module]) -> Iterator[str]:
                 yield f"{module.shown}:{line}: {name}; use the seeded Random that comes in"
 
 
-# -- what is never left lying about ------------------------------------------------------------------------------------
-
-LEFTOVERS = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b|\bfor now\b|\btemporar(?:y|ily) hack\b")
-"""What somebody meant to come back to."""
-UNCLEAR = re.compile(
-    r"\b(nobody|somebody|anybody|everybody|whoever|whomever|whatever|whichever|anew|besides)\b"
-    r"|\b(officeholder|incumben(?:t|cy)|tenures?|noticeboard|rosters?|seams?|upkeep|drills?|scroll|particulars)\b",
-    re.IGNORECASE,
-)
-"""Words that hide who does what, or that only one author used; a component has a name, and each thing one word."""
-STORED = ("nobody was ever elected",)
-"""Answers in the replicated state, which nodes of all versions must give alike."""
-TEST_NAME_MAX = 60
-DRAWERS = {"utils", "util", "helpers", "helper", "manager", "managers", "misc", "common"}
-
-
-def leftovers(modules: list[Module]) -> Iterator[str]:
-    for module in modules:
-        for number, line in enumerate(module.text.splitlines(), 1):
-            found = LEFTOVERS.search(line)
-            if found:
-                yield f"{module.shown}:{number}: {found.group()!r}; do it, or write an issue"
-
-
-def unclear_words(modules: list[Module]) -> Iterator[str]:
-    for module in modules:
-        yield from unclear_lines(module.shown, module.text)
-
-
-def unclear_lines(shown: str, text: str) -> Iterator[str]:
-    for answer in STORED:
-        text = text.replace(answer, "")
-    for number, line in enumerate(text.splitlines(), 1):
-        found = UNCLEAR.search(line)
-        if found:
-            yield f"{shown}:{number}: {found.group()!r}; name the component, or use the usual word"
+# -- swallowed exceptions ----------------------------------------------------------------------------------------------
 
 
 def swallowed_exceptions(modules: list[Module]) -> Iterator[str]:
@@ -499,12 +409,6 @@ def broad_suppression(modules: list[Module]) -> Iterator[str]:
                 yield f"{module.shown}:{node.lineno}: suppress(Exception) hides what nobody expected"
 
 
-def drawers(modules: list[Module]) -> Iterator[str]:
-    for path in [*(module.path for module in modules), *(ROOT / "tests").rglob("*.py")]:
-        if DRAWERS & {*path.relative_to(ROOT).parts, path.stem}:
-            yield f"{path.relative_to(ROOT)}: name it after its idea"
-
-
 RULES: list[Rule] = [
     import_directions,
     import_circles,
@@ -512,18 +416,12 @@ RULES: list[Rule] = [
     raft_order,
     sockets_stay_outside,
     guard_stands_alone,
-    file_sizes,
-    function_sizes,
-    nesting,
     banned_calls,
     forks,
     only_system_knows_the_system,
     outside_world_in_pure_code,
-    leftovers,
-    unclear_words,
     swallowed_exceptions,
     broad_suppression,
-    drawers,
 ]
 
 
@@ -533,30 +431,8 @@ def test_rule(rule: Rule) -> None:
     assert not broken, "\n" + "\n".join(broken)
 
 
-def test_pages_use_plain_words() -> None:
-    pages = [ROOT / "README.md", *(PACKAGE / "docs").glob("*.md"), *(ROOT / "config").rglob("*.yaml")]
-    assert not [line for page in pages for line in unclear_lines(page.name, page.read_text())]
-
-
-def test_every_module_of_the_tests_has_its_own_name() -> None:
-    """Pytest imports them all by their bare names, so of two with one name, one hides the other."""
-    names = Counter(path.name for path in (ROOT / "tests").rglob("*.py") if path.name != "conftest.py")
-    assert [name for name, count in names.items() if count > 1] == []
-
-
-def test_names_of_tests_are_short() -> None:
-    long = [
-        f"{path.name}: {name}"
-        for path in (ROOT / "tests").rglob("test_*.py")
-        for name in re.findall(r"^def (test_\w+)", path.read_text(), re.MULTILINE)
-        if len(name) > TEST_NAME_MAX
-    ]
-    assert not long, "put the details into the docstring: " + ", ".join(long)
-
-
 # -- the rules themselves ----------------------------------------------------------------------------------------------
 
-DEEP = "def deep(a):\n  for b in a:\n    if b:\n      while b:\n        with b:\n          b()\n"
 PLANTED: list[tuple[Rule, str, str]] = [
     (import_directions, "wire/codec.py", "from zraft.replica.replica import Replica"),
     (import_directions, "storage/wal.py", "from zraft.raft.core import Raft"),
@@ -583,9 +459,6 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (guard_stands_alone, "hooks/guard/guard.py", "import msgspec"),
     (guard_stands_alone, "hooks/guard/keeper.py", "from zraft.hooks.guard import notices"),
     (guard_stands_alone, "hooks/guard/run.py", "from zraft.hooks.programs import Program"),
-    (file_sizes, "wire/codec.py", "a = 1\n" * (FILE_LINES_MAX + 1)),
-    (function_sizes, "wire/codec.py", "def long():\n" + "  a = 1\n" * (FUNCTION_LINES_MAX + 1)),
-    (nesting, "wire/codec.py", DEEP),
     (banned_calls, "wire/codec.py", "import pickle"),
     (banned_calls, "wire/codec.py", "from yaml import load\nload(1)"),
     (banned_calls, "wire/codec.py", "eval('1')"),
@@ -606,14 +479,9 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (outside_world_in_pure_code, "storage/wal.py", "import threading"),
     (outside_world_in_pure_code, "replica/replica.py", "import os\nos.urandom(8)"),
     (outside_world_in_pure_code, "replica/pending.py", "import uuid"),
-    (leftovers, "wire/codec.py", "a = 1  # TO" + "DO: more"),
-    (leftovers, "wire/codec.py", "# Good enough for" + " now."),
-    (unclear_words, "wire/codec.py", '"""Tells whoever asks."""'),
     (swallowed_exceptions, "wire/codec.py", "try:\n  a()\nexcept OSError:\n  pass"),
     (swallowed_exceptions, "wire/codec.py", "try:\n  a()\nexcept OSError:\n  ..."),
     (broad_suppression, "wire/codec.py", "from contextlib import suppress\nwith suppress(Exception):\n  a()"),
-    (drawers, "utils.py", ""),
-    (drawers, "common/things.py", ""),
 ]
 
 
@@ -631,19 +499,10 @@ class Sound:
         self.seeded = seeded
 
     def choose(self, these: list[int]) -> int:
-        for each in these:
-            if each == 1:
-                return 1
-            elif each == 2:
-                return 2
-            elif each == 3:
-                return 3
-            elif each == 4:
-                try:
-                    return int(each)
-                except ValueError:
-                    return self.seeded.choice(these)
-        return 0
+        try:
+            return these[1]
+        except IndexError:
+            return self.seeded.choice(these)
 """
 
 

@@ -9,8 +9,8 @@ from typing import TypeVar
 
 import msgspec
 import pytest
-from raft_rig import Packet, Rig
 
+from tests.raft.raft_rig import Packet, Rig
 from zraft.machines.machine import Applied
 from zraft.machines.state import Machines
 from zraft.raft import quorum

@@ -11,9 +11,9 @@ from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
-from awaiting import eventually
-from test_readme import ROOT, TEXT, blocks, environment
 
+from tests.awaiting import eventually
+from tests.test_readme import ROOT, TEXT, blocks, environment
 from zraft import config
 
 PROVEN = (

@@ -2,8 +2,8 @@
 
 import msgspec
 import pytest
-from test_cluster_status import status
 
+from tests.cluster.test_cluster_status import status
 from zraft.monitor import chronicle as module
 from zraft.monitor.chronicle import Chronicle
 from zraft.wire.events import Event

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 import typer.main
-from test_cli_main import run
 
+from tests.cli.test_cli_main import run
 from zraft.cli import commands
 from zraft.errors import ConfigError, ZraftError
 

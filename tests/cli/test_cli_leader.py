@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from awaiting import alive, eventually
-from command_process import ROOT, Process
 
+from tests.awaiting import alive, eventually
+from tests.cli.command_process import ROOT, Process
 from zraft.cli.leaderwatch import GRACE_MS
 
 pytestmark = pytest.mark.processes

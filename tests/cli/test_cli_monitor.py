@@ -9,8 +9,9 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from awaiting import eventually
-from command_process import WAIT_S, Process
+
+from tests.awaiting import eventually
+from tests.cli.command_process import WAIT_S, Process
 
 pytestmark = pytest.mark.processes
 

@@ -4,10 +4,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from command_process import Process
-from node_sockets import starting
-from publishing_node import FakeNode
 
+from tests.cli.command_process import Process
+from tests.client.publishing_node import FakeNode
+from tests.node_sockets import starting
 from zraft import config
 
 pytestmark = pytest.mark.processes

@@ -5,7 +5,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from command_process import Process
+
+from tests.cli.command_process import Process
 
 pytestmark = pytest.mark.processes
 

@@ -7,9 +7,9 @@ from typing import Any
 
 import msgspec
 import pytest
-from command_process import Process
-from publishing_node import FakeNode, status
 
+from tests.cli.command_process import Process
+from tests.client.publishing_node import FakeNode, status
 from zraft.client.leader import Leader, Leadership, find_leader, transfer
 from zraft.client.status import ask_all, grown, newcomers, newest, read_members
 from zraft.config import Config, Node

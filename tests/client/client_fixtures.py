@@ -4,10 +4,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from node_sockets import starting, written_cluster_file
-from publishing_node import FakeNode
-from recorder import Recorder
 
+from tests.client.publishing_node import FakeNode
+from tests.client.recorder import Recorder
+from tests.node_sockets import starting, written_cluster_file
 from zraft import config
 from zraft.config import Config
 

@@ -5,10 +5,10 @@ from typing import Any
 
 import msgspec
 import pytest
-from client_fixtures import cluster_file, record, start, watched
-from fake_cluster import FakeCluster
 
 import zraft.client.client as client_module
+from tests.client.client_fixtures import cluster_file, record, start, watched
+from tests.client.fake_cluster import FakeCluster
 from zraft.client.client import Client
 from zraft.config import Election
 

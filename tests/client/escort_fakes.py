@@ -3,8 +3,8 @@
 from random import Random
 
 import msgspec
-from fake_cluster import FakeCluster
 
+from tests.client.fake_cluster import FakeCluster
 from zraft.machines.escort import commands
 from zraft.machines.escort.store import Escort
 from zraft.machines.state import Machines

@@ -6,8 +6,8 @@ from typing import Any
 
 import msgspec
 import zmq
-from fake_cluster import SERVE, FakeCluster, FakeNode
 
+from tests.client.fake_cluster import SERVE, FakeCluster, FakeNode
 from zraft.linux import boot_ms
 from zraft.machines.kv import changes, commands
 from zraft.machines.machine import Applied

@@ -5,8 +5,8 @@ import time
 from typing import Any
 
 import msgspec
-from node_sockets import WAIT_S, NodeSockets
 
+from tests.node_sockets import WAIT_S, NodeSockets
 from zraft.config import Config
 from zraft.wire import events, requests
 

@@ -2,8 +2,7 @@
 
 from typing import Any
 
-from node_sockets import NodeSockets
-
+from tests.node_sockets import NodeSockets
 from zraft.config import Config
 from zraft.wire import events
 from zraft.wire.events import Event

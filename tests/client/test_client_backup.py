@@ -7,8 +7,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from fake_cluster import SERVE, SWALLOW, FakeCluster
 
+from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster
 from zraft.client import backup as copies
 from zraft.client.backup import BackupLost, fetch_state
 from zraft.errors import ConfigError, InvalidRequest, Unavailable

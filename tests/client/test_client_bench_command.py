@@ -1,9 +1,9 @@
 """``zraft bench`` measures what it is told, and leaves nothing behind."""
 
 import pytest
-from fake_cluster import FakeCluster
-from typed_commands import TypedCommands
 
+from tests.client.fake_cluster import FakeCluster
+from tests.client.typed_commands import TypedCommands
 from zraft.client import load
 from zraft.client.client import Client
 from zraft.client.load import Load, Speed

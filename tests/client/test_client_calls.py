@@ -8,8 +8,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from fake_cluster import FakeCluster
 
+from tests.client.fake_cluster import FakeCluster
 from zraft.client.client import Client
 from zraft.client.session import BATCH_BYTES_MAX, BATCH_COUNT_MAX
 from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError

@@ -7,8 +7,8 @@ from unittest.mock import patch
 
 import msgspec
 import pytest
-from fake_cluster import FakeCluster
 
+from tests.client.fake_cluster import FakeCluster
 from zraft.client.catalog import Metadata, apply_delta
 from zraft.client.client import Client
 from zraft.errors import InvalidRequest, NotFound, OutcomeUnknown

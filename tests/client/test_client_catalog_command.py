@@ -8,9 +8,9 @@ import re
 from itertools import pairwise
 
 import pytest
-from fake_cluster import FakeCluster
-from typed_commands import TypedCommands
 
+from tests.client.fake_cluster import FakeCluster
+from tests.client.typed_commands import TypedCommands
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.state import Machines
 

@@ -5,11 +5,11 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from fake_cluster import MUTE, SERVE, FakeCluster
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
 from zraft import Client, DistDict
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable
 from zraft.machines.kv.commands import Put, encode

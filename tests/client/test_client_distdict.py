@@ -8,11 +8,11 @@ from typing import Any
 from uuid import UUID
 
 import pytest
-from fake_cluster import FakeCluster
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 import zraft
+from tests.client.fake_cluster import FakeCluster
 from zraft import Client, DistDict
 from zraft.errors import InvalidRequest, Unavailable
 from zraft.machines.kv.commands import SetLimits

@@ -4,9 +4,9 @@ from collections.abc import Callable
 from decimal import Decimal
 
 import pytest
-from escort_fakes import Fakes
-from fake_cluster import FakeCluster
 
+from tests.client.escort_fakes import Fakes
+from tests.client.fake_cluster import FakeCluster
 from zraft.client.client import Client
 from zraft.client.escort import Formation, March, Position, Step
 from zraft.errors import InvalidRequest

@@ -6,10 +6,10 @@ The commands run in this process; tests/cluster runs them as processes, on real 
 from typing import Any
 
 import pytest
-from escort_fakes import Fakes
-from fake_cluster import FakeCluster
-from typed_commands import TypedCommands
 
+from tests.client.escort_fakes import Fakes
+from tests.client.fake_cluster import FakeCluster
+from tests.client.typed_commands import TypedCommands
 from zraft.machines.escort.commands import March, Move
 from zraft.wire import requests
 

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 import zmq
-from awaiting import eventually
-from fake_cluster import SERVE, SWALLOW, FakeCluster
 
+from tests.awaiting import eventually
+from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster
 from zraft.client.client import Client
 from zraft.errors import OutcomeUnknown, Unavailable, ZraftError
 from zraft.machines.kv import commands

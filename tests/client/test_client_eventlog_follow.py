@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 import pytest
-from node_sockets import WAIT_S
-from recorder import Recorder, event
 
+from tests.client.recorder import Recorder, event
+from tests.node_sockets import WAIT_S
 from zraft.client import eventlog as following
 from zraft.client.eventlog import FollowedFile, Reading, follow
 from zraft.config import Config

@@ -4,8 +4,8 @@ import time
 from collections.abc import Callable
 
 import pytest
-from recorder import Recorder, event
 
+from tests.client.recorder import Recorder, event
 from zraft.client import eventlog as past
 from zraft.client.eventlog import Past, merged, read_past
 from zraft.config import Config

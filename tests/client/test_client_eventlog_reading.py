@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from recorder import event
 
+from tests.client.recorder import event
 from zraft.client.eventlog import Reading, merged, readings
 from zraft.wire import events
 from zraft.wire.requests import Outcome, PastEvents, Reply

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from fake_cluster import MUTE, SERVE, SWALLOW, FakeCluster
 
+from tests.client.fake_cluster import MUTE, SERVE, SWALLOW, FakeCluster
 from zraft.client.client import Client
 from zraft.client.kv import KeyValueClient
 from zraft.errors import OutcomeUnknown, SessionExpired, Unavailable

@@ -11,8 +11,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from fake_cluster import MUTE, SERVE, FakeCluster
 
+from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
 from zraft.cli import fence
 from zraft.client.client import Client
 from zraft.client.fencing import Fenced, show_token

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from recorder import Recorder, event
 
+from tests.client.recorder import Recorder, event
 from zraft.client.history import HistoryClient
 from zraft.client.session import NextQuery
 from zraft.client.topology import Topology

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from recorder import event
 
+from tests.client.recorder import event
 from zraft.client.history import Candidacy, Election, merged_elections
 from zraft.machines.history import commands
 from zraft.raft.types import Ballot

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fake_cluster import SERVE, SWALLOW, FakeCluster
-from typed_commands import TypedCommands
 
+from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster
+from tests.client.typed_commands import TypedCommands
 from zraft.client.client import Client
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable
 from zraft.hooks.programs import VARIABLES

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from fake_cluster import FakeCluster
 
+from tests.client.fake_cluster import FakeCluster
 from zraft.client.topology import Topology
 from zraft.errors import ConfigError
 

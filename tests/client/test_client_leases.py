@@ -5,10 +5,10 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
-from awaiting import PATIENCE_S, eventually
-from fake_cluster import SERVE, SWALLOW
-from fake_store import FAILS, FakeStore, done, fake_store
 
+from tests.awaiting import PATIENCE_S, eventually
+from tests.client.fake_cluster import SERVE, SWALLOW
+from tests.client.fake_store import FAILS, FakeStore, done, fake_store
 from zraft.client.leases import Lease, Renewals
 from zraft.errors import InvalidRequest
 from zraft.linux import boot_ms

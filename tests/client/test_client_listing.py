@@ -1,8 +1,8 @@
 """All pages of a listing show one revision."""
 
 import pytest
-from fake_cluster import SERVE, FakeCluster
 
+from tests.client.fake_cluster import SERVE, FakeCluster
 from zraft.client.transactions import Put, encoded
 from zraft.errors import InvalidRequest
 from zraft.machines.kv import commands

@@ -9,10 +9,10 @@ from threading import Event
 from typing import NamedTuple
 
 import pytest
-from awaiting import PATIENCE_S, eventually
-from fake_cluster import SERVE
-from fake_store import FAILS, FakeStore, fake_store
 
+from tests.awaiting import PATIENCE_S, eventually
+from tests.client.fake_cluster import SERVE
+from tests.client.fake_store import FAILS, FakeStore, fake_store
 from zraft import Client
 from zraft.client import locks
 from zraft.client.locks import Election

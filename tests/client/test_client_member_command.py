@@ -6,9 +6,9 @@ from typing import Any
 
 import msgspec
 import pytest
-from fake_cluster import SERVE, FakeCluster
-from typed_commands import TypedCommands
 
+from tests.client.fake_cluster import SERVE, FakeCluster
+from tests.client.typed_commands import TypedCommands
 from zraft.raft.types import Endpoints
 from zraft.wire import requests
 from zraft.wire.requests import Joining, Member, Members, MembershipChange, MembersRequest, Outcome, Reply

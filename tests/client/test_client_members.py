@@ -5,8 +5,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from fake_cluster import SERVE, SWALLOW, FakeCluster, FakeNode
 
+from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster, FakeNode
 from zraft.client import connection as wire
 from zraft.client.client import Client
 from zraft.config import Node

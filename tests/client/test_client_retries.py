@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from fake_cluster import MUTE, SERVE, FakeCluster
 
+from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
 from zraft.client.client import Client
 from zraft.errors import Unavailable
 from zraft.wire import requests

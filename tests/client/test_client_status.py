@@ -2,8 +2,7 @@
 
 import time
 
-from fake_cluster import FakeCluster
-
+from tests.client.fake_cluster import FakeCluster
 from zraft.client.status import survey
 from zraft.wire import requests
 

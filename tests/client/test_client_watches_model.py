@@ -6,11 +6,11 @@ from itertools import pairwise, product
 from random import Random
 
 import pytest
-from awaiting import PATIENCE_S, eventually
-from fake_store import FakeStore, fake_store
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.awaiting import PATIENCE_S, eventually
+from tests.client.fake_store import FakeStore, fake_store
 from zraft import Client
 from zraft.client import watches
 from zraft.client.transactions import Delete, Put

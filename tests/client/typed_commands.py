@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from fake_cluster import FakeCluster
 
+from tests.client.fake_cluster import FakeCluster
 from zraft.cli import commands
 from zraft.errors import ZraftError
 

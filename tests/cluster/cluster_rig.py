@@ -14,8 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from awaiting import PATIENCE_S, alive, eventually
-
+from tests.awaiting import PATIENCE_S, alive, eventually
 from zraft import linux
 
 ROOT = Path(__file__).parents[2]

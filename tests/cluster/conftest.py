@@ -7,9 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster_rig import Clusters, lent
-from stopped_nodes import contents, stopped
-from supervisor_rig import FakeCluster
+
+from tests.cluster.cluster_rig import Clusters, lent
+from tests.cluster.stopped_nodes import contents, stopped
+from tests.cluster.supervisor_rig import FakeCluster
 
 __all__ = ["clusters", "contents", "fake", "place", "shared", "stopped"]
 

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from awaiting import PATIENCE_S, alive, eventually
 
+from tests.awaiting import PATIENCE_S, alive, eventually
 from zraft import config, linux
 from zraft.cluster.control import ControlClient, Reply
 

@@ -6,9 +6,9 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
-from awaiting import eventually
-from cluster_rig import Clusters
 
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters
 from zraft.client.client import Client
 
 pytestmark = pytest.mark.processes

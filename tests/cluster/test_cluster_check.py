@@ -4,8 +4,9 @@ import json
 from pathlib import Path
 
 import pytest
-from awaiting import eventually
-from cluster_rig import Clusters
+
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters
 
 pytestmark = pytest.mark.processes
 

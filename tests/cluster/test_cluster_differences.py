@@ -8,9 +8,9 @@ from contextlib import closing, contextmanager
 from threading import Event, Thread
 
 import pytest
-from awaiting import eventually
-from cluster_rig import Clusters
 
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters
 from zraft import Client, config
 from zraft.errors import Unavailable
 from zraft.gateway import metrics

@@ -12,8 +12,9 @@ import termios
 from typing import Any
 
 import pytest
-from awaiting import PATIENCE_S, eventually
-from cluster_rig import ZRAFT, Clusters
+
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cluster.cluster_rig import ZRAFT, Clusters
 
 pytestmark = pytest.mark.processes
 

@@ -3,8 +3,9 @@
 import json
 
 import pytest
-from awaiting import eventually
-from cluster_rig import Clusters
+
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters
 
 pytestmark = pytest.mark.processes
 

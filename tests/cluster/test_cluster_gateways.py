@@ -8,10 +8,10 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from awaiting import alive, eventually
-from cluster_rig import Clusters
-from ports import free_port
 
+from tests.awaiting import alive, eventually
+from tests.cluster.cluster_rig import Clusters
+from tests.ports import free_port
 from zraft import linux
 
 pytestmark = pytest.mark.processes

@@ -8,8 +8,8 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
-from cluster_rig import PATIENCE_S, ZRAFT, Clusters, eventually
 
+from tests.cluster.cluster_rig import PATIENCE_S, ZRAFT, Clusters, eventually
 from zraft.client.client import Client
 
 pytestmark = pytest.mark.processes

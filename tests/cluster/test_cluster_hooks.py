@@ -5,8 +5,9 @@ import re
 from typing import Any
 
 import pytest
-from awaiting import eventually
-from cluster_rig import Clusters
+
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters
 
 pytestmark = pytest.mark.processes
 

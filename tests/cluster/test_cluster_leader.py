@@ -7,8 +7,9 @@ import threading
 from collections.abc import Iterator
 
 import pytest
-from awaiting import PATIENCE_S, eventually
-from cluster_rig import ZRAFT, Clusters
+
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cluster.cluster_rig import ZRAFT, Clusters
 
 pytestmark = pytest.mark.processes
 

@@ -5,8 +5,9 @@ import shutil
 from pathlib import Path
 
 import pytest
-from awaiting import eventually
-from cluster_rig import Clusters
+
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters
 
 pytestmark = pytest.mark.processes
 KEYS = ["index", "term", "kind", "time_ms", "text", "applied"]

@@ -6,9 +6,9 @@ import threading
 from collections.abc import Iterator
 
 import pytest
-from awaiting import PATIENCE_S, eventually
-from cluster_rig import ZRAFT, Clusters
 
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cluster.cluster_rig import ZRAFT, Clusters
 from zraft import config
 from zraft.client.client import Client
 from zraft.errors import ZraftError

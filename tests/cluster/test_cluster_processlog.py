@@ -4,8 +4,8 @@ import os
 from pathlib import Path
 
 import pytest
-from awaiting import eventually
 
+from tests.awaiting import eventually
 from zraft import config
 from zraft.client.eventlog import Past, completed
 from zraft.cluster import processlog

@@ -10,9 +10,9 @@ import threading
 from pathlib import Path
 
 import pytest
-from awaiting import eventually
-from cluster_rig import ROOT, Clusters
 
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import ROOT, Clusters
 from zraft import config
 
 pytestmark = pytest.mark.processes

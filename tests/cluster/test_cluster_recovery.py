@@ -8,8 +8,8 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from stopped_nodes import MEMBERSHIP, SESSION, Place, disk_id, log
 
+from tests.cluster.stopped_nodes import MEMBERSHIP, SESSION, Place, disk_id, log
 from zraft.cli import recover as command
 from zraft.cli.snapshot import restore
 from zraft.cluster import recovery as recover

@@ -5,8 +5,8 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from stopped_nodes import SESSION, VOTERS, Place, log
 
+from tests.cluster.stopped_nodes import SESSION, VOTERS, Place, log
 from zraft.cluster import recovery as restore
 from zraft.errors import ConfigError, NotFound, StorageError
 from zraft.machines.kv.commands import Get, decode_entry, encode

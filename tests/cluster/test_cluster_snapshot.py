@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from cluster_rig import Clusters
 
+from tests.cluster.cluster_rig import Clusters
 from zraft import Client
 from zraft import config as configuration
 from zraft.client.backup import fetch_state

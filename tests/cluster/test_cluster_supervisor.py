@@ -9,9 +9,9 @@ import time
 from collections.abc import Callable
 
 import pytest
-from awaiting import alive, eventually
-from supervisor_rig import FakeCluster
 
+from tests.awaiting import alive, eventually
+from tests.cluster.supervisor_rig import FakeCluster
 from zraft import linux
 from zraft.errors import ConfigError, InvalidRequest, NotFound, Unavailable, ZraftError
 

@@ -10,8 +10,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from awaiting import PATIENCE_S, eventually
-from cluster_rig import Clusters
+
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cluster.cluster_rig import Clusters
 
 pytestmark = pytest.mark.processes
 

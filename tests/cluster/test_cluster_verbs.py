@@ -5,8 +5,9 @@ import subprocess
 import time
 
 import pytest
-from awaiting import alive, eventually
-from cluster_rig import ZRAFT, Clusters
+
+from tests.awaiting import alive, eventually
+from tests.cluster.cluster_rig import ZRAFT, Clusters
 
 pytestmark = pytest.mark.processes
 

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from cluster_rig import Clusters, lent
+
+from tests.cluster.cluster_rig import Clusters, lent
 
 HERE = Path(__file__).parent
 RELEASED = sorted(HERE.glob("data-*.tar.xz"))

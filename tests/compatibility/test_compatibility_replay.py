@@ -8,10 +8,10 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from awaiting import eventually
-from released_versions import FIRST, ROOT, THIRD, unpack
-from test_compatibility_upgrade import NEW, old_cluster
 
+from tests.awaiting import eventually
+from tests.compatibility.released_versions import FIRST, ROOT, THIRD, unpack
+from tests.compatibility.test_compatibility_upgrade import NEW, old_cluster
 from zraft import Client
 from zraft.client.transactions import Put
 from zraft.machines.kv.commands import Field, Range

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 import yaml
-from awaiting import eventually
-from cluster_rig import Clusters, lent
-from released_versions import FIRST, ROOT, SECOND, THIRD, unpack
 
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters, lent
+from tests.compatibility.released_versions import FIRST, ROOT, SECOND, THIRD, unpack
 from zraft import Client, config, errors
 from zraft.gateway import metrics
 from zraft.gateway.backend import Backend

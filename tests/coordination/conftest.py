@@ -1,14 +1,10 @@
 """A cluster of three nodes for all tests here, and a client for each."""
 
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-sys.path.append(str(Path(__file__).parents[1] / "cluster"))
-from cluster_rig import Clusters, lent
-
+from tests.cluster.cluster_rig import Clusters, lent
 from zraft import Client
 
 

@@ -15,8 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from awaiting import PATIENCE_S, alive, eventually
 
+from tests.awaiting import PATIENCE_S, alive, eventually
 from zraft import linux
 from zraft.cli.lock import GUARD
 from zraft.linux import boot_ms

@@ -11,10 +11,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from awaiting import PATIENCE_S, alive, eventually
-from cluster_rig import ZRAFT, Clusters
-from relay import Relay
 
+from tests.awaiting import PATIENCE_S, alive, eventually
+from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.relay import Relay
 from zraft import Client, config, linux
 
 pytestmark = pytest.mark.processes

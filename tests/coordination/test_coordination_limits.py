@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from awaiting import PATIENCE_S, eventually
-from cluster_rig import Clusters, lent
 
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cluster.cluster_rig import Clusters, lent
 from zraft import AsyncClient, Client, StoreFull, config, errors
 from zraft.client import watches
 from zraft.client.transactions import Delete, Get, Nested, Put

@@ -8,9 +8,9 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack
 
 import pytest
-from awaiting import eventually
-from cluster_rig import Clusters
 
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters
 from zraft import AsyncClient, Client, DistDict
 from zraft.client.transactions import Compare, Delete, Put
 from zraft.errors import Compacted, InvalidRequest, Unavailable

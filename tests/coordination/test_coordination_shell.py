@@ -12,9 +12,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from awaiting import alive, eventually
-from cluster_rig import ZRAFT, Clusters
 
+from tests.awaiting import alive, eventually
+from tests.cluster.cluster_rig import ZRAFT, Clusters
 from zraft import Client
 from zraft.cli.lock import GUARD
 

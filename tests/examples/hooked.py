@@ -7,11 +7,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from awaiting import PATIENCE_S
-
-sys.path.append(str(Path(__file__).parents[1] / "cluster"))
-from cluster_rig import ROOT, Clusters, lent
-
+from tests.awaiting import PATIENCE_S
+from tests.cluster.cluster_rig import ROOT, Clusters, lent
 from zraft.hooks.programs import HookSettings, Program, RunContext, run_order
 
 EXAMPLES = ROOT / "scripts" / "examples"

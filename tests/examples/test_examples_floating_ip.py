@@ -5,9 +5,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 import pytest
-from awaiting import PATIENCE_S, eventually
-from hooked import EXAMPLES, run_as_hook, three_nodes, write_program
-from networktools import needs_root_and
+
+from tests.awaiting import PATIENCE_S, eventually
+from tests.examples.hooked import EXAMPLES, run_as_hook, three_nodes, write_program
+from tests.networktools import needs_root_and
 
 pytestmark = [pytest.mark.processes, needs_root_and("ip", "unshare", "nsenter", untested="the floating address is")]
 FLOATING = EXAMPLES / "floating-ip" / "floating-ip"

@@ -6,7 +6,6 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import threading
 from collections.abc import Iterator
@@ -14,11 +13,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
-from awaiting import PATIENCE_S, eventually
-from ports import free_port
 
-sys.path.append(str(Path(__file__).parents[1] / "cluster"))
-from cluster_rig import ZRAFT, Clusters
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.ports import free_port
 
 EXAMPLE = Path(__file__).parents[2] / "scripts" / "examples" / "nginx"
 NGINX = shutil.which("nginx", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin")

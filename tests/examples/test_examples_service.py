@@ -4,8 +4,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from awaiting import eventually
-from hooked import EXAMPLES, run_as_hook, three_nodes, write_program
+
+from tests.awaiting import eventually
+from tests.examples.hooked import EXAMPLES, run_as_hook, three_nodes, write_program
 
 pytestmark = pytest.mark.processes
 

@@ -1,16 +1,11 @@
 """A cluster shared by all tests of this directory, and helpers of other test directories."""
 
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-sys.path.extend(
-    str(Path(__file__).parents[1] / folder) for folder in ("cli", "cluster", "client", "raft", "replica", "storage")
-)
-from cluster_rig import Clusters, lent
-from virtual_fixtures import cluster, leader, session
+from tests.cluster.cluster_rig import Clusters, lent
+from tests.replica.virtual_fixtures import cluster, leader, session
 
 __all__ = ["app", "cluster", "leader", "session"]
 

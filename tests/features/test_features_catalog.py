@@ -6,10 +6,10 @@ tests/cluster tests the rules in full.
 import json
 
 import pytest
-from awaiting import eventually
-from cluster_rig import Clusters
-from test_cluster_catalog import applied, refused, registered, shown, sorted_parts
 
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters
+from tests.cluster.test_cluster_catalog import applied, refused, registered, shown, sorted_parts
 from zraft import Client
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough]

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import msgspec
 import pytest
-import virtual_environment
-from raft_rig import Packet, Rig
-from replies import value_in
-from test_layout import BANNED_EVERYWHERE
-from virtual_cluster import CLIENT, ELECTION_MS, HEARTBEAT_MS, VirtualCluster, VirtualNode
 
+from tests.raft.raft_rig import Packet, Rig
+from tests.replica import virtual_environment
+from tests.replica.replies import value_in
+from tests.replica.virtual_cluster import CLIENT, ELECTION_MS, HEARTBEAT_MS, VirtualCluster, VirtualNode
+from tests.test_layout import BANNED_EVERYWHERE
 from zraft.client.subscriptions import Feed
 from zraft.errors import ProtocolError
 from zraft.hooks.guardprocess import GuardProcess

@@ -6,11 +6,12 @@ import subprocess
 from typing import Any
 
 import pytest
-from awaiting import PATIENCE_S, eventually
-from cluster_rig import ZRAFT, Clusters
-from test_cluster_escort import leader_of, newest, places, shown, table
-from test_cluster_history import NODES, transfer
-from test_cluster_history import shown as listed
+
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.test_cluster_escort import leader_of, newest, places, shown, table
+from tests.cluster.test_cluster_history import NODES, transfer
+from tests.cluster.test_cluster_history import shown as listed
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough]
 

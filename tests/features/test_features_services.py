@@ -6,11 +6,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from awaiting import PATIENCE_S, eventually
-from cluster_rig import ZRAFT, Clusters
-from command_process import Process
-from virtual_cluster import VirtualCluster
 
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cli.command_process import Process
+from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.replica.virtual_cluster import VirtualCluster
 from zraft import Client, config, errors
 from zraft.config.schema import OPTIONS
 from zraft.raft.messages import RequestVote

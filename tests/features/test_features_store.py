@@ -6,12 +6,12 @@ import subprocess
 from pathlib import Path
 
 import pytest
-import transcript
-from awaiting import PATIENCE_S, eventually
-from cluster_rig import ROOT, ZRAFT, Clusters
-from replies import value_in
-from virtual_cluster import VirtualCluster
 
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cluster.cluster_rig import ROOT, ZRAFT, Clusters
+from tests.raft import transcript
+from tests.replica.replies import value_in
+from tests.replica.virtual_cluster import VirtualCluster
 from zraft import Client, DistDict, config
 from zraft.machines.kv.commands import Delete, Get, Put, encode
 from zraft.wire.requests import Commands, Outcome

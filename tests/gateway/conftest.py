@@ -3,8 +3,9 @@
 from collections.abc import Iterator
 
 import pytest
-from cluster_rig import Clusters, lent
-from gateway_rig import Gateway
+
+from tests.cluster.cluster_rig import Clusters, lent
+from tests.gateway.gateway_rig import Gateway
 
 
 @pytest.fixture(scope="session")

@@ -8,8 +8,8 @@ import threading
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
-from awaiting import PATIENCE_S, eventually
-from cluster_rig import ZRAFT, Clusters
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cluster.cluster_rig import ZRAFT, Clusters
 
 
 class Answer(NamedTuple):

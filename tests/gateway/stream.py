@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable
 from typing import Any, Self
 
-from awaiting import PATIENCE_S
-from gateway_rig import Gateway
+from tests.awaiting import PATIENCE_S
+from tests.gateway.gateway_rig import Gateway
 
 
 class Stream:

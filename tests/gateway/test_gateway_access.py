@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from asgi import ask, request
 from starlette.responses import PlainTextResponse
 
+from tests.gateway.asgi import ask, request
 from zraft.errors import ConfigError
 from zraft.gateway.access import (
     AccessControl,

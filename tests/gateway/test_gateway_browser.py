@@ -3,11 +3,12 @@
 from collections.abc import Iterator
 
 import pytest
-from awaiting import eventually
-from browser import PROGRAM, Browser, Tab, browsing
-from cluster_rig import Clusters, lent
-from gateway_rig import Gateway
-from stream import Stream, leader_of
+
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters, lent
+from tests.gateway.browser import PROGRAM, Browser, Tab, browsing
+from tests.gateway.gateway_rig import Gateway
+from tests.gateway.stream import Stream, leader_of
 
 pytestmark = [
     pytest.mark.processes,

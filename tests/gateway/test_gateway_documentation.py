@@ -3,8 +3,8 @@
 import re
 
 import pytest
-from gateway_rig import Gateway
 
+from tests.gateway.gateway_rig import Gateway
 from zraft.gateway.catalogforms import BrokerRequest
 from zraft.gateway.documentation import PAGE, _policy
 

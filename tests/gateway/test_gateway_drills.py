@@ -3,9 +3,10 @@
 from collections.abc import Iterator
 
 import pytest
-from cluster_rig import lent
-from gateway_rig import Gateway
-from stream import Stream, leader_of
+
+from tests.cluster.cluster_rig import lent
+from tests.gateway.gateway_rig import Gateway
+from tests.gateway.stream import Stream, leader_of
 
 pytestmark = pytest.mark.processes
 

@@ -6,10 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from awaiting import eventually
-from cluster_rig import Clusters, lent
-from gateway_rig import Gateway
 
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters, lent
+from tests.gateway.gateway_rig import Gateway
 from zraft import config
 from zraft.config import Config
 from zraft.errors import InvalidRequest, NotFound

@@ -3,8 +3,9 @@
 from typing import Any
 
 import pytest
-from gateway_rig import Gateway
-from topics_rig import no_topics_left
+
+from tests.gateway.gateway_rig import Gateway
+from tests.gateway.topics_rig import no_topics_left
 
 __all__ = ["no_topics_left"]
 pytestmark = pytest.mark.processes

@@ -6,13 +6,13 @@ import time
 from typing import Any
 
 import pytest
-from asgi import ask
-from gateway_rig import Gateway
 from starlette.applications import Starlette
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse
 from starlette.routing import Route
 
+from tests.gateway.asgi import ask
+from tests.gateway.gateway_rig import Gateway
 from zraft.gateway import connection, limits
 from zraft.gateway.connection import CONNECTIONS_MAX, HEADERS_BYTES_MAX, Connection
 

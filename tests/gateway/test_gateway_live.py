@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from cluster_rig import Clusters, lent
-from gateway_rig import Gateway
-from stream import Stream, leader_of
 
+from tests.cluster.cluster_rig import Clusters, lent
+from tests.gateway.gateway_rig import Gateway
+from tests.gateway.stream import Stream, leader_of
 from zraft.gateway import live
 from zraft.gateway.live import BEHIND_MAX, PAGES_MAX, Pages
 

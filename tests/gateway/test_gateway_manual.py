@@ -5,7 +5,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from gateway_rig import Gateway
+from tests.gateway.gateway_rig import Gateway
 
 PAGE = Path(__file__).parents[2] / "zraft" / "docs" / "gateway.md"
 

@@ -7,10 +7,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from cluster_rig import Clusters
-from gateway_rig import Gateway
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.cluster.cluster_rig import Clusters
+from tests.gateway.gateway_rig import Gateway
 from zraft.gateway.metrics import Reading, text_of
 from zraft.wire.counters import Counters
 from zraft.wire.requests import Status

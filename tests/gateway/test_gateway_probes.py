@@ -5,10 +5,10 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from awaiting import eventually
-from cluster_rig import Clusters, lent
-from gateway_rig import Gateway
 
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters, lent
+from tests.gateway.gateway_rig import Gateway
 from zraft.gateway.shared import Shared
 
 pytestmark = pytest.mark.processes

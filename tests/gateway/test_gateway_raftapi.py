@@ -6,10 +6,10 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from asgi import ask
 from fastapi import APIRouter, FastAPI
-from gateway_rig import Gateway
 
+from tests.gateway.asgi import ask
+from tests.gateway.gateway_rig import Gateway
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable
 from zraft.gateway.raftapi import RaftRoute
 from zraft.gateway.variables import ApiVariables

@@ -5,9 +5,9 @@ import re
 from types import SimpleNamespace
 
 import pytest
-from asgi import ask
 from fastapi import FastAPI
 
+from tests.gateway.asgi import ask
 from zraft.gateway import catalogapi, escortapi
 from zraft.gateway.access import Right
 

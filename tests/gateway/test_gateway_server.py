@@ -4,8 +4,9 @@ import signal
 import socket
 
 import pytest
-from cluster_rig import Clusters
-from gateway_rig import Gateway
+
+from tests.cluster.cluster_rig import Clusters
+from tests.gateway.gateway_rig import Gateway
 
 
 def test_schema_names_program_and_version(gateway: Gateway) -> None:

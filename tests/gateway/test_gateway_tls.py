@@ -6,9 +6,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from awaiting import PATIENCE_S
-from cluster_rig import Clusters
-from gateway_rig import Gateway
+
+from tests.awaiting import PATIENCE_S
+from tests.cluster.cluster_rig import Clusters
+from tests.gateway.gateway_rig import Gateway
 
 pytestmark = pytest.mark.processes
 

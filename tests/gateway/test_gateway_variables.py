@@ -1,8 +1,8 @@
 """The environment variables of older systems for their HTTP interface."""
 
 import pytest
-from gateway_rig import Gateway
 
+from tests.gateway.gateway_rig import Gateway
 from zraft.config import environment
 from zraft.errors import ConfigError
 from zraft.gateway.variables import _VARIABLES, ApiVariables, read

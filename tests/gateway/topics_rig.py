@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 
 import pytest
-from gateway_rig import Gateway
+
+from tests.gateway.gateway_rig import Gateway
 
 
 @pytest.fixture(scope="module", autouse=True)

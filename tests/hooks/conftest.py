@@ -5,7 +5,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hooks_rig import GuardUnderTest, NodeUnderTest, await_gone
+
+from tests.hooks.hooks_rig import GuardUnderTest, NodeUnderTest, await_gone
 
 
 @pytest.fixture

@@ -10,8 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from awaiting import eventually
-
+from tests.awaiting import eventually
 from zraft import linux
 from zraft.hooks.guardprocess import GuardProcess
 from zraft.system import procfs

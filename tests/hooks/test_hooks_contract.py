@@ -6,7 +6,8 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from hooks_contract import CONTRACT, Clause
+
+from tests.hooks.hooks_contract import CONTRACT, Clause
 
 TESTS = Path(__file__).parent.parent
 SECTIONS = ("Script lease", "Release", "What runs, and when", "What a script gets", "The guard", "Fencing")

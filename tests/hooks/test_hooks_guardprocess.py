@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from awaiting import alive
-from hooks_rig import GRACE_MS, run_order
 
+from tests.awaiting import alive
+from tests.hooks.hooks_rig import GRACE_MS, run_order
 from zraft import linux
 from zraft.hooks.guardprocess import BACKLOG_BYTES_MAX
 from zraft.node.server import LOADING_MS_MAX, CleanStop

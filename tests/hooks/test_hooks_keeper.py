@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hooks_rig import GRACE_MS, lease, run_order
 
+from tests.hooks.hooks_rig import GRACE_MS, lease, run_order
 from zraft import linux
 from zraft.hooks import guardprocess
 from zraft.system import procfs

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from awaiting import eventually
-from hooks_rig import await_gone, lease, run_order
 
+from tests.awaiting import eventually
+from tests.hooks.hooks_rig import await_gone, lease, run_order
 from zraft.hooks.guard.lock import HookLock
 from zraft.hooks.guardprocess import GUARD
 from zraft.hooks.previousruns import ORPHAN

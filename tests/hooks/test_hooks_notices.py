@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 import zmq
-from hooks_rig import DIED, PATIENCE_S, RELEASED, await_gone, lease, run_order
 
+from tests.hooks.hooks_rig import DIED, PATIENCE_S, RELEASED, await_gone, lease, run_order
 from zraft.hooks.guard.notices import PATIENCE_MS, REPEATS_MS, Notices
 from zraft.wire.addressing import boot_id_towards
 from zraft.wire.codec import PEER_KINDS, Codec, Received

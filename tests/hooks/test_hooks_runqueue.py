@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hooks_rig import lease, run_order
 
+from tests.hooks.hooks_rig import lease, run_order
 from zraft import linux
 from zraft.hooks.guard import runqueue as module
 from zraft.hooks.guard.lock import HookLock

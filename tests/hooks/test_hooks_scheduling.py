@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hooks_rig import run_order
 
+from tests.hooks.hooks_rig import run_order
 from zraft.system import procfs
 
 pytestmark = pytest.mark.processes

@@ -4,8 +4,8 @@ import itertools
 from typing import Any
 
 import pytest
-from hooks_rig import lease, run_order
 
+from tests.hooks.hooks_rig import lease, run_order
 from zraft.hooks.guard.scriptlease import GuardLeases
 
 AFTERWARDS = run_order(90, "follower", "/x", follows=1)

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hooks_rig import DIED, GRACE_MS, RELEASED, await_gone, in_ms, lease, run_order
 
+from tests.hooks.hooks_rig import DIED, GRACE_MS, RELEASED, await_gone, in_ms, lease, run_order
 from zraft import linux
 from zraft.hooks.guard.protocol import KEEPER_WAIT_MS
 from zraft.hooks.previousruns import read_previous_runs

@@ -11,9 +11,9 @@ from random import Random
 from typing import Any
 
 import pytest
-from kv_rig import KEYS, LEASES, History, inside, random_keys, random_range, size, written
 from msgspec.structs import replace
 
+from tests.machines.kv_rig import KEYS, LEASES, History, inside, random_keys, random_range, size, written
 from zraft.errors import InvalidRequest
 from zraft.machines.kv import branches, commands, ranges, rehearsal, transactions
 from zraft.machines.kv.commands import (

@@ -3,9 +3,9 @@
 from random import Random
 
 import pytest
-from kv_rig import KEYS, History, Log, random_range
-from test_machines_kv_costs import Model, clashes, random_transaction
 
+from tests.machines.kv_rig import KEYS, History, Log, random_range
+from tests.machines.test_machines_kv_costs import Model, clashes, random_transaction
 from zraft.machines import state, work
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv import history as kv_history

@@ -4,9 +4,9 @@ from operator import attrgetter
 from random import Random
 
 import pytest
-from kv_rig import KEYS, History, inside, random_range, size
 from msgspec.structs import replace
 
+from tests.machines.kv_rig import KEYS, History, inside, random_range, size
 from zraft.errors import InvalidRequest
 from zraft.machines.kv import changes, commands, ranges
 from zraft.machines.kv.commands import Change, Compact, Field, Found, KeyValue, News, Range, WatchRest

@@ -3,8 +3,8 @@
 from random import Random
 
 import pytest
-from kv_rig import History, Log
 
+from tests.machines.kv_rig import History, Log
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.commands import CompareAndSet, Delete, Grant, Put, Remove, Revoke, SetQuota, Transaction, Write

@@ -1,17 +1,15 @@
 """Fixtures for tests with node processes and sockets; every process is ended after its test."""
 
 import shutil
-import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from node_rig import NodeRig
 
-sys.path.extend(str(Path(__file__).parents[1] / folder) for folder in ("storage", "wire"))
-from wires import Ends
+from tests.node.node_rig import NodeRig
+from tests.wire.wires import Ends
 
 
 @pytest.fixture

@@ -13,9 +13,9 @@ from typing import Any
 
 import msgspec
 import zmq
-from awaiting import PATIENCE_S, eventually
-from ports import free_port
 
+from tests.awaiting import PATIENCE_S, eventually
+from tests.ports import free_port
 from zraft import config
 from zraft.wire.codec import REPLY_KINDS, Codec
 from zraft.wire.requests import OpenSession, Outcome, Reply, StatusRequest

@@ -10,9 +10,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from awaiting import eventually
-from node_rig import ENDS, ROOT, NodeRig
 
+from tests.awaiting import eventually
+from tests.node.node_rig import ENDS, ROOT, NodeRig
 from zraft import Client, config
 from zraft.errors import Unavailable
 from zraft.monitor.feed import LiveFeed

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 import zmq
-from awaiting import eventually
 
+from tests.awaiting import eventually
 from zraft.linux import open_descriptors, raise_file_limit
 from zraft.node import connectionlimit
 from zraft.node.connectionlimit import ConnectionLimit, RareWarning

@@ -9,10 +9,10 @@ from typing import Any
 import msgspec
 import pytest
 import zmq
-from awaiting import eventually
-from node_rig import NodeRig
-from wires import Ends, hello
 
+from tests.awaiting import eventually
+from tests.node.node_rig import NodeRig
+from tests.wire.wires import Ends, hello
 from zraft.linux import open_descriptors
 from zraft.node import counters
 from zraft.node.connectionlimit import ConnectionLimit, RareWarning

@@ -8,10 +8,10 @@ from typing import Any
 
 import msgspec
 import pytest
-from awaiting import eventually
 from loguru import logger
-from node_rig import NodeRig
 
+from tests.awaiting import eventually
+from tests.node.node_rig import NodeRig
 from zraft.machines.kv.store import KeyValueStore
 from zraft.node import debuglog
 from zraft.node.debuglog import LoggedMachines

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from awaiting import alive, eventually
 
+from tests.awaiting import alive, eventually
 from zraft.node.digestchild import ForkedDigester
 from zraft.wire.comparison import Digests
 

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 import pytest
-from awaiting import alive, eventually
 
+from tests.awaiting import alive, eventually
 from zraft.errors import StorageError
 from zraft.node.diskthread import DiskThread
 from zraft.raft.messages import InstallSnapshot

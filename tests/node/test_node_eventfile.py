@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from crashfs import CrashFS
 
+from tests.storage.crashfs import CrashFS
 from zraft.node import eventfile as keeper
 from zraft.node.eventfile import EventFile
 from zraft.storage.filesystem import OsFileSystem

@@ -3,11 +3,11 @@
 import errno
 
 import pytest
-from crashfs import VARIANTS, CrashFS
 from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from tests.storage.crashfs import VARIANTS, CrashFS
 from zraft.node.eventfile import Cursor, Ring
 
 pytestmark = pytest.mark.long

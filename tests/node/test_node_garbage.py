@@ -11,12 +11,12 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-import noise
 import pytest
 import zmq
-from awaiting import eventually
-from node_rig import NodeRig
 
+from tests.awaiting import eventually
+from tests.node import noise
+from tests.node.node_rig import NodeRig
 from zraft.wire import events
 from zraft.wire.codec import PEER_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.requests import Outcome

@@ -6,8 +6,9 @@ import signal
 from collections.abc import Callable
 
 import pytest
-from awaiting import alive, eventually
-from node_rig import NodeRig
+
+from tests.awaiting import alive, eventually
+from tests.node.node_rig import NodeRig
 
 pytestmark = pytest.mark.processes
 

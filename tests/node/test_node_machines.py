@@ -6,8 +6,8 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from node_rig import ROOT, NodeRig
 
+from tests.node.node_rig import ROOT, NodeRig
 from zraft.wire.requests import Answer, Batch, Commands, Queries, Reply
 
 pytestmark = pytest.mark.processes

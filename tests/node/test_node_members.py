@@ -6,9 +6,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from awaiting import eventually
-from node_rig import ENDS, NodeProcess, NodeRig
 
+from tests.awaiting import eventually
+from tests.node.node_rig import ENDS, NodeProcess, NodeRig
 from zraft import config
 from zraft.client.client import Client
 from zraft.raft.types import Endpoints

@@ -15,9 +15,9 @@ from pathlib import Path
 import msgspec
 import pytest
 import zmq
-from awaiting import alive, eventually
-from node_rig import NodeProcess, NodeRig, children
 
+from tests.awaiting import alive, eventually
+from tests.node.node_rig import NodeProcess, NodeRig, children
 from zraft.machines.kv.commands import Get, Put, decode_entry, encode
 from zraft.wire.requests import Batch, Commands, Hello, OpenSession, Outcome, Queries, RecentEvents
 

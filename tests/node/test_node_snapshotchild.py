@@ -14,8 +14,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from awaiting import alive, eventually
 
+from tests.awaiting import alive, eventually
 from zraft.errors import StorageError
 from zraft.node import snapshotchild
 from zraft.node.snapshotchild import SnapshotChild

@@ -9,9 +9,9 @@ from typing import Any
 
 import msgspec
 import pytest
-from awaiting import alive, eventually
-from node_rig import ROOT, NodeProcess, NodeRig, children
 
+from tests.awaiting import alive, eventually
+from tests.node.node_rig import ROOT, NodeProcess, NodeRig, children
 from zraft import linux
 from zraft.machines.kv.commands import Get, Put, decode_entry, encode
 from zraft.wire.requests import Batch, Commands, Outcome, Queries

@@ -5,9 +5,9 @@ from pathlib import Path
 import msgspec
 import pytest
 import zmq
-from ports import free_port
-from wires import CLUSTER_ID, Ends, Station, address, eventually, heartbeat, hello
 
+from tests.ports import free_port
+from tests.wire.wires import CLUSTER_ID, Ends, Station, address, eventually, heartbeat, hello
 from zraft.config import Node
 from zraft.hooks.guard.notices import Notices
 from zraft.linux import boot_ms

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 import zmq
-from wires import CLUSTER_ID, Ends, eventually, hello
 
+from tests.wire.wires import CLUSTER_ID, Ends, eventually, hello
 from zraft.node.transport import CLIENT_QUEUE_MAX
 from zraft.wire.codec import REPLY_KINDS, Codec
 from zraft.wire.requests import Commands, Hello, Outcome, Reply

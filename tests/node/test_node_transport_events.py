@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 import zmq
-from wires import Ends, Station, eventually, frame
 
+from tests.wire.wires import Ends, Station, eventually, frame
 from zraft.node.transport import EVENT_QUEUE_MAX, SUBSCRIPTIONS_MAX
 from zraft.wire import events
 from zraft.wire.events import RECENT_MAX, Event, Publisher

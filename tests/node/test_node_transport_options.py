@@ -2,8 +2,8 @@
 
 import pytest
 import zmq
-from wires import Ends, Station
 
+from tests.wire.wires import Ends, Station
 from zraft.wire.addressing import boot_id_towards
 
 MIB = 1 << 20

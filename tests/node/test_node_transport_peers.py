@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 import zmq
-from wires import Ends, address, eventually, heartbeat, rounds
 
+from tests.wire.wires import Ends, address, eventually, heartbeat, rounds
 from zraft.node.transport import PEER_QUEUE_MAX
 from zraft.raft.messages import AppendEntries, Heartbeat, Message
 from zraft.raft.types import Entry, EntryId, EntryKind

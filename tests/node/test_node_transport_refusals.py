@@ -5,8 +5,8 @@ from typing import Any
 import msgspec
 import pytest
 import zmq
-from wires import CLUSTER_ID, Ends, Station, eventually, heartbeat, hello, rounds, seal
 
+from tests.wire.wires import CLUSTER_ID, Ends, Station, eventually, heartbeat, hello, rounds, seal
 from zraft.raft.messages import AppendEntries, Heartbeat
 from zraft.raft.types import Entry, EntryId, EntryKind
 from zraft.wire.codec import FRAME_BYTES_MAX, Codec

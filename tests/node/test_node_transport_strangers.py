@@ -8,8 +8,8 @@ from contextlib import suppress
 import pytest
 import zmq
 from msgspec.msgpack import encode
-from wires import GREETING, Ends, Station, eventually, frame, heartbeat, hello, ready, rounds, seal
 
+from tests.wire.wires import GREETING, Ends, Station, eventually, frame, heartbeat, hello, ready, rounds, seal
 from zraft.node import transport
 from zraft.wire import sockets
 

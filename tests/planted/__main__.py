@@ -22,9 +22,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-import planted_checks
-from planted_bug import ROOT, Bug, Misplaced, all_bugs
-from planted_checks import CHECKS, Verdict
+from tests.planted import planted_checks
+from tests.planted.planted_bug import ROOT, Bug, Misplaced, all_bugs
+from tests.planted.planted_checks import CHECKS, Verdict
 
 COPIED = ["zraft", "tests", "scripts", "config", "pyproject.toml"]
 

@@ -4,8 +4,9 @@ import difflib
 import re
 
 import pytest
-from planted_bug import ROOT, Bug, Misplaced, all_bugs
-from planted_checks import CHECKS
+
+from tests.planted.planted_bug import ROOT, Bug, Misplaced, all_bugs
+from tests.planted.planted_checks import CHECKS
 
 BUGS = all_bugs()
 BUGS_MIN = 50

@@ -6,9 +6,10 @@ from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
-from promises_hosts import Host, Network, network_of, this_host
-from promises_rig import Cluster, Place
-from released_versions import unpack
+
+from tests.compatibility.released_versions import unpack
+from tests.promises.promises_hosts import Host, Network, network_of, this_host
+from tests.promises.promises_rig import Cluster, Place
 
 LINES_SHOWN = 400
 _FAILED = pytest.StashKey[bool]()

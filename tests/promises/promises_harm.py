@@ -7,8 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 
-from promises_rig import Cluster
-
+from tests.promises.promises_rig import Cluster
 from zraft import linux
 from zraft.errors import OutcomeUnknown
 from zraft.raft.types import NodeId

@@ -18,8 +18,9 @@ from typing import Any
 
 import pytest
 import yaml
-from networktools import needs_root_and
-from promises_rig import PATIENCE_S, ZRAFT, Place, Worker, wait_for
+
+from tests.networktools import needs_root_and
+from tests.promises.promises_rig import PATIENCE_S, ZRAFT, Place, Worker, wait_for
 
 needs_namespaces = needs_root_and("ip", "tc", "unshare", "nsenter", untested="several machines are")
 needs_strace = needs_root_and("strace", untested="failing system calls are")

@@ -6,8 +6,7 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple, Self, TypeVar
 
-from promises_rig import Place
-
+from tests.promises.promises_rig import Place
 from zraft.raft.types import NodeId
 
 Found = TypeVar("Found")

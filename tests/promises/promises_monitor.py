@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 import msgspec
-from promises_rig import NODES, PATIENCE_S, Cluster, wait_for
 
+from tests.promises.promises_rig import NODES, PATIENCE_S, Cluster, wait_for
 from zraft.raft.types import NodeId
 from zraft.wire.events import Event
 

@@ -22,10 +22,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from promises_harm import GRACE_MS, HARMS, Victim
-from promises_ledger import MODES, Ledger, Line
-from promises_rig import NODES, Cluster, Led, Place, median, wait_for
-
+from tests.promises.promises_harm import GRACE_MS, HARMS, Victim
+from tests.promises.promises_ledger import MODES, Ledger, Line
+from tests.promises.promises_rig import NODES, Cluster, Led, Place, median, wait_for
 from zraft.raft.types import NodeId
 
 PATIENCE_S = 30.0

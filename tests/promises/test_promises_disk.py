@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, size, wait_for
 
+from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, size, wait_for
 from zraft import Client
 from zraft.raft.types import NodeId
 from zraft.storage.records import read_batches

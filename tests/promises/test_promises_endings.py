@@ -12,8 +12,9 @@ import time
 from pathlib import Path
 
 import pytest
-from ports import free_port
-from promises_rig import LIMIT_S, NODES, PATIENCE_S, ROOT, Cluster, Place, figures, size, wait_for
+
+from tests.ports import free_port
+from tests.promises.promises_rig import LIMIT_S, NODES, PATIENCE_S, ROOT, Cluster, Place, figures, size, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 

@@ -10,9 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from awaiting import PATIENCE_S
-from promises_rig import Cluster, Place, figures, size
 
+from tests.awaiting import PATIENCE_S
+from tests.promises.promises_rig import Cluster, Place, figures, size
 from zraft.client.eventlog import read_past
 
 pytestmark = pytest.mark.processes

@@ -7,10 +7,22 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from promises_harm import Harm, Victim, node_killed, node_stopped
-from promises_ledger import Ledger
-from promises_rig import LIMIT_S, PATIENCE_S, SOAK, Cluster, Led, Place, Worker, figures, median, size, wait_for
 
+from tests.promises.promises_harm import Harm, Victim, node_killed, node_stopped
+from tests.promises.promises_ledger import Ledger
+from tests.promises.promises_rig import (
+    LIMIT_S,
+    PATIENCE_S,
+    SOAK,
+    Cluster,
+    Led,
+    Place,
+    Worker,
+    figures,
+    median,
+    size,
+    wait_for,
+)
 from zraft import Client
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(2 * LIMIT_S)]

@@ -4,8 +4,9 @@ import json
 from typing import Any
 
 import pytest
-from promises_monitor import Monitor, monitoring
-from promises_rig import LIMIT_S, NODES, Cluster, Led, figures, size, wait_for
+
+from tests.promises.promises_monitor import Monitor, monitoring
+from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, figures, size, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough, pytest.mark.timeout(LIMIT_S)]
 

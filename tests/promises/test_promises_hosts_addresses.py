@@ -4,8 +4,9 @@ import subprocess
 import sys
 
 import pytest
-from promises_hosts import Host, Network, configure, entry, needs_namespaces, needs_strace
-from promises_rig import LIMIT_S, ZRAFT, Place, wait_for
+
+from tests.promises.promises_hosts import Host, Network, configure, entry, needs_namespaces, needs_strace
+from tests.promises.promises_rig import LIMIT_S, ZRAFT, Place, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_namespaces]
 

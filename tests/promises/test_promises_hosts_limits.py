@@ -8,10 +8,10 @@ import termios
 from contextlib import ExitStack, suppress
 
 import pytest
-from awaiting import alive
-from promises_hosts import Host, configure, local_nodes, needs_strace
-from promises_rig import LIMIT_S, Place, wait_for
 
+from tests.awaiting import alive
+from tests.promises.promises_hosts import Host, configure, local_nodes, needs_strace
+from tests.promises.promises_rig import LIMIT_S, Place, wait_for
 from zraft import config, linux
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]

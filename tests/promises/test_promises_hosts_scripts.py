@@ -11,10 +11,10 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from awaiting import alive
-from promises_hosts import Host, configure, local_nodes, needs_namespaces, needs_strace
-from promises_rig import LIMIT_S, ZRAFT, Place, size, wait_for
 
+from tests.awaiting import alive
+from tests.promises.promises_hosts import Host, configure, local_nodes, needs_namespaces, needs_strace
+from tests.promises.promises_rig import LIMIT_S, ZRAFT, Place, size, wait_for
 from zraft import linux
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]

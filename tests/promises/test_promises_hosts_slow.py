@@ -3,8 +3,9 @@
 import time
 
 import pytest
-from promises_hosts import Host, Network, configure, entry, needs_namespaces
-from promises_rig import LIMIT_S, ZRAFT, Place, figures, size, wait_for
+
+from tests.promises.promises_hosts import Host, Network, configure, entry, needs_namespaces
+from tests.promises.promises_rig import LIMIT_S, ZRAFT, Place, figures, size, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_namespaces]
 

@@ -1,8 +1,9 @@
 """Whatever system call fails, there is one leader script at a time; `scripts/injections` tries single failures."""
 
-import promises_injections
 import pytest
-from promises_rig import size
+
+from tests.promises import promises_injections
+from tests.promises.promises_rig import size
 
 SECONDS = size(20, 7_200)
 

@@ -10,8 +10,8 @@ from random import Random
 
 import msgspec
 import pytest
-from promises_rig import LIMIT_S, ZRAFT, Cluster, Worker, figures, size, wait_for
 
+from tests.promises.promises_rig import LIMIT_S, ZRAFT, Cluster, Worker, figures, size, wait_for
 from zraft import Client
 from zraft.client.status import survey
 from zraft.client.transactions import Compare, Delete, Get, Nested, Put, encoded

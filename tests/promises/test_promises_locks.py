@@ -9,8 +9,9 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 import pytest
-from promises_rig import LIMIT_S, ZRAFT, Cluster, Led, Place, figures, size, wait_for
-from relay import Relay
+
+from tests.promises.promises_rig import LIMIT_S, ZRAFT, Cluster, Led, Place, figures, size, wait_for
+from tests.relay import Relay
 
 pytestmark = [
     pytest.mark.processes,

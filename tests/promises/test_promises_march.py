@@ -4,8 +4,8 @@ import time
 from functools import partial
 
 import pytest
-from promises_rig import LIMIT_S, Cluster, Led, figures, size, wait_for
 
+from tests.promises.promises_rig import LIMIT_S, Cluster, Led, figures, size, wait_for
 from zraft import Client
 from zraft.client.escort import Step
 

@@ -4,8 +4,8 @@ import time
 from contextlib import ExitStack
 
 import pytest
-from promises_rig import LIMIT_S, Cluster, Worker, figures, percentile, size, wait_for
 
+from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, percentile, size, wait_for
 from zraft import Client
 from zraft.raft.types import NodeId
 

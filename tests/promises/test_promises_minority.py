@@ -3,8 +3,8 @@
 import time
 
 import pytest
-from promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, median, size, wait_for
 
+from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, median, size, wait_for
 from zraft import Client
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]

@@ -1,8 +1,9 @@
 """`zraft monitor --json` shows role changes without delay."""
 
 import pytest
-from promises_monitor import Monitor, monitoring
-from promises_rig import LIMIT_S, Cluster, Led, figures, median, percentile, size, wait_for
+
+from tests.promises.promises_monitor import Monitor, monitoring
+from tests.promises.promises_rig import LIMIT_S, Cluster, Led, figures, median, percentile, size, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
 

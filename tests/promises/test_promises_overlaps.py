@@ -6,13 +6,13 @@ import time
 from contextlib import ExitStack
 from functools import partial
 
-import promises_overlaps
 import pytest
-from awaiting import alive
-from promises_harm import Victim
-from promises_ledger import ROLES, Ledger, Line
-from promises_rig import LIMIT_S, PATIENCE_S, Cluster, Led, Place, figures, size, wait_for
 
+from tests.awaiting import alive
+from tests.promises import promises_overlaps
+from tests.promises.promises_harm import Victim
+from tests.promises.promises_ledger import ROLES, Ledger, Line
+from tests.promises.promises_rig import LIMIT_S, PATIENCE_S, Cluster, Led, Place, figures, size, wait_for
 from zraft import linux
 from zraft.raft.types import NodeId
 

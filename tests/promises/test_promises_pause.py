@@ -6,8 +6,8 @@ from contextlib import ExitStack
 
 import pytest
 import zmq
-from promises_rig import LIMIT_S, Cluster, Worker, figures, size, wait_for
 
+from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, size, wait_for
 from zraft import Client
 from zraft.machines.kv import commands
 from zraft.wire.codec import REPLY_KINDS, Codec

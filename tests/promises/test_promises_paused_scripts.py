@@ -1,8 +1,9 @@
 """Faults while hooks are paused: after `zraft hooks resume` exactly one leader script must run."""
 
 import pytest
-from promises_ledger import Ledger
-from promises_rig import LIMIT_S, PATIENCE_S, Cluster, Place
+
+from tests.promises.promises_ledger import Ledger
+from tests.promises.promises_rig import LIMIT_S, PATIENCE_S, Cluster, Place
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 

@@ -7,7 +7,8 @@ import time
 from pathlib import Path
 
 import pytest
-from promises_rig import LIMIT_S, NODES, PATIENCE_S, Cluster, Led, Place, figures, median, size
+
+from tests.promises.promises_rig import LIMIT_S, NODES, PATIENCE_S, Cluster, Led, Place, figures, median, size
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
 

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from promises_monitor import Monitor, monitoring
-from promises_rig import LIMIT_S, NODES, Cluster, Led, Place, figures, size, wait_for
 
+from tests.promises.promises_monitor import Monitor, monitoring
+from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Place, figures, size, wait_for
 from zraft.hooks.programs import REASONS, VARIABLES
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough, pytest.mark.timeout(LIMIT_S)]

@@ -3,8 +3,8 @@
 import time
 
 import pytest
-from promises_rig import LIMIT_S, Cluster, Worker, figures, size
 
+from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, size
 from zraft.client import load
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]

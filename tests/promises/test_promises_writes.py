@@ -8,8 +8,8 @@ from contextlib import ExitStack
 from functools import partial
 
 import pytest
-from promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, size, wait_for
 
+from tests.promises.promises_rig import LIMIT_S, NODES, Cluster, Led, Worker, figures, size, wait_for
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.machines.kv.commands import KeyValue

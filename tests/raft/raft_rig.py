@@ -7,9 +7,8 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, NamedTuple
 
-from raft_disk import Disk, contents, snapshot_of
-from raft_witness import Witness
-
+from tests.raft.raft_disk import Disk, contents, snapshot_of
+from tests.raft.raft_witness import Witness
 from zraft.raft import describe
 from zraft.raft.core import Raft
 from zraft.raft.membership import Change, Refused

@@ -7,8 +7,8 @@ sentence. It trusts no node: each promise of a node is compared with the durable
 from bisect import bisect_left
 
 import msgspec
-from raft_disk import Disk
 
+from tests.raft.raft_disk import Disk
 from zraft.raft import invariants
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader

@@ -5,8 +5,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from raft_rig import Packet, Rig
 
+from tests.raft.raft_rig import Packet, Rig
 from zraft.raft.leader import Leader
 from zraft.raft.messages import Heartbeat, PreVoteResponse, RequestVote, RequestVoteResponse
 from zraft.raft.types import Ballot, Cause, Entry, EntryKind, Membership, encode_membership

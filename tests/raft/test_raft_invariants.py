@@ -3,8 +3,8 @@
 from collections.abc import Callable
 
 import pytest
-from raft_rig import Rig
 
+from tests.raft.raft_rig import Rig
 from zraft.raft import invariants
 from zraft.raft.core import Raft
 from zraft.raft.follower import Follower

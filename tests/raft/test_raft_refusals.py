@@ -3,8 +3,8 @@
 import hashlib
 
 import pytest
-from raft_rig import Packet, Rig
 
+from tests.raft.raft_rig import Packet, Rig
 from zraft.raft import quorum
 from zraft.raft.membership import Change
 from zraft.raft.messages import CHUNK_BYTES_MAX, InstallSnapshot, flaw

@@ -3,7 +3,8 @@
 from pathlib import Path
 
 import pytest
-import transcript
+
+from tests.raft import transcript
 
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
 

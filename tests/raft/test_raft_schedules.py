@@ -11,8 +11,8 @@ from collections.abc import Callable
 from random import Random
 
 import pytest
-from raft_rig import Packet, Rig
 
+from tests.raft.raft_rig import Packet, Rig
 from zraft.raft.membership import Change
 from zraft.raft.types import Endpoints
 

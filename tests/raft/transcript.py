@@ -44,8 +44,8 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from raft_rig import Packet, Rig
 
+from tests.raft.raft_rig import Packet, Rig
 from zraft.raft import describe, messages
 from zraft.raft.membership import Change
 from zraft.raft.state import EndedLeader

@@ -1,5 +1,5 @@
 """Three replicas, a leader among them, and a session: for every test here."""
 
-from virtual_fixtures import cluster, follower, holder, leader, session
+from tests.replica.virtual_fixtures import cluster, follower, holder, leader, session
 
 __all__ = ["cluster", "follower", "holder", "leader", "session"]

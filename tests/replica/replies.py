@@ -1,7 +1,6 @@
 """Reads values from replies, and lists what happened before a reply."""
 
-from virtual_cluster import VirtualNode
-
+from tests.replica.virtual_cluster import VirtualNode
 from zraft.machines.kv.commands import decode_entry
 from zraft.wire.requests import Answer
 

@@ -1,8 +1,8 @@
 """What a node answers about itself: hello, status and recent events."""
 
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.replica import logtext as excerpt
 from zraft.wire.requests import Hello, Outcome, RecentEvents, StatusRequest
 

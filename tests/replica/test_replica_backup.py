@@ -4,9 +4,9 @@ import hashlib
 
 import msgspec
 import pytest
-from replies import journal
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.replies import journal
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines import state as snapshots
 from zraft.machines.kv.commands import Get
 from zraft.machines.kv.store import KeyValueStore

@@ -3,12 +3,12 @@
 from itertools import count
 
 import pytest
-from test_replica_expiry import LEASE, grant
-from test_replica_featurelevel import levels
-from test_replica_snapshots import grow, state
-from test_replica_watches import ALL, cluster, news, watch
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.test_replica_expiry import LEASE, grant
+from tests.replica.test_replica_featurelevel import levels
+from tests.replica.test_replica_snapshots import grow, state
+from tests.replica.test_replica_watches import ALL, cluster, news, watch
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv import changes
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.commands import LEASE_TIMES, Grant, KeepAlive, Put, Range, Revoke, Transaction, Watch, Write

@@ -4,9 +4,9 @@ from typing import Any
 
 import msgspec
 import pytest
-from replies import journal, value_in
-from virtual_cluster import HEARTBEAT_MS, VirtualCluster, VirtualNode
 
+from tests.replica.replies import journal, value_in
+from tests.replica.virtual_cluster import HEARTBEAT_MS, VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import Delete, Get, Put
 from zraft.raft.types import EntryKind, Role
 from zraft.wire.requests import (

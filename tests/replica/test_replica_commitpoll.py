@@ -1,9 +1,9 @@
 """A follower with watches does not wait for a heartbeat to learn what is committed, and asks little for that."""
 
 import pytest
-from test_replica_watches import ALL, cluster, news, shown, watch
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.test_replica_watches import ALL, cluster, news, shown, watch
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import Watch
 from zraft.raft.messages import Heartbeat, ReadIndex
 

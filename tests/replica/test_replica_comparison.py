@@ -9,9 +9,9 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from test_replica_featurelevel import levels
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.test_replica_featurelevel import levels
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import CHANGES, LEASE_TIMES, Get, KeepAlive, Put, Watch, encode
 from zraft.machines.machine import Applied

@@ -3,8 +3,8 @@
 from typing import Any
 
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.errors import StorageError
 from zraft.raft.messages import AppendEntries, AppendEntriesResponse, Heartbeat, RequestVote, RequestVoteResponse
 from zraft.raft.progress import ProgressState

@@ -3,8 +3,8 @@
 import re
 
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.escort import commands
 from zraft.machines.escort.commands import AskFormation, AskHistory, Formation, March, Move, Row, Vector, vector
 from zraft.machines.escort.store import Escort

@@ -3,8 +3,8 @@
 from typing import Any
 
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import Put, encode
 from zraft.raft.messages import RequestVote
 from zraft.raft.types import Role

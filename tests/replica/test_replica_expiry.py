@@ -1,9 +1,9 @@
 """Leases of the store: they end in time, and not before, whatever happens to the leader."""
 
 import pytest
-from test_replica_featurelevel import levels
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.test_replica_featurelevel import levels
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import (
     LEASE_TIMES,
     Grant,

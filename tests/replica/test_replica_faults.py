@@ -10,8 +10,8 @@ from random import Random
 from typing import NamedTuple
 
 import pytest
-from virtual_cluster import Clock, VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import Clock, VirtualCluster, VirtualNode
 from zraft.errors import StorageError
 from zraft.machines.kv.commands import Get, Put, decode_entry, decode_revision, encode
 from zraft.wire.requests import Answer, Commands, OpenSession, Outcome, Queries

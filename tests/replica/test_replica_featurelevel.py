@@ -4,9 +4,9 @@ from typing import Any
 
 import msgspec
 import pytest
-from test_replica_members import at, found, listed
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.test_replica_members import at, found, listed
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.errors import ConfigError, StorageError
 from zraft.machines import featurelevel
 from zraft.machines.kv.commands import (

@@ -6,8 +6,8 @@ from random import Random
 
 import msgspec
 import pytest
-from virtual_cluster import HEARTBEAT_MS, VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import HEARTBEAT_MS, VirtualCluster, VirtualNode
 from zraft.errors import InvalidRequest
 from zraft.machines.machine import Applied, Errand
 from zraft.raft.messages import AppendEntries, Heartbeat, Message

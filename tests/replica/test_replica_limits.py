@@ -1,8 +1,8 @@
 """Limits of pending requests: excess requests are refused without effect, and finished ones make room."""
 
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import Delete, Get, Put
 from zraft.replica import pending
 from zraft.wire.requests import Commands, OpenSession, Outcome, Reply

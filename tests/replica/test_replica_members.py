@@ -4,8 +4,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import Get
 from zraft.raft.types import Endpoints, Membership, Role
 from zraft.replica.members import Addresses

@@ -2,9 +2,9 @@
 
 import msgspec
 import pytest
-from replies import journal, value_in
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.replies import journal, value_in
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import Get, Put
 from zraft.raft.messages import AppendEntries
 from zraft.raft.types import Entry, EntryId, EntryKind, Role

@@ -3,8 +3,8 @@
 from typing import Any
 
 import pytest
-from virtual_cluster import VirtualCluster
 
+from tests.replica.virtual_cluster import VirtualCluster
 from zraft.raft.messages import AppendEntries
 from zraft.raft.types import EntryId
 

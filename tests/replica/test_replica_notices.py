@@ -1,8 +1,9 @@
 """Notices of ended script leases: who accepts them, and which node then starts an election."""
 
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
-from virtual_leases import (
+
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_leases import (
     AT_ONCE_MS,
     STRETCHED_MS,
     held,
@@ -11,7 +12,6 @@ from virtual_leases import (
     secret,
     successor,
 )
-
 from zraft.replica.scriptlease import CAMPAIGN_EVERY_MS
 from zraft.wire.scriptlease import Notice
 

@@ -1,7 +1,6 @@
 """Nodes with different and changing configurations have the same state."""
 
-from virtual_cluster import VirtualCluster, VirtualNode
-
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import Put, SetLimits
 from zraft.wire.requests import Answer, Commands, Outcome, TransferRequest
 

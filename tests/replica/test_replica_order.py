@@ -4,8 +4,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.raft.messages import Heartbeat, InstallSnapshot
 from zraft.raft.ready import Note, ReadReady, Ready, RoleChange, Write
 from zraft.raft.types import EntryId, EntryKind, Membership, Role, Snapshot

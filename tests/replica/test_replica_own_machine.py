@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.errors import ConfigError, InvalidRequest
 from zraft.machines.failures import FRAMES_MAX
 from zraft.machines.machine import Applied

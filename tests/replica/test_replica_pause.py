@@ -1,7 +1,6 @@
 """Pausing scripts goes through the log and is answered once it applies."""
 
-from virtual_cluster import VirtualCluster, VirtualNode
-
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.wire.requests import HooksPause, Outcome
 
 

@@ -4,10 +4,10 @@ from collections import Counter
 from random import Random
 
 import pytest
-from test_replica_commands import standing
-from test_replica_limits import nothing_waits
-from virtual_cluster import HEARTBEAT_MS, VirtualCluster, VirtualNode
 
+from tests.replica.test_replica_commands import standing
+from tests.replica.test_replica_limits import nothing_waits
+from tests.replica.virtual_cluster import HEARTBEAT_MS, VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import MACHINE, Get, Put, decode_entry, encode
 from zraft.raft.messages import AppendEntries
 from zraft.replica import pending

@@ -2,9 +2,8 @@
 
 from itertools import count
 
-from replies import journal, value_in
-from virtual_cluster import VirtualCluster, VirtualNode
-
+from tests.replica.replies import journal, value_in
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import Get, List, encode
 from zraft.raft.messages import Heartbeat
 from zraft.raft.types import Role

@@ -1,9 +1,9 @@
 """A node recovered alone, next to old members that come back with their data."""
 
 import pytest
-from replies import value_in
-from virtual_cluster import CLUSTER_ID, CrashFS, VirtualCluster, VirtualNode
 
+from tests.replica.replies import value_in
+from tests.replica.virtual_cluster import CLUSTER_ID, CrashFS, VirtualCluster, VirtualNode
 from zraft.cluster.recovery import LEAP, new_cluster_snapshot
 from zraft.machines.kv.commands import Get
 from zraft.machines.state import Machines

@@ -1,8 +1,7 @@
 """One turn in which a leader is replaced, its entries are overwritten, and the new ones are committed."""
 
-from replies import value_in
-from virtual_cluster import VirtualCluster, VirtualNode
-
+from tests.replica.replies import value_in
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import Get, Put, encode
 from zraft.raft.messages import AppendEntries
 from zraft.raft.types import Entry, EntryId, EntryKind

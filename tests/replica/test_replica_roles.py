@@ -1,9 +1,9 @@
 """Effects of a change of role: scripts, events, log lines and warnings."""
 
 import pytest
-from crashfs import CrashFS
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.storage.crashfs import CrashFS
 from zraft.raft.types import Role
 from zraft.wire.requests import Outcome, StatusRequest
 

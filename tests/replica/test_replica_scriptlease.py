@@ -3,9 +3,10 @@
 from typing import Any
 
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
-from virtual_environment import ListGuard
-from virtual_leases import (
+
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_environment import ListGuard
+from tests.replica.virtual_leases import (
     AT_ONCE_MS,
     HANDOVER_MS,
     STRETCHED_MS,
@@ -18,7 +19,6 @@ from virtual_leases import (
     secret,
     successor,
 )
-
 from zraft.hooks.scheduler import RETRY_DELAY_LOWER_MS
 from zraft.raft.messages import Message, RequestVoteResponse
 from zraft.raft.types import NodeId, Role

@@ -1,8 +1,8 @@
 """The script lease across changes of leader, in virtual time: waits, notices and pauses."""
 
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.hooks.previousruns import PreviousRuns
 from zraft.raft.types import Role
 from zraft.wire.requests import HooksPause, Outcome, TransferRequest

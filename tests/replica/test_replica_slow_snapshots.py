@@ -1,9 +1,9 @@
 """Snapshots that take longer to write than the time between two of them."""
 
 import pytest
-from test_replica_snapshots import grow, state, unheard_snapshots
-from virtual_cluster import VirtualCluster
 
+from tests.replica.test_replica_snapshots import grow, state, unheard_snapshots
+from tests.replica.virtual_cluster import VirtualCluster
 from zraft.replica import compaction
 from zraft.storage.writequeue import DiskNews, Draft, State, Unsaved
 from zraft.wire.requests import Outcome

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.errors import StorageError
 from zraft.raft.membership import Change
 from zraft.raft.messages import CHUNK_BYTES_MAX, InstallSnapshot

@@ -4,8 +4,9 @@ from collections.abc import Callable
 from itertools import pairwise
 
 import pytest
-from test_replica_snapshots import BYTES, grow
-from virtual_cluster import VirtualCluster, VirtualNode
+
+from tests.replica.test_replica_snapshots import BYTES, grow
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 
 
 def begun(cluster: VirtualCluster, log_bytes: int, key: Callable[[int], bytes]) -> dict[str, list[int]]:

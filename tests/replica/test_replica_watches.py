@@ -4,9 +4,9 @@ from math import inf
 from random import Random
 
 import pytest
-from test_replica_featurelevel import levels
-from virtual_cluster import VirtualCluster, VirtualNode
 
+from tests.replica.test_replica_featurelevel import levels
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import (
     CHANGES,
     Compact,

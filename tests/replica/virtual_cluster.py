@@ -4,15 +4,15 @@ Time passes only in `run` and `until`, from one event to the next. Every message
 through the write-ahead log on a disk in memory, and every message that leaves is checked against what is durable there.
 """
 
-import sys
 from collections import defaultdict
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from random import Random
 from typing import Any
 
 import msgspec
 
+from tests.replica.virtual_environment import CLUSTER_ID, Clock, Disk, Link, ListGuard, Packet
+from tests.storage.crashfs import CrashFS
 from zraft.hooks.programs import HookSettings, Program
 from zraft.hooks.scheduler import HookScheduler
 from zraft.machines.kv.commands import Put, encode
@@ -32,10 +32,6 @@ from zraft.wire.codec import PEER_KINDS, REPLY_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import Difference
 from zraft.wire.events import Event, Publisher
 from zraft.wire.requests import Batch, Commands, OpenSession, Outcome, Queries, Reply, Status
-
-sys.path.append(str(Path(__file__).parents[1] / "storage"))
-from crashfs import CrashFS
-from virtual_environment import CLUSTER_ID, Clock, Disk, Link, ListGuard, Packet
 
 ELECTION_MS = (500, 1_000)
 HEARTBEAT_MS = 100

@@ -22,7 +22,7 @@ from zraft.storage.writequeue import DiskNews, Draft, State
 from zraft.wire.requests import Reply
 
 if TYPE_CHECKING:
-    from virtual_cluster import VirtualCluster, VirtualNode
+    from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 
 CLUSTER_ID = 0xC0FFEE
 MESSAGE_MS = 1.0

@@ -1,7 +1,8 @@
 """Three replicas, a leader among them, and a session."""
 
 import pytest
-from virtual_cluster import VirtualCluster, VirtualNode
+
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 
 
 @pytest.fixture

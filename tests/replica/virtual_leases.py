@@ -2,8 +2,7 @@
 
 from typing import Any
 
-from virtual_cluster import VirtualCluster, VirtualNode
-
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.raft.types import Term
 from zraft.wire.scriptlease import ScriptLease
 

@@ -4,8 +4,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from pretended_cluster import BUGS, PretendedCluster
 
+from tests.simulation.pretended_cluster import BUGS, PretendedCluster
 from zraft.raft.types import EntryKind
 from zraft.simulation.checkers import judge, linearizability, tokens
 from zraft.simulation.checkers.linearizability import Verdict, by_key

@@ -5,8 +5,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from pretended_cluster import LEADER, OTHER, PretendedCluster
 
+from tests.simulation.pretended_cluster import LEADER, OTHER, PretendedCluster
 from zraft.errors import ConfigError
 from zraft.machines.machine import Applied
 from zraft.simulation import clients

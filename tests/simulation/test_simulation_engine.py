@@ -266,7 +266,9 @@ def test_one_way_partition_cuts_one_direction() -> None:
 
 
 def test_exception_of_user_machine_is_no_violation() -> None:
-    plan = msgspec.structs.replace(draw(3, nodes=3, faults=[], machine="raising_machine:Raising"), events=1_500)
+    plan = msgspec.structs.replace(
+        draw(3, nodes=3, faults=[], machine="tests.simulation.raising_machine:Raising"), events=1_500
+    )
     report = run(plan)
     assert report.violation == ""
     assert report.judged > 0

@@ -4,8 +4,8 @@ import os
 from random import Random
 
 import pytest
-from made_histories import Act, failed, is_possible, legal, lost, mutated, ok, operations
 
+from tests.simulation.made_histories import Act, failed, is_possible, legal, lost, mutated, ok, operations
 from zraft.machines.kv import commands as kv
 from zraft.simulation.checkers import linearizability
 from zraft.simulation.checkers.linearizability import Verdict, by_key

@@ -1,8 +1,8 @@
 """The liveness phase asks progress of a majority, and of nothing less."""
 
 import pytest
-from test_simulation_links import established
 
+from tests.simulation.test_simulation_links import established
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.liveness import Liveness
 from zraft.simulation.network import between

@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import msgspec
-from crashfs import CrashFS, PowerLoss
 
+from tests.storage.crashfs import CrashFS, PowerLoss
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, HardState, Membership, Snapshot
 from zraft.storage import Storage

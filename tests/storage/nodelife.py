@@ -9,9 +9,9 @@ import itertools
 from collections.abc import Iterable, Sequence
 
 import msgspec
-from crashfs import CrashFS
-from logmodel import open_log
 
+from tests.storage.crashfs import CrashFS
+from tests.storage.logmodel import open_log
 from zraft.raft.messages import InstallSnapshot
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, Recovered, Snapshot

@@ -9,9 +9,9 @@ from functools import cache, partial
 from itertools import count
 
 import pytest
-from crashfs import AFTER_CRASHES, VARIANTS, CrashFS, PowerLoss
-from logmodel import State, entry, open_log, openings_cut_off, recovered_state, write
 
+from tests.storage.crashfs import AFTER_CRASHES, VARIANTS, CrashFS, PowerLoss
+from tests.storage.logmodel import State, entry, open_log, openings_cut_off, recovered_state, write
 from zraft.errors import StorageError
 from zraft.raft.types import EntryId, HardState
 from zraft.storage import Storage

@@ -5,9 +5,9 @@ import random
 from collections.abc import Callable
 
 import pytest
-from crashfs import SECTOR, VARIANTS, CrashFS, PowerLoss
-from logmodel import SEGMENT_BYTES, State, entry, lay, open_log, recovered_state, write
 
+from tests.storage.crashfs import SECTOR, VARIANTS, CrashFS, PowerLoss
+from tests.storage.logmodel import SEGMENT_BYTES, State, entry, lay, open_log, recovered_state, write
 from zraft.errors import StorageError
 from zraft.raft.ready import Write
 from zraft.raft.types import HardState

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Iterator
 
 import pytest
-from crashfs import SECTOR, CrashFS
-from logmodel import SEGMENT_BYTES, State, entry, open_log, recovered_state, write
 
+from tests.storage.crashfs import SECTOR, CrashFS
+from tests.storage.logmodel import SEGMENT_BYTES, State, entry, open_log, recovered_state, write
 from zraft.errors import NotFound, StorageError
 from zraft.raft.types import EntryId, HardState
 from zraft.storage import Storage

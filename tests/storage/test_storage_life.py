@@ -11,13 +11,13 @@ from functools import cache, partial
 from itertools import count
 
 import pytest
-from crashfs import AFTER_CRASHES, VARIANTS, CrashFS, PowerLoss
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
-from logmodel import open_log, openings_cut_off
-from nodelife import NodeLife, found
 
+from tests.storage.crashfs import AFTER_CRASHES, VARIANTS, CrashFS, PowerLoss
+from tests.storage.logmodel import open_log, openings_cut_off
+from tests.storage.nodelife import NodeLife, found
 from zraft.raft.types import Entry
 
 pytestmark = pytest.mark.long

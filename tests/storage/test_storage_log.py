@@ -1,12 +1,12 @@
 """The log from outside: all written state is recovered, and a batch costs one write and one sync."""
 
 import pytest
-from crashfs import CrashFS
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
-from logmodel import DISK_ID, NODE, SEGMENT_BYTES, State, entry, open_log, recovered_state, write
 
+from tests.storage.crashfs import CrashFS
+from tests.storage.logmodel import DISK_ID, NODE, SEGMENT_BYTES, State, entry, open_log, recovered_state, write
 from zraft.raft.messages import HeartbeatResponse
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, HardState

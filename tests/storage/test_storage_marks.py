@@ -1,9 +1,9 @@
 """Records of kind snapshot_mark: where the log begins, and which segments before it may be missing."""
 
 import pytest
-from crashfs import CrashFS
-from logmodel import entry, lay, open_log, write
 
+from tests.storage.crashfs import CrashFS
+from tests.storage.logmodel import entry, lay, open_log, write
 from zraft.errors import StorageError
 from zraft.raft.types import EntryId, HardState
 from zraft.storage import SnapshotMark, Truncate

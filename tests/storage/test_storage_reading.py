@@ -1,9 +1,9 @@
 """`read_log` returns what recovery finds, without locking or changing anything."""
 
 import pytest
-from crashfs import CrashFS
-from logmodel import entry, open_log, write
 
+from tests.storage.crashfs import CrashFS
+from tests.storage.logmodel import entry, open_log, write
 from zraft.errors import NotFound, StorageError
 from zraft.raft.types import HardState
 from zraft.storage.recovery import read_log

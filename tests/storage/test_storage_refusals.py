@@ -8,9 +8,9 @@ import zlib
 from pathlib import Path
 
 import pytest
-from crashfs import CrashFS
-from logmodel import CLUSTER_ID, DISK_ID, SEGMENT_BYTES, State, entry, open_log, recovered_state, write
 
+from tests.storage.crashfs import CrashFS
+from tests.storage.logmodel import CLUSTER_ID, DISK_ID, SEGMENT_BYTES, State, entry, open_log, recovered_state, write
 from zraft.errors import ConfigError, StorageError, TemporaryStorageError
 from zraft.storage import failures
 from zraft.storage.filesystem import OsFileSystem

@@ -4,9 +4,9 @@ import struct
 import zlib
 
 import pytest
-from crashfs import VARIANTS, CrashFS
-from logmodel import State, entry, open_log, openings_cut_off, recovered_state, write
 
+from tests.storage.crashfs import VARIANTS, CrashFS
+from tests.storage.logmodel import State, entry, open_log, openings_cut_off, recovered_state, write
 from zraft.errors import StorageError
 from zraft.raft.types import EntryId, HardState
 from zraft.storage import Storage

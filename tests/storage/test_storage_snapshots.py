@@ -11,9 +11,9 @@ from itertools import count
 
 import msgspec
 import pytest
-from crashfs import VARIANTS, CrashFile, CrashFS, PowerLoss
-from logmodel import CLUSTER_ID, open_log
 
+from tests.storage.crashfs import VARIANTS, CrashFile, CrashFS, PowerLoss
+from tests.storage.logmodel import CLUSTER_ID, open_log
 from zraft.errors import StorageError
 from zraft.raft.messages import InstallSnapshot
 from zraft.raft.ready import Write

@@ -7,11 +7,11 @@ import zlib
 
 import msgspec
 import pytest
-from crashfs import VARIANTS, CrashFS
-from logmodel import CLUSTER_ID, DISK_ID, NODE, State, entry, lay, open_log, write
-from test_storage_crash import every_crash
-from test_storage_damage import GROWN, NAMES, outcome
 
+from tests.storage.crashfs import VARIANTS, CrashFS
+from tests.storage.logmodel import CLUSTER_ID, DISK_ID, NODE, State, entry, lay, open_log, write
+from tests.storage.test_storage_crash import every_crash
+from tests.storage.test_storage_damage import GROWN, NAMES, outcome
 from zraft.errors import NotFound, StorageError
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, encode_membership
 from zraft.storage.datadirectory import create_from_snapshot, describe_snapshot

@@ -8,9 +8,10 @@ import time
 from pathlib import Path
 
 import pytest
-from awaiting import PATIENCE_S, alive, eventually
-from cluster_rig import lent
-from posix_python import CALLS, install
+
+from tests.awaiting import PATIENCE_S, alive, eventually
+from tests.cluster.cluster_rig import lent
+from tests.system.posix_python import CALLS, install
 
 pytestmark = pytest.mark.processes
 

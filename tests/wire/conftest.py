@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from wires import Ends
+
+from tests.wire.wires import Ends
 
 
 @pytest.fixture

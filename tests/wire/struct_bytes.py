@@ -5,8 +5,8 @@ from typing import Any
 from zlib import crc32
 
 import msgspec
-from shapes import CLUSTER_ID, KINDS
 
+from tests.wire.shapes import CLUSTER_ID, KINDS
 from zraft.wire.requests import Commands
 
 _CODES = {kind: code for code, kind in KINDS.items()}

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 import zmq
-from ports import free_port
-from wires import Ends, address, hello
 
+from tests.ports import free_port
+from tests.wire.wires import Ends, address, hello
 from zraft.config import Node
 from zraft.errors import ConfigError
 from zraft.wire.sockets import bind

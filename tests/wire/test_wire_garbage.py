@@ -7,9 +7,9 @@ import msgspec
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
-from shapes import CODEC, KINDS, frames
-from struct_bytes import recheck, seal
 
+from tests.wire.shapes import CODEC, KINDS, frames
+from tests.wire.struct_bytes import recheck, seal
 from zraft.errors import ProtocolError
 from zraft.wire import events
 from zraft.wire.codec import FRAME_BYTES_MAX, Received

@@ -6,9 +6,9 @@ import msgspec
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from shapes import CLUSTER_ID, CODEC, KINDS, frames, messages, of
-from struct_bytes import reseal
 
+from tests.wire.shapes import CLUSTER_ID, CODEC, KINDS, frames, messages, of
+from tests.wire.struct_bytes import reseal
 from zraft.errors import ProtocolError
 from zraft.raft.messages import Heartbeat, Message, PreVote
 from zraft.raft.types import EntryId

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 import zmq
-from awaiting import eventually
 
+from tests.awaiting import eventually
 from zraft import Client, Unavailable
 from zraft.wire import names
 

@@ -10,8 +10,8 @@ from typing import Any
 from zlib import crc32
 
 import zmq
-from ports import free_port
 
+from tests.ports import free_port
 from zraft.config import Node
 from zraft.node.transport import PEER_OUT, Transport
 from zraft.raft.messages import HeartbeatResponse, Message

@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from typing import Any
 
-from catalog_rig import Book, change_producer, change_topic
 from hypothesis import strategies as st
 
+from tests.machines.catalog.catalog_rig import Book, change_producer, change_topic
 from zraft.errors import InvalidRequest
 from zraft.machines.catalog.commands import Bounds, BrokerKey, PartitionKey, ProducerKey, TopicKey
 

@@ -2,10 +2,17 @@
 
 import msgspec
 import pytest
-from catalog_rig import Book, change_broker, change_partition, change_producer, change_topic, register_partition
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.machines.catalog.catalog_rig import (
+    Book,
+    change_broker,
+    change_partition,
+    change_producer,
+    change_topic,
+    register_partition,
+)
 from zraft.errors import InvalidRequest
 from zraft.machines.catalog import commands
 from zraft.machines.catalog.commands import (

@@ -3,11 +3,11 @@
 from typing import Any
 
 import pytest
-from catalog_rig import Book, change_producer, change_topic
-from catalog_steps import ACTS, FEW
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.machines.catalog.catalog_rig import Book, change_producer, change_topic
+from tests.machines.catalog.catalog_steps import ACTS, FEW
 from zraft.errors import InvalidRequest
 from zraft.machines.catalog import changes, commands
 from zraft.machines.catalog.commands import Bounds, BrokerKey, Delete, Events, PartitionKey, ProducerKey, TopicKey

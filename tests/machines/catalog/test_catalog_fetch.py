@@ -6,11 +6,11 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
-from catalog_rig import Book, change_topic
-from catalog_steps import SMALL, STEPS, Step, begun, tried
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.machines.catalog.catalog_rig import Book, change_topic
+from tests.machines.catalog.catalog_steps import SMALL, STEPS, Step, begun, tried
 from zraft.client.catalog import Metadata, Pages, apply_delta
 from zraft.client.session import NextQuery
 from zraft.errors import InvalidRequest, NotFound

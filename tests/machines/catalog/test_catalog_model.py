@@ -4,11 +4,18 @@ import os
 from typing import Any
 
 import pytest
-from catalog_rig import Book, change_broker, change_partition, change_producer, change_topic, register_partition
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from tests.machines.catalog.catalog_rig import (
+    Book,
+    change_broker,
+    change_partition,
+    change_producer,
+    change_topic,
+    register_partition,
+)
 from zraft.errors import InvalidRequest
 from zraft.machines.catalog.commands import (
     Bounds,

@@ -2,8 +2,15 @@
 
 import msgspec
 import pytest
-from catalog_rig import Book, change_broker, change_partition, change_producer, change_topic, register_partition
 
+from tests.machines.catalog.catalog_rig import (
+    Book,
+    change_broker,
+    change_partition,
+    change_producer,
+    change_topic,
+    register_partition,
+)
 from zraft.machines.catalog import commands
 from zraft.machines.catalog.commands import (
     BrokerKey,

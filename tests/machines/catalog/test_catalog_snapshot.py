@@ -1,10 +1,10 @@
 """Snapshots of the catalog: consistent, in chunks, and equal to the log before them."""
 
 import pytest
-from catalog_rig import Book
-from catalog_steps import STEPS, Step, begun, tried
 from hypothesis import given, settings
 
+from tests.machines.catalog.catalog_rig import Book
+from tests.machines.catalog.catalog_steps import STEPS, Step, begun, tried
 from zraft.client.catalog import Metadata
 from zraft.errors import InvalidRequest
 from zraft.machines.catalog import commands

@@ -6,11 +6,11 @@ from itertools import count
 from math import hypot
 
 import pytest
-from escort_rig import Troop
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from tests.machines.escort.escort_rig import Troop
 from zraft.machines.escort import commands
 from zraft.machines.escort.commands import LIMIT, STEP, March, Move, Row, Step, Vector
 from zraft.machines.machine import Errand

@@ -2,10 +2,10 @@
 
 import msgspec
 import pytest
-from escort_rig import Troop, at
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.machines.escort.escort_rig import Troop, at
 from zraft.errors import InvalidRequest
 from zraft.machines.escort import commands
 from zraft.machines.escort.commands import (

@@ -1,6 +1,0 @@
-"""The rig of tests/cluster."""
-
-import sys
-from pathlib import Path
-
-sys.path.append(str(Path(__file__).parents[1] / "cluster"))
