@@ -5,7 +5,7 @@
 1. `kv`, `catalog`, `escort` or `history` encodes the command or query and decodes the result.
 2. `session` collects calls in batches, numbers the batches so that a retry is not applied twice, and handles deadlines.
 3. `route` chooses the node to ask, and `topology` knows the nodes and their endpoints.
-4. `connection` has the sockets and the event loop.
+4. `eventloop` has the sockets, and `connection` chooses the thread that serves them.
 
 Other modules send requests of their own, outside the client's session:
 
