@@ -6,6 +6,7 @@ Each rule is a function that yields one line for each place that breaks it, and 
 import ast
 import re
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import cache
 from pathlib import Path
@@ -383,6 +384,27 @@ def outside_world_in_pure_code(modules: list[Module]) -> Iterator[str]:
                 yield f"{module.shown}:{line}: {name}; use the seeded Random that comes in"
 
 
+OTHER_PARSERS = ("argparse", "getopt", "optparse", "click", "sys.argv", "sys.orig_argv")
+HANDS_TO_TYPER = "cli.main"
+HELPER_PROGRAMS = {"hooks.guard", "hooks.keeper", "hooks.guard.guard", "cli.commandkeeper", "cli.lockguard"}
+"""Only zraft starts these, with words in fixed positions. They run without site-packages, so without typer."""
+
+
+def only_typer_parses_arguments(modules: list[Module]) -> Iterator[str]:
+    """`HANDS_TO_TYPER` and the `HELPER_PROGRAMS` may hand on ``sys.argv[1:]`` as a whole, and nothing else."""
+    for module in modules:
+        may_hand_on = module.name in {HANDS_TO_TYPER, *HELPER_PROGRAMS} and module.path.name != "__init__.py"
+        whole = [
+            node.lineno
+            for node in nodes(module)
+            if may_hand_on and isinstance(node, ast.Subscript) and ast.unparse(node) == "sys.argv[1:]"
+        ]
+        found = Counter([*uses(module), *imports(module)]) - Counter(("sys.argv", line) for line in whole)
+        for name, line in found:
+            if any(is_in(name, parser) for parser in OTHER_PARSERS):
+                yield f"{module.shown}:{line}: {name}; declare a typer.Option or typer.Argument"
+
+
 # -- swallowed exceptions ----------------------------------------------------------------------------------------------
 
 
@@ -420,6 +442,7 @@ RULES: list[Rule] = [
     forks,
     only_system_knows_the_system,
     outside_world_in_pure_code,
+    only_typer_parses_arguments,
     swallowed_exceptions,
     broad_suppression,
 ]
@@ -479,6 +502,12 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (outside_world_in_pure_code, "storage/wal.py", "import threading"),
     (outside_world_in_pure_code, "replica/replica.py", "import os\nos.urandom(8)"),
     (outside_world_in_pure_code, "replica/pending.py", "import uuid"),
+    (only_typer_parses_arguments, "cli/node.py", "import argparse"),
+    (only_typer_parses_arguments, "hooks/guard/guard.py", "from getopt import getopt"),
+    (only_typer_parses_arguments, "node/server.py", "import optparse"),
+    (only_typer_parses_arguments, "cli/kv.py", "from sys import argv\nparse(argv[1:])"),
+    (only_typer_parses_arguments, "cli/kv.py", "import sys\nparse(sys.argv[1:])"),
+    (only_typer_parses_arguments, "cli/main.py", "import sys\nif sys.argv[1] == 'kv': run(sys.argv[1:])"),
     (swallowed_exceptions, "wire/codec.py", "try:\n  a()\nexcept OSError:\n  pass"),
     (swallowed_exceptions, "wire/codec.py", "try:\n  a()\nexcept OSError:\n  ..."),
     (broad_suppression, "wire/codec.py", "from contextlib import suppress\nwith suppress(Exception):\n  a()"),

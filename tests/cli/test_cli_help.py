@@ -1,5 +1,7 @@
 """The help of all commands, and what a mistyped command line is answered with."""
 
+import importlib
+import pkgutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -8,6 +10,7 @@ import pytest
 import typer.main
 
 from tests.cli.test_cli_main import run
+from zraft import cli
 from zraft.cli import commands
 from zraft.errors import ConfigError, ZraftError
 
@@ -55,8 +58,9 @@ def test_every_command_with_a_configuration_accepts_a_directory() -> None:
 
 
 def test_help_lists_every_command_in_one_section() -> None:
-    listed = [name for section in commands.SECTIONS.values() for name in section]
-    assert listed == [*commands.MODULES]
+    found = [each.name for each in pkgutil.iter_modules(cli.__path__)]
+    with_app = [name for name in found if hasattr(importlib.import_module(f"zraft.cli.{name}"), "app")]
+    assert sorted([*commands.NAMES, "commands"]) == with_app
 
 
 def test_help_shows_sections(capsys: pytest.CaptureFixture[str]) -> None:
@@ -146,7 +150,7 @@ def test_directory_names_the_cluster_in_it(says: Says) -> None:
 
 
 @pytest.mark.processes
-def test_commands_without_typer_know_directory_too(tmp_path: Path) -> None:
+def test_directory_is_where_the_configuration_is_read(tmp_path: Path) -> None:
     nodes = "[{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]"
     (tmp_path / "b").mkdir()
     (tmp_path / "b" / "cluster.yaml").write_text(f"nodes: {nodes}\n")

@@ -1,6 +1,5 @@
 """Exit codes, and one line on stderr per mistake."""
 
-import json
 import os
 import signal
 import subprocess
@@ -43,14 +42,13 @@ def run(*arguments: str, cwd: Path, **more: str) -> subprocess.CompletedProcess[
 def command_program(line: str) -> str:
     """Return a program that runs `line` as the command ``zraft member``."""
     return f"""
-import sys, typer, types, zraft.errors, zraft.cli.main, zraft.cli.commands
+import sys, typer, types, zraft.errors, zraft.cli.main
 fake = types.ModuleType("fake_noun")
 fake.app = typer.Typer(add_completion=False)
 @fake.app.command()
 def member():
     {line}
-sys.modules["fake_noun"] = fake
-zraft.cli.commands.MODULES["member"] = "fake_noun"
+sys.modules["zraft.cli.member"] = fake
 sys.argv = ["zraft", "member"]
 zraft.cli.main.run()
 """
@@ -77,11 +75,11 @@ def test_help_lists_commands_and_exit_codes(tmp_path):
     ("arguments", "line"),
     [
         (["nod"], "No such command 'nod'"),
-        (["node", "run"], "the following arguments are required: --id"),
-        (["node", "run", "--id", "n1", "--colour"], "unrecognized arguments: --colour"),
+        (["node", "run"], "Missing option '--id'"),
+        (["node", "run", "--id", "n1", "--colour"], "No such option: --colour"),
         (["node", "run", "--id", "n1", "--status-every", "0"], "must be at least 0.1, not 0"),
         (["node", "run", "--id", "n1", "--status-every", "nan"], "must be at least 0.1, not nan"),
-        (["node", "run", "--id", "n1", "--supervised", "x"], "invalid int value: 'x'"),
+        (["node", "run", "--id", "n1", "--supervised", "x"], "'x' is not a whole number"),
         (["monitor", "--tail", "x"], "'--tail'"),
         (["status", "a", "b"], "b"),
     ],
@@ -203,11 +201,9 @@ def test_node_run_does_not_import_other_commands(tmp_path):
     loaded = set(done.stderr.split())
     assert "zraft.cli.node" in loaded
     for package in (
-        "zraft.client",
         "zraft.cli.monitor",
         "zraft.cluster",
-        "zraft.cli.commands",
-        "typer",
+        "zraft.cli.kv",
         "rich",
         "pydantic",
     ):
@@ -235,7 +231,7 @@ class TestNodeRun:
     def test_help_lists_log_levels(self, tmp_path):
         done = run("node", "run", "--help", cwd=tmp_path)
         assert (done.returncode, done.stderr) == (0, "")
-        assert f"one of {', '.join(LEVELS)}" in " ".join(done.stdout.split())
+        assert f"One of {', '.join(LEVELS)}" in " ".join(done.stdout.split())
 
     def test_log_file_in_missing_directory_is_refused(self, tmp_path):
         (tmp_path / "c.yaml").write_text("nodes: [{id: n1, peer: 'ipc://a', client: 'ipc://b', events: 'ipc://c'}]")
@@ -283,38 +279,3 @@ def test_too_large_number_is_a_usage_error(words: list[str], tmp_path: Path) -> 
     done = run(*words, str(1 << 63), cwd=tmp_path)
     assert done.returncode == 2
     assert f"Invalid value for '{words[-1]}'" in done.stderr
-
-
-LOADED_BY_LIBRARIES = "import zmq, msgspec, yaml"
-LOADED_BY_COMMANDS = """
-import atexit, json, sys
-atexit.register(lambda: print("\\n" + json.dumps(sorted(sys.modules)), file=sys.stderr))
-"""
-
-
-def loaded(program: str, cwd: Path) -> set[str]:
-    return {*json.loads(python("-c", LOADED_BY_COMMANDS + program, cwd=cwd).stderr.splitlines()[-1])}
-
-
-@pytest.mark.parametrize(
-    "words", [["kv", "get", "a"], ["leader"], ["status"], ["fence", "backup", "1", "--", "true"]], ids=" ".join
-)
-def test_frequent_commands_load_few_modules(tmp_path: Path, words: list[str]) -> None:
-    """Scripts call them often, and most of their time is spent on imports."""
-    (tmp_path / "cluster.yaml").write_text(
-        "cluster: {id: '00000000000000aa'}\nnodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n"
-    )
-    more = ["--config", "cluster.yaml", *(["--timeout", "0.01"] if words[0] in ("kv", "fence") else [])]
-    arguments = (
-        ["zraft", words[0], *words[1:2], *more, *words[2:]]
-        if words[0] == "kv"
-        else ["zraft", words[0], *more, *words[1:]]
-    )
-    found = loaded(
-        f"import os, sys\nos._exit = sys.exit\nsys.argv = {arguments!r}\nimport zraft.cli.main\nzraft.cli.main.run()\n",
-        tmp_path,
-    )
-    own = found - loaded(LOADED_BY_LIBRARIES, tmp_path)
-    assert "zraft.client.status" in own
-    assert not own & {"typer", "click", "loguru", "asyncio", "inspect", "hashlib", "socket", "subprocess", "shutil"}
-    assert len(own) <= 65, sorted(own)

@@ -11,7 +11,7 @@ import pytest
 import zmq
 from loguru import logger
 
-from zraft.cli.node import run_node
+from zraft.cli import commands, streams
 from zraft.errors import TRY_AGAIN, StorageError, TemporaryStorageError
 from zraft.node import server
 
@@ -22,7 +22,8 @@ def arguments(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[
     document = {"nodes": [{"id": "n1", **ends}], "log": {"directory": "log"}}
     (tmp_path / "c.yaml").write_text(json.dumps(document))
     monkeypatch.setattr("zraft.cli.node.die_with_parent", lambda parent: None)
-    yield ["--id", "n1", "--config", str(tmp_path / "c.yaml")]
+    monkeypatch.setattr(streams, "reader_wait_s", None)
+    yield ["node", "run", "--id", "n1", "--config", str(tmp_path / "c.yaml")]
     gc.enable()
     logger.remove()
     logger.configure(patcher=None)
@@ -41,7 +42,7 @@ def test_only_a_supervisor_is_told_to_try_again(
     monkeypatch.setattr(server, "run", run)
     for more, code in (([], alone), (["--supervised", "1"], supervised)):
         with pytest.raises(StorageError) as caught:
-            run_node([*arguments, *more])
+            commands.run([*arguments, *more])
         assert caught.value.exit_code == code
     log = Path(arguments[-1]).parent / "log" / "n1.log"
     assert log.read_text().count(f"the node ends: {error}") == 2
@@ -56,6 +57,6 @@ def test_node_without_memory_is_started_again(
 
     monkeypatch.setattr(server, "run", run)
     with pytest.raises(TemporaryStorageError, match="^not enough memory; free some") as caught:
-        run_node([*arguments, "--supervised", "1"])
+        commands.run([*arguments, "--supervised", "1"])
     assert caught.value.exit_code == TRY_AGAIN
     assert "the node ends: not enough memory" in (Path(arguments[-1]).parent / "log" / "n1.log").read_text()

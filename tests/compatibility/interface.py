@@ -18,7 +18,6 @@ import typer.main
 import zraft
 from zraft import config, errors
 from zraft.cli import commands
-from zraft.cli.node import run_node
 from zraft.client.client import Client
 from zraft.client.distdict import DistDict
 from zraft.config import schema
@@ -91,10 +90,10 @@ def interface() -> dict[str, Any]:
 
 
 def node_options() -> list[str]:
-    """Return the options of `zraft node run`, which does without typer."""
+    """Return the options of `zraft node run` that its help lists."""
     shown = io.StringIO()
     with redirect_stdout(shown), suppress(SystemExit):
-        run_node(["--help"])
+        commands.run(["node", "run", "--help"])
     return sorted(set(re.findall(r"--[a-z-]+", shown.getvalue())))
 
 

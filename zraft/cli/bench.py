@@ -3,27 +3,31 @@
 import json
 from typing import Annotated
 
-from zraft.cli.arguments import Argument, Option
+import typer
+
 from zraft.cli.options import AsJson, ConfigFile
 from zraft.cli.target import find_config
 from zraft.client import load
 from zraft.client.client import Client
 from zraft.client.load import Load, Speed
 
+app = typer.Typer(add_completion=False)
 
+
+@app.command()
 def bench(
     *,
     loads: Annotated[
-        list[str] | None, Argument(metavar="[put:N|get:N|mixed:N]...", help="Operation, and how many at a time.")
+        list[str] | None, typer.Argument(metavar="[put:N|get:N|mixed:N]...", help="Operation, and how many at a time.")
     ] = None,
-    rounds: Annotated[int, Option("--rounds", min=1, metavar="N", help="Print the median of N rounds.")] = 3,
+    rounds: Annotated[int, typer.Option("--rounds", min=1, metavar="N", help="Print the median of N rounds.")] = 3,
     seconds: Annotated[
-        float, Option("--seconds", min=0.1, metavar="S", help="How long each load lasts in a round.")
+        float, typer.Option("--seconds", min=0.1, metavar="S", help="How long each load lasts in a round.")
     ] = 1.0,
-    value_bytes: Annotated[int, Option("--value-bytes", min=0, metavar="N", help="Size of the values.")] = 256,
+    value_bytes: Annotated[int, typer.Option("--value-bytes", min=0, metavar="N", help="Size of the values.")] = 256,
     config_file: ConfigFile = None,
     as_json: AsJson = False,
-) -> int:
+) -> None:
     """Measure how fast the cluster answers.
 
     It keeps N requests under way at a time, as N programs would that wait for each answer. Without arguments it measures
@@ -36,10 +40,6 @@ def bench(
     with Client(find_config(config_file), timeout_s=30) as client:
         medians = load.compare(client, wanted, rounds, seconds, b"v" * value_bytes)
     print(json.dumps([_as_json(*item) for item in medians.items()]) if as_json else "\n".join(table(medians)))
-    return 0
-
-
-COMMANDS = bench
 
 
 def table(speeds: dict[Load, Speed]) -> list[str]:

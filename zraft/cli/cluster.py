@@ -13,11 +13,11 @@ from typing import Annotated, Any
 import typer
 
 from zraft import config
-from zraft.cli.arguments import TWO_CLUSTERS
-from zraft.cli.options import Yes, confirm_removal, standard_input
+from zraft.cli import recover as recovery
+from zraft.cli.options import TWO_CLUSTERS, AsJson, Yes, confirm_removal, standard_input
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import find_path, run_directory
-from zraft.cluster import faults, launch, output
+from zraft.cluster import faults, launch, output, resize
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.rundirectory import FILE, Scripts
 from zraft.config import Config
@@ -25,7 +25,7 @@ from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.system.clock import boot_ms, process_start_ms
 from zraft.text import wants_colour
 
-app = typer.Typer(add_completion=False, no_args_is_help=True)
+app = typer.Typer(help="Run a cluster on this machine, and inject faults.", add_completion=False, no_args_is_help=True)
 
 _KEYS = ("node", "pid", "guard_pid", "state", "restarts", "role", "term")
 _COLUMNS = ("node", "state", "role", "term", "pid", "guard", "restarts")
@@ -40,12 +40,6 @@ ConfigFile = Annotated[
 ]
 NodeName = Annotated[str, typer.Argument(metavar="NODE", help="Node name, leader, or follower.", show_default=False)]
 StepTimeout = Annotated[float, typer.Option("--timeout", metavar="SECONDS", min=0.1, help="Time limit of each step.")]
-AsJson = Annotated[bool, typer.Option("--json", help="Print JSON.")]
-
-
-@app.callback()
-def _cluster() -> None:
-    """Run a cluster on this machine, and inject faults."""
 
 
 @app.command()
@@ -315,8 +309,6 @@ def add(
     """
     if name is not None and count > 1:
         raise ConfigError("--name is for one node; add the others without it")
-    from zraft.cluster import resize  # noqa: PLC0415 - `up` starts sooner without
-
     resize.add(_load_running(directory, config_file), [name] * count, timeout, lambda line: print(line, flush=True))
 
 
@@ -334,8 +326,6 @@ def remove(
 
     If fewer nodes may fail afterwards, the command asks first. Without a terminal, it prints a warning and goes on.
     """
-    from zraft.cluster import resize  # noqa: PLC0415 - as above
-
     settings = _load_running(directory, config_file)
     said: list[str] = []
     print(resize.remove(settings, node, timeout, lambda warning: said.append(confirm_removal(warning, yes=yes))))
@@ -369,8 +359,6 @@ def recover(
 
     Exit code 2: the quorum is not lost.
     """
-    from zraft.cli import recover as recovery  # noqa: PLC0415 - as above
-
     settings = _load(directory, config_file)
     recovery.recover(settings, node=node, typed=yes_lose, dry_run=dry_run, as_json=as_json)
 

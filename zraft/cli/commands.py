@@ -1,47 +1,16 @@
-"""All commands by name, as typer runs them; the module of each is imported when it is used."""
+"""All commands by name. Each is the typer `app` in the module of that name, which is imported when it is used."""
 
 import importlib
-import inspect
-from collections.abc import Callable
-from pathlib import Path
-from types import ModuleType
 from typing import Annotated, Any
 
 import typer
-import typer.core
-import typer.main
+from typer.core import TyperGroup
 
 from zraft import __version__
 from zraft.cli import mistakes
-from zraft.cli.arguments import DIRECTORY, Argument, Group, Option, file_of, use_directory
-from zraft.cli.requirements import check_libzmq
+from zraft.cli.options import DIRECTORY
+from zraft.cli.requirements import check_libzmq, check_python
 
-MODULES = {
-    "cluster": "zraft.cli.cluster",
-    "status": "zraft.cli.status",
-    "monitor": "zraft.cli.monitor",
-    "verify": "zraft.cli.verify",
-    "leader": "zraft.cli.leader",
-    "member": "zraft.cli.member",
-    "gateway": "zraft.cli.gateway",
-    "node": "zraft.cli.node_command",
-    "kv": "zraft.cli.kv",
-    "lock": "zraft.cli.lock",
-    "lease": "zraft.cli.lease",
-    "catalog": "zraft.cli.catalog",
-    "log": "zraft.cli.log",
-    "snapshot": "zraft.cli.snapshot",
-    "leaders": "zraft.cli.leaders",
-    "elections": "zraft.cli.elections",
-    "events": "zraft.cli.events",
-    "hooks": "zraft.cli.hooks",
-    "fence": "zraft.cli.fence",
-    "help": "zraft.cli.help",
-    "bench": "zraft.cli.bench",
-    "simulate": "zraft.cli.simulate",
-    "escort": "zraft.cli.escort",
-    "completion": "zraft.cli.completion",
-}
 SECTIONS = {
     "Cluster": {
         "cluster": "Run a cluster on this machine, and inject faults.",
@@ -79,8 +48,7 @@ SECTIONS = {
     },
 }
 """All commands as ``zraft --help`` lists them, so that it need not import their modules."""
-_OFTEN_LEFT_OUT = ("cluster", "kv")
-"""Groups whose commands people also type without the name of the group, such as ``zraft start``."""
+NAMES = [name for section in SECTIONS.values() for name in section]
 INTERRUPTED = 130
 HTTP_PORT = "2379"
 """The default of ``zraft cluster up --http``: the port of etcd."""
@@ -88,102 +56,35 @@ HTTP_PORT = "2379"
 _CommandLineError: type[Any] = next(kind for kind in typer.BadParameter.__mro__ if kind.__base__ is Exception)
 
 
-class _Group(typer.core.TyperGroup):
-    """Says which command was meant when it does not know one."""
-
-    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        if not args[0].startswith("-") and self.get_command(ctx, args[0]) is None:
-            raise mistakes.unknown_command(
-                ctx.command_path, args[0], self.list_commands(ctx), self._inner_commands(ctx)
-            )
-        return super().resolve_command(ctx, args)
-
-    def _inner_commands(self, ctx: Any) -> dict[str, list[str]]:
-        return {}
-
-
-class _Commands(_Group):
+class _Commands(TyperGroup):
     """Imports the module of a command."""
 
     def list_commands(self, ctx: Any) -> list[str]:
-        return list(MODULES)
+        return NAMES
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
-        if cmd_name not in MODULES:
+        if cmd_name not in NAMES:
             return None
-        app = app_of(importlib.import_module(MODULES[cmd_name]))
+        app = importlib.import_module(f"zraft.cli.{cmd_name}").app
         app.rich_markup_mode = None
-        return typer.main.get_command(app)
+        command = typer.main.get_command(app)
+        _add_directory(command)
+        return command
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
-        width = max(map(len, MODULES))
+        width = max(map(len, NAMES))
         for title, commands in SECTIONS.items():
             with formatter.section(title):
                 formatter.write_dl([(name.ljust(width), summary) for name, summary in commands.items()])
 
-    def _inner_commands(self, ctx: Any) -> dict[str, list[str]]:
-        return {name: self.get_command(ctx, name).list_commands(ctx) for name in _OFTEN_LEFT_OUT}
 
-
-def app_of(module: ModuleType) -> typer.Typer:
-    """Return the typer application of a command: its own `app`, or one made of its `COMMANDS`."""
-    if hasattr(module, "COMMANDS"):
-        commands = module.COMMANDS
-        made = typer.Typer(add_completion=False, no_args_is_help=isinstance(commands, Group))
-        if isinstance(commands, Group):
-            made.callback(help=commands.help)(lambda: None)
-        for name, command in commands.commands.items() if isinstance(commands, Group) else [(None, commands)]:
-            made.command(name)(command)
-    else:
-        made = module.app
-    _describe_for_typer(made)
-    return made
-
-
-def _describe_for_typer(app: typer.Typer) -> None:
-    """Replace `Option` and `Argument` in the annotations of all commands by what typer has for them."""
-    app.info.cls = _Group
-    for command in app.registered_commands:
-        assert command.callback is not None, "a command without a function"
-        command.callback = _translated(command.callback)
-    for group in app.registered_groups:
-        assert group.typer_instance is not None, "a group without commands"
-        _describe_for_typer(group.typer_instance)
-
-
-def _translated(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Return a function that calls `command`, and has a signature that typer understands."""
-    known = inspect.signature(command)
-    files = {name: file for name, each in known.parameters.items() if (file := file_of(_described(each.annotation)))}
-
-    def run(*arguments: Any, **options: Any) -> Any:
-        return command(*arguments, **use_directory(options, files))
-
-    parameters = []
-    for each in known.parameters.values():
-        parameters.append(each.replace(annotation=_annotation(each.annotation)))
-        if each.name in files:
-            parameters.append(each.replace(name="directory", annotation=_annotation(Annotated[Path | None, DIRECTORY])))
-    run.__name__, run.__doc__ = command.__name__, command.__doc__
-    run.__annotations__ = {}
-    run.__signature__ = known.replace(parameters=parameters)  # type: ignore[attr-defined]
-    return run
-
-
-def _described(annotation: Any) -> Any:
-    return getattr(annotation, "__metadata__", (None,))[0]
-
-
-def _annotation(annotation: Any) -> Any:
-    described = _described(annotation)
-    if isinstance(described, Option):
-        bounds = {name: getattr(described, name) for name in ("min", "max")}
-        known = typer.Option(described.name, metavar=described.metavar, help=described.help, **bounds)
-    elif isinstance(described, Argument):
-        known = typer.Argument(metavar=described.metavar, help=described.help)
-    else:
-        return annotation
-    return Annotated[annotation.__origin__, known]
+def _add_directory(command: Any) -> None:
+    """Add ``--dir`` after each ``--config`` of a command and those in it, unless they have a ``--dir`` of their own."""
+    options = [each.opts[0] for each in command.params]
+    if "--config" in options and "--dir" not in options:
+        command.params.insert(options.index("--config") + 1, DIRECTORY)
+    for inner in getattr(command, "commands", {}).values():
+        _add_directory(inner)
 
 
 app = typer.Typer(
@@ -204,9 +105,9 @@ def _print_version(wanted: bool) -> None:
 
 @app.callback()
 def _frame(
-    version: bool = typer.Option(
-        False, "--version", is_eager=True, callback=_print_version, help="Print the version and exit."
-    ),
+    version: Annotated[
+        bool, typer.Option("--version", is_eager=True, callback=_print_version, help="Print the version and exit.")
+    ] = False,
 ) -> None:
     """Raft as ZeroMQ actors: one leader, one log, and scripts that follow them.
 
@@ -226,10 +127,14 @@ def run(arguments: list[str]) -> int:
     BrokenPipeError
         The reader of the output has closed it.
     """
+    check_python()
     try:
         result = app(_with_port(arguments), prog_name="zraft", standalone_mode=False)
     except _CommandLineError as error:
-        return _usage(error, arguments)
+        if type(error).__name__ != "NoArgsIsHelpError":
+            raise mistakes.usage_error(error, arguments) from error
+        error.show()
+        return int(error.exit_code)
     except typer.Abort:
         return INTERRUPTED
     except SystemExit as end:
@@ -249,10 +154,3 @@ def _with_port(arguments: list[str]) -> list[str]:
         if arguments[at : at + 1] and arguments[at].isdigit()
         else [*arguments[:at], HTTP_PORT, *arguments[at:]]
     )
-
-
-def _usage(error: Any, arguments: list[str]) -> int:
-    if type(error).__name__ == "NoArgsIsHelpError":
-        error.show()
-        return int(error.exit_code)
-    raise mistakes.usage_error(error, arguments) from error

@@ -7,10 +7,12 @@ import shlex
 from collections.abc import Iterator
 from typing import Annotated, Any, NamedTuple
 
-import typer.main
+import typer
 
-from zraft.cli.arguments import Argument
+from zraft.cli import commands
 from zraft.errors import ConfigError
+
+app = typer.Typer(add_completion=False)
 
 _FIND_NODES = r"""sed -n 's/^ *- *{\{0,1\} *"\{0,1\}id"\{0,1\} *: *"\{0,1\}\([A-Za-z0-9._-]*\).*/\1/p' """
 _NODES = _FIND_NODES + '"${ZRAFT_CONFIG:-${ZRAFT_DIR:-.zraft}/cluster.yaml}" 2>/dev/null'
@@ -71,7 +73,8 @@ class _Place(NamedTuple):
     """What its arguments are: ``node``, ``file``, ``directory``, or empty."""
 
 
-def completion(shell: Annotated[str, Argument("SHELL", "bash, zsh or fish.")]) -> None:
+@app.command()
+def completion(shell: Annotated[str, typer.Argument(metavar="SHELL", help="bash, zsh or fish.")]) -> None:
     """Print a script that completes commands with Tab.
 
     To use it in this shell: eval "$(zraft completion bash)", or zsh; in fish: zraft completion fish | source.
@@ -86,14 +89,9 @@ def completion(shell: Annotated[str, Argument("SHELL", "bash, zsh or fish.")]) -
     """
     if shell not in _SCRIPTS:
         raise ConfigError(f"SHELL: must be one of {', '.join(_SCRIPTS)}, not {shell!r}")
-    from zraft.cli import commands  # noqa: PLC0415 - it imports this module
-
     values: dict[str, str] = {}
     places = list(_places(typer.main.get_command(commands.app), "zraft", values))
     print(_SCRIPTS[shell](places, values), end="")
-
-
-COMMANDS = completion
 
 
 def _places(command: Any, path: str, values: dict[str, str]) -> Iterator[_Place]:

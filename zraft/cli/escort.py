@@ -23,7 +23,7 @@ from zraft.errors import Unavailable, ZraftError
 from zraft.machines.escort.commands import EVERY_MS, EVERY_MS_MAX, PLACE_UNITS_MAX
 from zraft.text import fit, wants_colour
 
-app = typer.Typer(add_completion=False, no_args_is_help=True)
+app = typer.Typer(help="Move the formation of the nodes, and show it.", add_completion=False, no_args_is_help=True)
 
 _MARCH_CONTINUES = "the march continues; see zraft escort positions --watch"
 _POLL_MIN_S, _POLL_MAX_S = 0.05, 1.0
@@ -32,11 +32,6 @@ _NEGATIVE = {"ignore_unknown_options": True}
 """Makes -1 a number, not an unknown option."""
 X = Annotated[str, typer.Argument(metavar="X", help="Distance to the right; at most three decimals.")]
 Y = Annotated[str, typer.Argument(metavar="Y", help="Distance up; at most three decimals.")]
-
-
-@app.callback()
-def _escort() -> None:
-    """Move the formation of the nodes, and show it."""
 
 
 @app.command(context_settings=_NEGATIVE)

@@ -6,25 +6,29 @@ import signal
 import sys
 from typing import Annotated
 
-from zraft.cli.arguments import Argument
+import typer
+
 from zraft.cli.options import ConfigFile, Timeout
 from zraft.cli.target import find_config
 from zraft.client.client import Client
 from zraft.client.fencing import TOKEN_MAX, show_token
 from zraft.errors import ConfigError
 
+app = typer.Typer(add_completion=False)
+
 _NOT_FOUND, _NOT_RUNNABLE = 127, 126
 _DIGITS_MAX = 19
 
 
+@app.command()
 def fence(
-    name: Annotated[str, Argument(metavar="NAME", help="What the token is for.")],
-    token: Annotated[str, Argument(metavar="TOKEN", help="A number that rises with each holder.")],
-    command: Annotated[list[str], Argument(metavar="-- CMD", help="What to run, with its arguments.")],
+    name: Annotated[str, typer.Argument(metavar="NAME", help="What the token is for.")],
+    token: Annotated[str, typer.Argument(metavar="TOKEN", help="A number that rises with each holder.")],
+    command: Annotated[list[str], typer.Argument(metavar="-- CMD", help="What to run, with its arguments.")],
     *,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
-) -> int:
+) -> None:
     """Run CMD if TOKEN is the highest seen for NAME so far.
 
     In a hook: zraft fence backup "$ZRAFT_FENCING_TOKEN" -- rsync ...
@@ -40,10 +44,7 @@ def fence(
     number = _number(token)
     with Client(find_config(config_file), timeout_s=timeout) as client:
         show_token(client, name, number)
-    return _become(command)
-
-
-COMMANDS = fence
+    raise typer.Exit(_become(command))
 
 
 def _number(text: str) -> int:

@@ -48,7 +48,7 @@ def gateway(
     ] = False,
     insecure: Annotated[bool, typer.Option("--insecure", help="Let other machines in without TLS and names.")] = False,
     supervised: Annotated[int | None, typer.Option(hidden=True)] = None,
-) -> int:
+) -> None:
     """Speak HTTP for a cluster: a page, an API, metrics.
 
     It needs the packages of the extra gateway. On a loopback address it trusts all users of the machine; elsewhere it wants
@@ -64,7 +64,7 @@ def gateway(
         raise ConfigError(f"{error.name} is missing; {HOW_TO_INSTALL}") from error
     if hash_password:
         print(access.hash_password(_read_password()))
-        return 0
+        return
     check_file_limit()
     others = variables.read(os.environ)
     host, port = place or (others.host or "127.0.0.1", others.port or PORT)
@@ -76,7 +76,7 @@ def gateway(
     config = find_config(config_file)
     if unknown := _unknown_url(config, settings.node, settings.advertise):
         print_note(unknown)
-    return server.run(config, settings, lambda url: print(f"gateway: {url}", flush=True))
+    raise typer.Exit(server.run(config, settings, lambda url: print(f"gateway: {url}", flush=True)))
 
 
 def _unknown_url(config: Config, node: str | None, url: str | None) -> str:

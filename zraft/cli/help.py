@@ -3,14 +3,21 @@
 from importlib.resources import files
 from typing import Annotated
 
-from zraft.cli.arguments import Argument
+import typer
+
+from zraft.cli import commands
 from zraft.errors import ConfigError
+
+app = typer.Typer(add_completion=False)
 
 _PAGES = files("zraft") / "docs"
 _SUFFIX = ".md"
 
 
-def show(words: Annotated[list[str] | None, Argument("[TOPIC]", "A page, or a command.")] = None) -> int:
+@app.command()
+def show(
+    words: Annotated[list[str] | None, typer.Argument(metavar="[TOPIC]", help="A page, or a command.")] = None,
+) -> None:
     """Print a reference page, or the help of a command.
 
     Without TOPIC, list all pages.
@@ -20,18 +27,13 @@ def show(words: Annotated[list[str] | None, Argument("[TOPIC]", "A page, or a co
         width = max(map(len, known))
         print("\n".join(f"{name:<{width}}  {summary}" for name, summary in known.items()))
         print("\nzraft help TOPIC prints one of them; zraft --help lists the commands.")
-        return 0
+        return
     if len(words) == 1 and words[0] in known:
         print(_text(words[0]), end="")
-        return 0
-    from zraft.cli import commands  # noqa: PLC0415 - it imports this module
-
-    if words[0] in commands.MODULES:
-        return commands.run([*words, "--help"])
+        return
+    if words[0] in commands.NAMES:
+        raise typer.Exit(commands.run([*words, "--help"]))
     raise ConfigError(f"TOPIC: no page {' '.join(words)!r}; the pages are {', '.join(known)}; see also zraft --help")
-
-
-COMMANDS = show
 
 
 def topics() -> dict[str, str]:

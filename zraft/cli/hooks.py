@@ -39,7 +39,7 @@ from zraft.hooks.scheduler import parts, sentence, waits_ms
 from zraft.system import family
 from zraft.text import iso, wants_colour
 
-app = typer.Typer(add_completion=False, no_args_is_help=True)
+app = typer.Typer(help="Check, list and pause leader scripts.", add_completion=False, no_args_is_help=True)
 
 _ONLY_GROUPS = (
     "this system cannot find all descendants of a script (that needs /proc and prctl of Linux), so a script is ended by its"
@@ -59,11 +59,6 @@ _FAILURES = {
     OnFailure.RETRY: "if it fails, it is run again",
     OnFailure.IGNORE: "if it fails, nothing happens",
 }
-
-
-@app.callback()
-def _hooks() -> None:
-    """Check, list and pause leader scripts."""
 
 
 # -- check -------------------------------------------------------------------------------------------------------------

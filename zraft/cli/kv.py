@@ -8,7 +8,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated, Any
 
-from zraft.cli.arguments import Argument, Group, Option
+import typer
+
+from zraft.cli import txntext
+from zraft.cli.kvwatch import follow
 from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout, standard_input
 from zraft.cli.target import find_config
 from zraft.client.client import Client
@@ -26,25 +29,28 @@ from zraft.machines.kv.commands import (
     printable,
 )
 
-Key = Annotated[str, Argument(metavar="KEY")]
-IfValue = Annotated[str | None, Option("--if-value", metavar="OLD", help="Only if OLD is its value.")]
-FromFollower = Annotated[bool, Option("--from-follower", help="Let any node answer; linearizable too.")]
-Stale = Annotated[bool, Option("--stale", help="Let any node answer from its own state, however old.")]
-Node = Annotated[str | None, Option("--node", metavar="NODE", help="Ask only this node.")]
+app = typer.Typer(help="Read and write the key-value store.", add_completion=False, no_args_is_help=True)
+
+Key = Annotated[str, typer.Argument(metavar="KEY")]
+IfValue = Annotated[str | None, typer.Option("--if-value", metavar="OLD", help="Only if OLD is its value.")]
+FromFollower = Annotated[bool, typer.Option("--from-follower", help="Let any node answer; linearizable too.")]
+Stale = Annotated[bool, typer.Option("--stale", help="Let any node answer from its own state, however old.")]
+Node = Annotated[str | None, typer.Option("--node", metavar="NODE", help="Ask only this node.")]
 IfRevision = Annotated[
     int | None,
-    Option("--if-revision", min=1, max=NUMBER_MAX, metavar="N", help="Only if the revision of the key is N."),
+    typer.Option("--if-revision", min=1, max=NUMBER_MAX, metavar="N", help="Only if the revision of the key is N."),
 ]
 
 
+@app.command()
 def put(
     key: Key,
-    value: Annotated[str, Argument(metavar="VALUE", help="- reads the bytes of standard input.")],
+    value: Annotated[str, typer.Argument(metavar="VALUE", help="- reads the bytes of standard input.")],
     *,
-    if_absent: Annotated[bool, Option("--if-absent", help="Only if there is no such key.")] = False,
+    if_absent: Annotated[bool, typer.Option("--if-absent", help="Only if there is no such key.")] = False,
     if_value: IfValue = None,
     if_revision: IfRevision = None,
-    lease: Annotated[str | None, Option("--lease", metavar="ID", help="Delete it with this lease.")] = None,
+    lease: Annotated[str | None, typer.Option("--lease", metavar="ID", help="Delete it with this lease.")] = None,
     node: Node = None,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
@@ -60,7 +66,7 @@ def put(
     expected = _expected(if_value, if_revision, if_absent)
     if lease is not None and (if_absent or expected is not None):
         raise ConfigError("--lease has no conditions; use zraft kv txn")
-    number = None if lease is None else _lease_number(lease)
+    number = None if lease is None else txntext.lease_number(lease)
     with _client(config_file, timeout, node) as client:
         if if_absent or expected is not None:
             revision = _compare_and_set(client, key, expected, raw)
@@ -79,6 +85,7 @@ def _value_from_input() -> bytes:
     return value
 
 
+@app.command()
 def get(
     key: Key,
     *,
@@ -104,10 +111,11 @@ def get(
     sys.stdout.buffer.flush()
 
 
+@app.command()
 def delete(
     key: Key,
     *,
-    prefix: Annotated[bool, Option("--prefix", help="All keys that begin with KEY, in one revision.")] = False,
+    prefix: Annotated[bool, typer.Option("--prefix", help="All keys that begin with KEY, in one revision.")] = False,
     if_value: IfValue = None,
     if_revision: IfRevision = None,
     node: Node = None,
@@ -136,11 +144,12 @@ def delete(
         raise _missing(key)
 
 
+@app.command("list")
 def list_entries(
-    prefix: Annotated[str, Argument(metavar="[PREFIX]")] = "",
+    prefix: Annotated[str, typer.Argument(metavar="[PREFIX]")] = "",
     *,
     revision: Annotated[
-        int | None, Option("--revision", min=1, max=NUMBER_MAX, metavar="N", help="As they were at revision N.")
+        int | None, typer.Option("--revision", min=1, max=NUMBER_MAX, metavar="N", help="As they were at revision N.")
     ] = None,
     from_follower: FromFollower = False,
     stale: Stale = False,
@@ -166,7 +175,8 @@ def list_entries(
         print(printable(entry.key))
 
 
-def txn(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> int:
+@app.command()
+def txn(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
     """Carry out a transaction, from standard input.
 
     Three parts, each ended by an empty line: conditions such as value("a") = "1", mod("a") > "7", version, create or lease;
@@ -178,8 +188,6 @@ def txn(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJs
 
     Exit code 1: a condition was false, and the third part was carried out.
     """
-    from zraft.cli import txntext  # noqa: PLC0415 - scripts put and get more often
-
     lines = standard_input()
     if lines.isatty():
         print("\n".join(("three parts, each ended by an empty line:", *txntext.PARTS)), file=sys.stderr)
@@ -195,22 +203,26 @@ def txn(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJs
         print("SUCCESS" if done.succeeded else "FAILURE")
         for each in done.results:
             print("\n" + _result_text(each))
-    return 0 if done.succeeded else 1
+    if not done.succeeded:
+        raise typer.Exit(1)
 
 
+@app.command()
 def watch(
     key: Key,
     *,
-    command: Annotated[list[str] | None, Argument(metavar="-- CMD", help="What to run for each change.")] = None,
-    prefix: Annotated[bool, Option("--prefix", help="All keys that begin with KEY.")] = False,
+    command: Annotated[list[str] | None, typer.Argument(metavar="-- CMD", help="What to run for each change.")] = None,
+    prefix: Annotated[bool, typer.Option("--prefix", help="All keys that begin with KEY.")] = False,
     end: Annotated[
-        str | None, Option("--end", metavar="END", help="All keys from KEY on, up to END and without it.")
+        str | None, typer.Option("--end", metavar="END", help="All keys from KEY on, up to END and without it.")
     ] = None,
-    no_puts: Annotated[bool, Option("--no-puts", help="Leave out puts.")] = False,
-    no_deletes: Annotated[bool, Option("--no-deletes", help="Leave out deletes.")] = False,
+    no_puts: Annotated[bool, typer.Option("--no-puts", help="Leave out puts.")] = False,
+    no_deletes: Annotated[bool, typer.Option("--no-deletes", help="Leave out deletes.")] = False,
     from_revision: Annotated[
         int | None,
-        Option("--from-revision", min=1, max=NUMBER_MAX, metavar="N", help="Begin with the changes of revision N."),
+        typer.Option(
+            "--from-revision", min=1, max=NUMBER_MAX, metavar="N", help="Begin with the changes of revision N."
+        ),
     ] = None,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
@@ -225,8 +237,6 @@ def watch(
 
     No change is left out or comes twice, also if nodes fail.
     """
-    from zraft.cli.kvwatch import follow  # noqa: PLC0415 - as above
-
     if prefix and end is not None:
         raise ConfigError("--prefix and --end both say which keys to watch; give one of them")
     where = {"prefix": _raw(key)} if prefix else {"key": _raw(key), "end": None if end is None else _raw(end)}
@@ -238,8 +248,9 @@ def watch(
         follow(changes, command or (), _change if as_json else None)
 
 
+@app.command()
 def compact(
-    revision: Annotated[int, Argument(metavar="REVISION")],
+    revision: Annotated[int, typer.Argument(metavar="REVISION")],
     *,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
@@ -259,20 +270,6 @@ def _compacted_as_wrong_argument() -> Iterator[None]:
         yield
     except Compacted as error:
         raise InvalidRequest(str(error)) from error
-
-
-COMMANDS = Group(
-    "Read and write the key-value store.",
-    {
-        "put": put,
-        "get": get,
-        "delete": delete,
-        "list": list_entries,
-        "txn": txn,
-        "watch": watch,
-        "compact": compact,
-    },
-)
 
 
 def _client(config_file: Path | None, timeout_s: float, node: str | None) -> Client:
@@ -357,12 +354,6 @@ def _replaced(result: Written | Removed) -> list[KeyValue]:
 
 def _previous(result: Written | Removed) -> dict[str, Any]:
     return {"previous": [*map(_shown, _replaced(result))]} if result.previous else {}
-
-
-def _lease_number(text: str) -> int:
-    from zraft.cli.txntext import lease_number  # noqa: PLC0415 - as above
-
-    return lease_number(text)
 
 
 def _field(name: str, raw: bytes) -> dict[str, str]:

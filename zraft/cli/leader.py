@@ -4,28 +4,33 @@ import json
 import sys
 from typing import Annotated
 
-from zraft.cli.arguments import Argument, Option
+import typer
+
+from zraft.cli.leaderwatch import watch
 from zraft.cli.options import AsJson, ConfigFile
 from zraft.cli.target import find_config
 from zraft.client.leader import Leader, find_leader, transfer
 from zraft.errors import ConfigError, NotFound
 
+app = typer.Typer(add_completion=False)
 
+
+@app.command()
 def leader(
     *,
     command: Annotated[
-        list[str] | None, Argument(metavar="-- CMD", help="With --watch: command to run for each leader.")
+        list[str] | None, typer.Argument(metavar="-- CMD", help="With --watch: command to run for each leader.")
     ] = None,
-    watches: Annotated[bool, Option("--watch", help="Print each new leader until Ctrl-C.")] = False,
+    watches: Annotated[bool, typer.Option("--watch", help="Print each new leader until Ctrl-C.")] = False,
     transfer_to: Annotated[
-        str | None, Option("--transfer", metavar="NODE", help="Transfer leadership to NODE first.")
+        str | None, typer.Option("--transfer", metavar="NODE", help="Transfer leadership to NODE first.")
     ] = None,
     timeout: Annotated[
-        float, Option("--timeout", min=0.001, metavar="SECONDS", help="Time limit of --transfer.")
+        float, typer.Option("--timeout", min=0.001, metavar="SECONDS", help="Time limit of --transfer.")
     ] = 5.0,
     config_file: ConfigFile = None,
     as_json: AsJson = False,
-) -> int:
+) -> None:
     """Print, follow or change the leader.
 
     Exit code 1: there is no leader. Exit code 3: no node answers, or --transfer found no leader.
@@ -46,9 +51,7 @@ def leader(
         raise ConfigError("--watch and --transfer exclude each other")
     config = find_config(config_file)
     if watches:
-        from zraft.cli.leaderwatch import watch  # noqa: PLC0415 - scripts ask for the leader more often than they watch it
-
-        return watch(config, lambda found: _print(found, as_json=as_json), command or (), warn=_warn)
+        raise typer.Exit(watch(config, lambda found: _print(found, as_json=as_json), command or (), warn=_warn))
     if transfer_to is not None:
         found: Leader | None = transfer(config, transfer_to, timeout)
     else:
@@ -56,10 +59,6 @@ def leader(
     _print(found, as_json=as_json)
     if found is None:
         raise NotFound("there is no leader now; check that a majority of the nodes is up: zraft status")
-    return 0
-
-
-COMMANDS = leader
 
 
 def _print(found: Leader | None, *, as_json: bool) -> None:

@@ -5,7 +5,8 @@ import sys
 import time
 from typing import Annotated, Any
 
-from zraft.cli.arguments import Argument, Group, Option
+import typer
+
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.target import find_config
 from zraft.cli.txntext import lease_number
@@ -14,11 +15,16 @@ from zraft.client.leases import RENEWALS, LeaseView
 from zraft.errors import NotFound, Unavailable
 from zraft.machines.kv.commands import printable
 
-Number = Annotated[str, Argument(metavar="ID", help="What zraft lease grant printed.")]
+app = typer.Typer(
+    help="Delete keys when the program that wrote them is gone.", add_completion=False, no_args_is_help=True
+)
+
+Number = Annotated[str, typer.Argument(metavar="ID", help="What zraft lease grant printed.")]
 
 
+@app.command()
 def grant(
-    ttl: Annotated[int, Argument(metavar="SECONDS", help="How long it lasts unless it is kept alive.")],
+    ttl: Annotated[int, typer.Argument(metavar="SECONDS", help="How long it lasts unless it is kept alive.")],
     *,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
@@ -33,6 +39,7 @@ def grant(
     print(json.dumps({"lease": f"{number:x}", "ttl_s": seconds}) if as_json else f"{number:x}")
 
 
+@app.command()
 def revoke(number: Number, *, config_file: ConfigFile = None, timeout: Timeout = 5.0) -> None:
     """End a lease, and delete its keys.
 
@@ -46,10 +53,11 @@ def revoke(number: Number, *, config_file: ConfigFile = None, timeout: Timeout =
         client.leases.end(lease_number(number))
 
 
+@app.command()
 def keep_alive(
     number: Number,
     *,
-    once: Annotated[bool, Option("--once", help="Only now, not until Ctrl-C.")] = False,
+    once: Annotated[bool, typer.Option("--once", help="Only now, not until Ctrl-C.")] = False,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
 ) -> None:
@@ -80,6 +88,7 @@ def _renewed(client: Client, number: int) -> LeaseView | None:
             has_said = True
 
 
+@app.command()
 def show(number: Number, *, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
     """Show how long a lease lasts, and its keys.
 
@@ -97,6 +106,7 @@ def show(number: Number, *, config_file: ConfigFile = None, timeout: Timeout = 5
         print(printable(key))
 
 
+@app.command("list")
 def list_leases(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
     """Print the IDs of all leases, oldest first."""
     with Client(find_config(config_file), timeout_s=timeout) as client:
@@ -106,12 +116,6 @@ def list_leases(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_js
         return
     for number in numbers:
         print(number)
-
-
-COMMANDS = Group(
-    "Delete keys when the program that wrote them is gone.",
-    {"grant": grant, "revoke": revoke, "keep-alive": keep_alive, "show": show, "list": list_leases},
-)
 
 
 def _object(view: LeaseView) -> dict[str, Any]:

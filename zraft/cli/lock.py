@@ -12,7 +12,8 @@ from math import inf, isfinite
 from pathlib import Path
 from typing import Annotated
 
-from zraft.cli.arguments import Argument, Option
+import typer
+
 from zraft.cli.options import ConfigFile
 from zraft.cli.target import find_config
 from zraft.client.client import Client
@@ -26,6 +27,8 @@ from zraft.system.clock import boot_ms
 from zraft.system.signalqueue import SignalQueue
 from zraft.system.terminal import take_foreground
 
+app = typer.Typer(add_completion=False)
+
 FAILED, LOST = 125, 124
 NOT_FOUND, NOT_RUNNABLE = 127, 126
 GUARD = Path(__file__).with_name("lockguard.py")
@@ -38,21 +41,23 @@ _OUT_OF_REACH = (Unavailable, OutcomeUnknown, SessionExpired)
 """Errors after which the line is joined again."""
 
 
+@app.command()
 def lock(
-    name: Annotated[str, Argument(metavar="NAME", help="What the lock is for.")],
-    command: Annotated[list[str], Argument(metavar="-- CMD", help="What to run, with its arguments.")],
+    name: Annotated[str, typer.Argument(metavar="NAME", help="What the lock is for.")],
+    command: Annotated[list[str], typer.Argument(metavar="-- CMD", help="What to run, with its arguments.")],
     *,
     ttl: Annotated[
-        float, Option("--ttl", min=1, metavar="SECONDS", help="When others get the lock if this machine vanishes.")
+        float,
+        typer.Option("--ttl", min=1, metavar="SECONDS", help="When others get the lock if this machine vanishes."),
     ] = 10.0,
     grace: Annotated[
-        float, Option("--grace", min=0, metavar="SECONDS", help="Time between SIGTERM and SIGKILL.")
+        float, typer.Option("--grace", min=0, metavar="SECONDS", help="Time between SIGTERM and SIGKILL.")
     ] = 3.0,
     wait: Annotated[
-        float | None, Option("--wait", min=0, metavar="SECONDS", help="Give up after waiting this long.")
+        float | None, typer.Option("--wait", min=0, metavar="SECONDS", help="Give up after waiting this long.")
     ] = None,
     config_file: ConfigFile = None,
-) -> int:
+) -> None:
     """Run CMD while no other machine runs one for NAME.
 
     It waits in line for the lock, and CMD gets ZRAFT_FENCING_TOKEN, a number that rises with each holder. CMD keeps the
@@ -69,18 +74,15 @@ def lock(
     config = find_config(config_file)
     _check_times(config, ttl, grace)
     if shutil.which(command[0]) is None:
-        return _not_runnable(command[0])
+        raise typer.Exit(_not_runnable(command[0]))
     signals = SignalQueue(_awaited())  # Before the threads of the client begin.
     family.become_subreaper()  # Should the guard be killed, what it leaves behind is found here.
     try:
         with Client(config) as client:
-            return _hold(client.lock(name, ttl), command, _Times(config, grace), wait, signals)
+            raise typer.Exit(_hold(client.lock(name, ttl), command, _Times(config, grace), wait, signals))
     except ZraftError as error:
         print(f"zraft: {error}", file=sys.stderr)
-        return FAILED
-
-
-COMMANDS = lock
+        raise typer.Exit(FAILED) from error
 
 
 def _awaited() -> set[signal.Signals]:

@@ -34,16 +34,11 @@ from zraft.system import family, procfs
 from zraft.text import ascii_json, one_line
 from zraft.wire.requests import EntryView, Status, StatusRequest
 
-app = typer.Typer(add_completion=False, no_args_is_help=True)
+app = typer.Typer(help="Print the replicated log, or check it for damage.", add_completion=False, no_args_is_help=True)
 
 _ENTRIES_PER_REQUEST = 500
 _READINGS_MAX = 5
 """How often a directory is read while its node writes to it, before a problem counts as damage."""
-
-
-@app.callback()
-def _log() -> None:
-    """Print the replicated log, or check it for damage."""
 
 
 @app.command()

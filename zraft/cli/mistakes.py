@@ -29,6 +29,8 @@ _SYNONYMS = {
 """Verbs of other tools, with those of zraft for the same thing."""
 _QUESTIONS = {"health": "status", "top": "monitor", "watch": "monitor"}
 """Commands of other tools that ask how the whole thing is."""
+_OFTEN_LEFT_OUT = ("cluster", "kv")
+"""Groups whose commands people also type without the name of the group, such as ``zraft start``."""
 _NUMBERS = (
     ("is not a valid float range", "is not a number"),
     ("is not a valid float", "is not a number"),
@@ -40,20 +42,12 @@ _NUMBERS = (
 """What typer says about numbers, in all its versions, and what it means."""
 
 
-def unknown_command(path: str, word: str, known: Sequence[str], inner: Mapping[str, Sequence[str]]) -> ConfigError:
-    """Return the error for a command that does not exist.
-
-    Parameters
-    ----------
-    path
-        What stands before it, such as ``zraft kv``.
-    word
-        What was typed.
-    known
-        The commands that exist there.
-    inner
-        The commands of groups in `known` whose name is often left out.
-    """
+def _unknown_command(context: Any, arguments: Sequence[str]) -> ConfigError:
+    """Return the error for a command that does not exist in the group of `context`."""
+    path, group = context.command_path, context.command
+    word = [each for each in arguments if each != "--"][len(path.split()) - 1]
+    known = group.list_commands(context)
+    inner = {name: group.get_command(context, name).list_commands(context) for name in _OFTEN_LEFT_OUT if name in known}
     found = _similar(word, known, inner)
     hint = f"; did you mean: {path} {found}" if found else ""
     return ConfigError(f"No such command {word!r}{hint}; see {path} --help")
@@ -83,6 +77,8 @@ def usage_error(error: Any, arguments: Sequence[str]) -> ConfigError:
     where = "zraft" if context is None else context.command_path
     option = str(getattr(error, "option_name", ""))
     text = " ".join(error.format_message().split()).rstrip(".")
+    if text.startswith("No such command"):
+        return _unknown_command(context, arguments)
     if context is not None and type(error).__name__ == "NoSuchOption":
         text = f"No such option: {option}"
         hint = _moved_option(context, arguments) or _as_value(context, option, arguments)

@@ -5,26 +5,50 @@ import time
 from pathlib import Path
 from typing import Annotated, TextIO
 
+import typer
+from typer.core import TyperOption
+
 from zraft import text as times
-from zraft.cli.arguments import Option
 from zraft.cli.target import FILE
 from zraft.errors import ConfigError
 
 NUMBER_MAX = (1 << 63) - 1
 """The highest index, term or revision."""
 
+TWO_CLUSTERS = "--dir and --config name two clusters; give one of them"
+
+DIRECTORY = TyperOption(
+    param_decls=["--dir"],
+    metavar="DIR",
+    help="Run directory of the cluster, instead of --config.",
+    is_eager=True,
+    expose_value=False,
+    callback=lambda context, _, directory: context.meta.update({"zraft.dir": directory}),
+)
+"""Each command with a `ConfigFile` has this option too, as it has ``--help``: without a parameter for it."""
+
+
+def _file_or_directory(context: typer.Context, file: Path | None) -> Path | None:
+    """Return the configuration that ``--config`` or ``--dir`` names."""
+    directory = context.meta.get("zraft.dir")
+    if directory is not None and file is not None:
+        raise ConfigError(TWO_CLUSTERS)
+    return file if directory is None else Path(directory, FILE)
+
+
 ConfigFile = Annotated[
     Path | None,
-    Option(
+    typer.Option(
         "--config",
         metavar="FILE",
         help="Default: ZRAFT_CONFIG, .zraft/cluster.yaml or config/cluster.yaml.",
-        file=FILE,
+        readable=False,  # Loading it tells why it cannot be read.
+        callback=_file_or_directory,
     ),
 ]
-Timeout = Annotated[float, Option("--timeout", min=0.001, metavar="SECONDS", help="Give up after this long.")]
-Yes = Annotated[bool, Option("--yes", help="Do not ask.")]
-AsJson = Annotated[bool, Option("--json", help="Print JSON.")]
+Timeout = Annotated[float, typer.Option("--timeout", min=0.001, metavar="SECONDS", help="Give up after this long.")]
+Yes = Annotated[bool, typer.Option("--yes", help="Do not ask.")]
+AsJson = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 
 SINCE_HELP = "Not older: 2026-01-31T12:00Z (UTC unless it says so), 02:00, or 90s, 10m, 2h, 1d ago."
 

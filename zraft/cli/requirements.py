@@ -3,7 +3,10 @@
 import select
 import sys
 
+import zmq
+
 from zraft.errors import ConfigError
+from zraft.system import resources
 
 FILES_MIN = 128
 """A node has about 40 open files, and one more for each client and monitor."""
@@ -29,8 +32,6 @@ def check_system() -> None:
 
 def check_file_limit() -> None:
     """Raise the limit of open files; raise ConfigError if even the highest one is too low for a node."""
-    from zraft.system import resources  # noqa: PLC0415 - only commands that start nodes need it
-
     most = resources.raise_file_limit()
     if most < FILES_MIN:
         raise ConfigError(
@@ -40,8 +41,6 @@ def check_file_limit() -> None:
 
 def check_libzmq() -> None:
     """Raise ConfigError if the ZeroMQ library is too old."""
-    import zmq  # noqa: PLC0415 - `zraft --help` needs no socket
-
     if zmq.zmq_version_info() < LIBZMQ_MIN:
         raise ConfigError(
             f"libzmq {zmq.zmq_version()} is too old; 4.3.3 or later is needed: pip install --upgrade pyzmq"

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import signal
 import sys
 import termios
@@ -89,8 +90,6 @@ class Screen:
     @property
     def size(self) -> os.terminal_size:
         """Columns and lines that the terminal has now."""
-        import shutil  # noqa: PLC0415 - only the monitor needs it
-
         return shutil.get_terminal_size()
 
     def draw(self, frame: Sequence[str]) -> None:

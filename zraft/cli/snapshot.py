@@ -29,14 +29,9 @@ from zraft.storage.writequeue import Draft
 from zraft.text import ascii_json
 from zraft.wire.requests import BackupPiece
 
-app = typer.Typer(add_completion=False, no_args_is_help=True)
+app = typer.Typer(help="Back up a cluster, and restore it.", add_completion=False, no_args_is_help=True)
 
 SavedFile = Annotated[Path, typer.Argument(metavar="FILE", help="A file written by zraft snapshot save.")]
-
-
-@app.callback()
-def _snapshot() -> None:
-    """Back up a cluster, and restore it."""
 
 
 @app.command()

@@ -3,12 +3,14 @@
 import os
 import sys
 from collections.abc import Iterable, Mapping
+from textwrap import wrap
 from typing import Annotated, Any
 
 import msgspec
+import typer
 
-from zraft.cli.arguments import Argument, Option
 from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile
+from zraft.cli.supervised import processes as ask_supervisor
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
 from zraft.client.status import StoreUse, ask_all, ask_statuses, differences, is_removed
@@ -18,6 +20,8 @@ from zraft.errors import ConfigError, Unavailable
 from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
+
+app = typer.Typer(add_completion=False)
 
 COLUMNS = 80
 """Most terminals have as many."""
@@ -59,16 +63,19 @@ _WIDE = ("ENDPOINT", "VOTED", "PID")
 Answers = Mapping[str, Status | None]
 
 
+@app.command()
 def status(
     *,
-    node: Annotated[str | None, Argument(metavar="[NODE]", help="Show this node and its newest log entries.")] = None,
+    node: Annotated[
+        str | None, typer.Argument(metavar="[NODE]", help="Show this node and its newest log entries.")
+    ] = None,
     config_file: ConfigFile = None,
     json: AsJson = False,
-    wide: Annotated[bool, Option("--wide", help="Add endpoints, votes and process ids.")] = False,
-    check: Annotated[bool, Option("--check", help="Exit with 3 unless a leader serves.")] = False,
+    wide: Annotated[bool, typer.Option("--wide", help="Add endpoints, votes and process ids.")] = False,
+    check: Annotated[bool, typer.Option("--check", help="Exit with 3 unless a leader serves.")] = False,
     log: Annotated[
         int | None,
-        Option("--log", min=0, max=NUMBER_MAX, metavar="N", help="With NODE: how many entries; 10 by default."),
+        typer.Option("--log", min=0, max=NUMBER_MAX, metavar="N", help="With NODE: how many entries; 10 by default."),
     ] = None,
 ) -> None:
     """Show how the cluster is, and the state of its nodes.
@@ -100,27 +107,18 @@ def status(
         raise Unavailable(f"no leader serves: {verdict.text}")
 
 
-COMMANDS = status
-
-
 def _verdict_lines(verdict: Verdict) -> list[str]:
     """Return the verdict in lines that fit a terminal of 80 columns."""
     return [part for line in verdict.lines() for part in _wrapped(one_line(line))]
 
 
 def _wrapped(line: str) -> list[str]:
-    if len(line) <= COLUMNS:
-        return [line]
-    from textwrap import wrap  # noqa: PLC0415 - most verdicts are short
-
-    return wrap(line, COLUMNS, subsequent_indent="    ")
+    return [line] if len(line) <= COLUMNS else wrap(line, COLUMNS, subsequent_indent="    ")
 
 
 def _silent(config: Config, node: str | None) -> Unavailable:
     """Return the error for a cluster or a node that does not answer; the supervisor may know why."""
     if node is not None:
-        from zraft.cli.supervised import processes as ask_supervisor  # noqa: PLC0415 - as below
-
         process = ask_supervisor(config).get(node)
         if process is not None and process.state != "running":
             do = "resume" if process.state == "paused" else "start"
@@ -134,8 +132,6 @@ def _judged(config: Config, answers: Answers) -> Verdict:
     """Return how the cluster is. The supervisor is asked only if a node does not answer."""
     processes: Mapping[str, Process] = {}
     if not all(answers.values()):
-        from zraft.cli.supervised import processes as ask_supervisor  # noqa: PLC0415 - the command starts sooner without
-
         processes = ask_supervisor(config)
     return judge(answers, processes)
 

@@ -4,7 +4,11 @@ import io
 import os
 import select
 import sys
+from contextlib import suppress
 from typing import Any
+
+reader_wait_s: float | None = None
+"""How long `say` waits for the reader of standard error; None for no limit."""
 
 
 class WholeOutput(io.FileIO):
@@ -46,3 +50,12 @@ def prepare() -> WholeOutput:
         )
     sys.stderr = sys.stderr or open(2, "w", errors="backslashreplace", closefd=False)  # noqa: SIM115 - stays open
     return output
+
+
+def say(text: str) -> None:
+    """Print the lines of a message to standard error."""
+    with suppress(OSError):  # If standard error cannot be written, the exit code still tells what happened.
+        for line in text.splitlines():
+            if reader_wait_s is not None and not select.select([], [2], [], reader_wait_s)[1]:
+                return
+            print(f"zraft: {line}", file=sys.stderr)

@@ -4,6 +4,7 @@ import os
 from collections.abc import Mapping
 
 from zraft.client.verdict import Process
+from zraft.cluster.control import ControlClient, listens
 from zraft.config import Config
 from zraft.errors import ZraftError
 from zraft.raft.types import NodeId
@@ -17,8 +18,6 @@ def processes(config: Config) -> Mapping[NodeId, Process]:
     endpoint = config.supervisor.control
     if endpoint.startswith(_LOCAL) and not os.path.exists(endpoint.removeprefix(_LOCAL)):
         return {}
-    from zraft.cluster.control import ControlClient, listens  # noqa: PLC0415 - most calls end above
-
     if not listens(endpoint):
         return {}
     try:

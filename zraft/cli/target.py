@@ -5,8 +5,10 @@ import sys
 from pathlib import Path
 
 from zraft import config
+from zraft.client.status import survey
 from zraft.config import Config
 from zraft.errors import ConfigError, Unavailable
+from zraft.wire.requests import Hello
 
 _RUN_DIRECTORY = ".zraft"
 FILE = "cluster.yaml"
@@ -115,7 +117,4 @@ def chosen(config: Config, wanted: list[str]) -> list[str]:
 
 
 def _answers(candidate: Config) -> bool:
-    from zraft.client.status import survey  # noqa: PLC0415 - loads ZeroMQ, needed only if there are two clusters
-    from zraft.wire.requests import Hello  # noqa: PLC0415
-
     return any(reply is not None for reply in survey(candidate, Hello, timeout_s=_PROBE_S).values())

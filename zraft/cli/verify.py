@@ -3,8 +3,8 @@
 from typing import Annotated
 
 import msgspec
+import typer
 
-from zraft.cli.arguments import Option
 from zraft.cli.options import AsJson, ConfigFile
 from zraft.cli.target import find_config
 from zraft.cli.terminal import Line, grid
@@ -13,15 +13,19 @@ from zraft.errors import StorageError, Unavailable
 from zraft.text import ascii_json, one_line
 from zraft.wire.comparison import Verification
 
+app = typer.Typer(add_completion=False)
+
 _DIGEST_SHOWN = 16
 TIMEOUT_S_MAX = 86_400
 
 
+@app.command()
 def verify(
     *,
     config_file: ConfigFile = None,
     timeout: Annotated[
-        float, Option("--timeout", min=0.001, max=TIMEOUT_S_MAX, metavar="SECONDS", help="Give up after this long.")
+        float,
+        typer.Option("--timeout", min=0.001, max=TIMEOUT_S_MAX, metavar="SECONDS", help="Give up after this long."),
     ] = 120.0,
     as_json: AsJson = False,
 ) -> None:
@@ -45,9 +49,6 @@ def verify(
     if found.not_compared:
         reasons = ", ".join(f"{node} {why}" for node, why in found.not_compared.items())
         raise Unavailable(one_line(f"could not compare all nodes: {reasons}"))
-
-
-COMMANDS = verify
 
 
 def lines(found: Verification) -> list[str]:

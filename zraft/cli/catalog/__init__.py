@@ -11,14 +11,11 @@ from zraft.cli.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.target import find_config
 from zraft.client.client import Client
 
-app = typer.Typer(add_completion=False, no_args_is_help=True)
+app = typer.Typer(
+    help="Manage a catalog of brokers, topics and partitions.", add_completion=False, no_args_is_help=True
+)
 for _noun, _module in (("broker", broker), ("topic", topic), ("partition", partition), ("producer", producer)):
     app.add_typer(_module.app, name=_noun)
-
-
-@app.callback()
-def _catalog() -> None:
-    """Manage a catalog of brokers, topics and partitions."""
 
 
 @app.command()

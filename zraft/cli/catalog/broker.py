@@ -17,18 +17,13 @@ from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.target import find_config
 from zraft.client.client import Client
 
-app = typer.Typer(add_completion=False, no_args_is_help=True)
+app = typer.Typer(help="Register, show, change and delete brokers.", add_completion=False, no_args_is_help=True)
 
 Host = Annotated[str | None, typer.Option(metavar="HOST", help="Host on which it listens.")]
 Port = Annotated[int | None, typer.Option(metavar="PORT", help="Port on which it listens.")]
 SecurityProtocol = Annotated[str | None, typer.Option(metavar="WORD", help="Default: PLAINTEXT.")]
 RackId = Annotated[str | None, typer.Option(metavar="TEXT", help="Rack of the broker.")]
 Status = Annotated[str | None, typer.Option(metavar="WORD", help="Any word, such as FENCED; at first ALIVE.")]
-
-
-@app.callback()
-def _broker() -> None:
-    """Register, show, change and delete brokers."""
 
 
 @app.command()

@@ -23,7 +23,7 @@ from zraft.client.catalog import CatalogClient
 from zraft.client.client import Client
 from zraft.machines.catalog.records import Partition
 
-app = typer.Typer(add_completion=False, no_args_is_help=True)
+app = typer.Typer(help="Register, show, change and delete partitions.", add_completion=False, no_args_is_help=True)
 
 Replicas = Annotated[str | None, typer.Option(metavar="IDS", help="broker_ids, as 1,2,3; they need not be registered.")]
 Isr = Annotated[str | None, typer.Option(metavar="IDS", help="Replicas that are in sync.")]
@@ -32,11 +32,6 @@ Removing = Annotated[
 ]
 Adding = Annotated[str | None, typer.Option("--adding-replicas", metavar="IDS", help="Replicas that are being added.")]
 Leader = Annotated[int | None, typer.Option(metavar="ID", help="The leader, one of the replicas in sync.")]
-
-
-@app.callback()
-def _partition() -> None:
-    """Register, show, change and delete partitions."""
 
 
 @app.command()

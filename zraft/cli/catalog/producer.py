@@ -22,13 +22,8 @@ from zraft.cli.target import find_config
 from zraft.client.catalog import CatalogClient
 from zraft.client.client import Client
 
-app = typer.Typer(add_completion=False, no_args_is_help=True)
+app = typer.Typer(help="Register, show, change and delete producers.", add_completion=False, no_args_is_help=True)
 _FLAGS = ("--broker", "--broker-id", "--broker-uuid")
-
-
-@app.callback()
-def _producer() -> None:
-    """Register, show, change and delete producers."""
 
 
 @app.command()

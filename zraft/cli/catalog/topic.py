@@ -17,12 +17,7 @@ from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.target import find_config
 from zraft.client.client import Client
 
-app = typer.Typer(add_completion=False, no_args_is_help=True)
-
-
-@app.callback()
-def _topic() -> None:
-    """Register, show, rename and delete topics."""
+app = typer.Typer(help="Register, show, rename and delete topics.", add_completion=False, no_args_is_help=True)
 
 
 @app.command()
