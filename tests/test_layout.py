@@ -66,7 +66,7 @@ RAFT_ORDER = [
 ]
 """A module of `raft/` may import those in the rows above its own."""
 
-ROOT_MODULES = {"errors", "text", "files", "signals", "system"}
+ROOT_MODULES = {"errors", "text", "files", "logwriter", "signals", "system"}
 """Every package may import these; they import nothing of zraft but `errors` and `system`."""
 ABOVE_ALL = {"", "__main__", "requests", "events", "linux"}
 """The public names, `python -m zraft`, and the modules kept for programs that import them by their old names."""

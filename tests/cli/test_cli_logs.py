@@ -143,83 +143,17 @@ def test_full_disk_drops_and_counts_log_lines(settings, monkeypatch, capfd):
         return write(fd, data)
 
     holder = os.open(path, os.O_RDONLY)
-    monkeypatch.setattr(logs.os, "write", write_or_fail)
+    monkeypatch.setattr(os, "write", write_or_fail)
     for number in range(5):
         logger.info("lost {}", number)
     full[0] = False
     logger.info("after")
     os.close(holder)
-    lines = [line.rpartition("t0 ")[2] for line in written(settings).splitlines() if line]
-    assert lines == ["before", "(5 lines lost: the file could not be written)", "after"]
+    lines = [line.rpartition("t0 ")[2] for line in written(settings).splitlines()]
+    assert lines == ["before", "(5 lines lost: No space left on device)", "after"]
     captured = capfd.readouterr()
     assert captured.err == f"zraft: {path}: cannot write the log: No space left on device; the node goes on\n"
     assert captured.out.count("lost") == 5
-
-
-class TestOutput:
-    """Standard output without a reader does not block the node."""
-
-    @pytest.fixture
-    def pipe(self):
-        read_end, write_end = os.pipe()
-        yield read_end, write_end
-        os.close(read_end)
-        os.close(write_end)
-
-    def test_unread_lines_are_dropped_and_counted(self, pipe):
-        read_end, write_end = pipe
-        output = logs._Output(write_end)
-        line = b"x" * 999 + b"\n"
-        for _ in range(1_000):
-            output.write(line)
-        waiting = os.read(read_end, 1 << 20)
-        assert set(waiting.splitlines()) == {b"x" * 999}
-        output.write(b"again\n")
-        notice, again = os.read(read_end, 1 << 20).splitlines()
-        dropped = 1_000 - waiting.count(b"\n")
-        assert dropped > 900
-        assert (notice, again) == (b"(%d lines dropped: output was not read)" % dropped, b"again")
-
-    def test_long_line_reaches_reader_whole(self, pipe):
-        read_end, write_end = pipe
-        got = bytearray()
-
-        def read() -> None:
-            while not got.endswith(b"\n"):
-                got.extend(os.read(read_end, 65_536))
-
-        reader = threading.Thread(target=read)
-        reader.start()
-        logs._Output(write_end).write(b"y" * 500_000 + b"\n")
-        reader.join(10)
-        assert len(got) == 500_001
-
-    def test_closed_reader_is_not_an_error(self):
-        read_end, write_end = os.pipe()
-        os.close(read_end)
-        output = logs._Output(write_end)
-        for _ in range(3):
-            output.write(b"x\n")
-        assert output._dropped == 3
-        os.close(write_end)
-
-
-def test_terminal_that_stands_still_delays_nothing(monkeypatch):
-    monkeypatch.setattr(logs, "_LINES_MAX", 100)
-    screen, terminal = os.openpty()
-    writer = logs._Background(lambda line: logs._write_all(terminal, line))
-    line = b"x" * 999 + b"\n"
-    while writer._dropped < 10:  # Nobody reads, so the terminal soon takes nothing more.
-        writer.write(line)
-    seen = b""
-    while b"again" not in seen:
-        seen += os.read(screen, 1 << 16)
-        if writer._dropped and not writer._lines.full():
-            writer.write(b"again\n")
-    assert b"lines dropped: output was not read)" in seen
-    writer.flush(20)
-    os.close(screen)
-    os.close(terminal)
 
 
 def test_pipe_without_a_reader_is_no_obstacle(settings, tmp_path, capfd):

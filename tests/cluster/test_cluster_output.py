@@ -1,12 +1,9 @@
 """Output of nodes: split into lines, prefixed, coloured, and printed without blocking."""
 
 import os
-import threading
-from pathlib import Path
 
 import pytest
 
-from zraft.cluster import output
 from zraft.cluster.launch import next_steps
 from zraft.cluster.output import OWN_NAME, BriefPrinter, Prefixer, Printer
 from zraft.cluster.process import LineSplitter
@@ -31,7 +28,7 @@ def test_names_have_different_colours():
 
 
 def test_escape_sequences_are_made_visible():
-    assert prefixer().line("n1", "a\x1b[2Jb\x07\tc").endswith(r"| a\x1b[2Jb\x07" + "\tc\n")
+    assert prefixer().line("n1", "a\x1b[2Jb\x07\x9b\tc").endswith(r"| a\x1b[2Jb\x07\x9b c" + "\n")
 
 
 @pytest.mark.parametrize(
@@ -109,59 +106,3 @@ def test_brief_printer_leaves_out_the_nodes():
             "  zraft kv put greeting hello --dir 'my shop'",
             "  zraft monitor --dir 'my shop'",
         ]
-
-
-def test_printer_drops_lines_if_reader_is_slow(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(output, "WAITING_BYTES_MAX", 1 << 16)
-    reading, writing = os.pipe()
-    printer = Printer(writing, prefixer())
-    for number in range(20_000):  # Far more than pipe and queue hold; a call that blocked would hang the test.
-        printer.line("n1", f"{number:050}")
-    chunks: list[bytes] = []
-
-    def read() -> None:
-        while chunk := os.read(reading, 1 << 16):
-            chunks.append(chunk)
-
-    reader = threading.Thread(target=read)
-    reader.start()
-    while printer._waiting:
-        os.sched_yield()
-    printer.line("n1", "afterwards")
-    printer.close(5)
-    os.close(writing)
-    reader.join(5)
-    os.close(reading)
-    lines = b"".join(chunks).decode().splitlines()
-    assert lines[-1].endswith("| afterwards")
-    notices = [line for line in lines if "lines: they arrived faster" in line]
-    left_out = sum(int(line.split("| dropped ")[1].split()[0]) for line in notices)
-    assert left_out > 10_000
-    assert len(lines) - 1 - len(notices) + left_out == 20_000
-
-
-def test_closed_reader_stops_only_the_printer():
-    reading, writing = os.pipe()
-    os.close(reading)
-    printer = Printer(writing, prefixer())
-    printer.line("n1", "to no reader")
-    printer._thread.join(5)
-    printer.line("n1", "also to no reader")
-    assert not printer._waiting
-    printer.close(5)
-    os.close(writing)
-
-
-def test_large_log_file_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(output, "LOG_BYTES_MAX", 1_000)
-    log = tmp_path / "supervisor.log"
-    fd = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-    printer = Printer(fd, prefixer(), log)
-    printer.line("n1", "x" * 2_000)
-    while printer._waiting or not log.with_name("supervisor.log.1").exists():
-        os.sched_yield()
-    printer.line("n1", "new")
-    printer.close(5)
-    os.close(fd)
-    assert log.read_text() == "12:07:05 n1    | new\n"
-    assert log.with_name("supervisor.log.1").stat().st_size > 2_000

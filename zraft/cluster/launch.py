@@ -20,7 +20,7 @@ from zraft.client.status import Elected
 from zraft.cluster.control import ControlClient, Reply, error_of, listens
 from zraft.cluster.gateways import addresses, check_gateways, supervised, wait_until_open
 from zraft.cluster.nodestate import NOT_RESTARTED
-from zraft.cluster.output import OWN_NAME, BriefPrinter, Prefixer, Printer
+from zraft.cluster.output import LOG_BYTES_MAX, OWN_NAME, BriefPrinter, Prefixer, Printer
 from zraft.cluster.process import with_own_code
 from zraft.cluster.processlog import ProcessLog
 from zraft.cluster.rundirectory import (
@@ -42,6 +42,7 @@ from zraft.config.nodelist import set_gateways
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
 from zraft.hooks.programs import check_hooks, with_bundled
+from zraft.logwriter import RotatingFile
 from zraft.system.clock import boot_ms
 from zraft.system.descriptors import is_readable
 from zraft.system.exits import ExitWatch
@@ -50,7 +51,6 @@ from zraft.text import wants_colour
 LOG = "supervisor.log"
 """Name of the log file of a detached supervisor."""
 _FLUSH_S = 2.0
-_STDERR = (2,)
 _EXIT_MARGIN_S = 15.0
 _ANSWER_S = 5.0
 _SILENT_S = 5.0
@@ -179,7 +179,8 @@ def supervise(
     fd = sys.stdout.fileno()
     names = [node.id for node in launch.settings.nodes]
     prefixer = Prefixer(names, colour=wants_colour(fd, launch.environment))
-    printer = (BriefPrinter if steps else Printer)(fd, prefixer, log, _STDERR if log else ())
+    output = RotatingFile(log, LOG_BYTES_MAX, (fd, 2)) if log else fd
+    printer = (BriefPrinter if steps else Printer)(output, prefixer)
     for note in launch.notes:
         printer.plain(note)
     if isinstance(printer, BriefPrinter):

@@ -1,32 +1,27 @@
 """The lines of several nodes as one text: printed as they arrive, or read from log files.
 
-`Printer` writes lines such as ``14:03:27 n3 | elected in term 4`` from its own thread. So a terminal that is slow, or
-held with Ctrl-S, blocks neither the nodes nor the supervisor. When too many lines wait, it drops new ones and prints
-how many.
+`Printer` writes lines such as ``14:03:27 n3 | elected in term 4``. A terminal that is slow, or held with Ctrl-S, blocks
+neither the nodes nor the supervisor: see `zraft.logwriter`.
 
 `recorded` and `followed` merge the log files of nodes by time, for ``zraft cluster logs``. They need no supervisor.
 """
 
 import os
 import re
-import threading
 import time
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from zraft.logwriter import LogWriter, RotatingFile
 from zraft.raft.types import NodeId
+from zraft.text import one_line
 
 OWN_NAME = "zraft"
 """The name before the supervisor's own lines."""
-WAITING_BYTES_MAX = 8 << 20
-"""How much may wait for the terminal."""
 LOG_BYTES_MAX = 16 << 20
 """Size at which a log file is renamed to ``NAME.1`` and a new one is created."""
 _COLOURS = (36, 33, 32, 35, 34, 96, 93, 92, 95)
-_CONTROL = {code: f"\\x{code:02x}" for code in (*range(9), *range(10, 32), 127)}
-"""Makes control characters visible, so that the output of a script cannot control the terminal; tabs are allowed."""
 
 
 class Prefixer:
@@ -61,48 +56,23 @@ class Prefixer:
     def line(self, name: str, text: str) -> str:
         """Return the whole line; its time is UTC, as in log files."""
         clock = time.strftime("%H:%M:%S", time.gmtime(self._clock()))
-        return f"{clock} {self._head(name)} {text.translate(_CONTROL)}\n"
+        return f"{clock} {self._head(name)} {one_line(text)}\n"
 
 
 class Printer:
-    """Writes lines to a descriptor from its own thread.
+    """Writes the lines of `prefixer` to a descriptor or a file."""
 
-    Parameters
-    ----------
-    fd
-        Where to write; may block.
-    prefixer
-        Formats the lines.
-    log
-        The log file behind `fd`, if there is one; it is replaced when it grows too large.
-    others
-        More descriptors of that file, which then refer to the new file too.
-    """
-
-    def __init__(self, fd: int, prefixer: Prefixer, log: Path | None = None, others: tuple[int, ...] = ()) -> None:
-        self._fd = fd
-        self._others = others
+    def __init__(self, output: int | RotatingFile, prefixer: Prefixer) -> None:
         self._prefixer = prefixer
-        self._log = log
-        self._waiting: deque[bytes] = deque()
-        self._waiting_bytes = 0
-        """Size of `_waiting`; `_changed` protects both."""
-        self._dropped = 0
-        """Lines dropped since the last one that was accepted."""
-        self._changed = threading.Condition()
-        self._closing = False
-        self._failed = False
-        """Set once the reader is gone; later lines are discarded."""
-        self._thread = threading.Thread(target=self._run, name="printer", daemon=True)
-        self._thread.start()
+        self._writer = LogWriter(output)
 
     def line(self, name: str, text: str) -> None:
         """Print a line of `name`."""
-        self._put(self._prefixer.line(name, text).encode("utf-8", "replace"))
+        self._writer.write(self._prefixer.line(name, text).encode("utf-8", "replace"))
 
     def plain(self, text: str) -> None:
         """Print a line without a prefix."""
-        self._put(f"{text}\n".encode())
+        self._writer.write(f"{text}\n".encode())
 
     def ready(self, text: str) -> None:
         """Print the line that says that the cluster is ready."""
@@ -110,67 +80,7 @@ class Printer:
 
     def close(self, timeout_s: float) -> None:
         """Write the waiting lines, for at most `timeout_s`."""
-        with self._changed:
-            self._closing = True
-            self._changed.notify()
-        self._thread.join(timeout_s)
-
-    def _put(self, line: bytes) -> None:
-        with self._changed:
-            if self._failed:
-                return
-            if self._waiting_bytes + len(line) > WAITING_BYTES_MAX:
-                self._dropped += 1
-                return
-            if self._dropped:
-                text = f"dropped {self._dropped} lines: they arrived faster than they could be written"
-                line = self._prefixer.line(OWN_NAME, text).encode() + line
-                self._dropped = 0
-            self._waiting.append(line)
-            self._waiting_bytes += len(line)
-            self._changed.notify()
-
-    def _run(self) -> None:
-        while True:
-            with self._changed:
-                while not self._waiting and not self._closing:
-                    self._changed.wait()
-                if not self._waiting:
-                    return
-                data = b"".join(self._waiting)
-                self._waiting.clear()
-                self._waiting_bytes = 0
-            if not self._write(data):
-                return
-
-    def _write(self, data: bytes) -> bool:
-        """Write `data`; return False when the thread is to end."""
-        try:
-            rest = memoryview(data)
-            while rest:
-                rest = rest[os.write(self._fd, rest) :]
-            if self._log is not None and os.fstat(self._fd).st_size > LOG_BYTES_MAX:
-                self._replace(self._log)
-        except OSError:
-            return self._handle_error(data)
-        return True
-
-    def _handle_error(self, data: bytes) -> bool:
-        """Stop writing to a closed terminal or pipe; go on with a log file, since a full disk may get space again."""
-        with self._changed:
-            if self._log is not None:
-                self._dropped += data.count(b"\n")
-                return True
-            self._failed = True
-            self._waiting.clear()
-            return False
-
-    def _replace(self, log: Path) -> None:
-        os.replace(log, log.with_name(log.name + ".1"))
-        new = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
-        for fd in (self._fd, *self._others):
-            os.dup2(new, fd)
-        os.close(new)
+        self._writer.close(timeout_s)
 
 
 class BriefPrinter(Printer):
@@ -185,7 +95,7 @@ class BriefPrinter(Printer):
     def line(self, name: str, text: str) -> None:
         """Print a line of the supervisor; leave out those of the nodes."""
         if name == OWN_NAME:
-            self.plain(text.translate(_CONTROL))
+            self.plain(one_line(text))
 
     def ready(self, text: str) -> None:
         """Print that the cluster is ready, and what one can do now."""

@@ -14,9 +14,10 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.cluster.output import LogFile, Prefixer, Printer
+from zraft.cluster.output import LOG_BYTES_MAX, LogFile
 from zraft.config import Config
 from zraft.errors import ProtocolError
+from zraft.logwriter import LogWriter, RotatingFile
 from zraft.raft.types import NodeId
 from zraft.wire import events
 from zraft.wire.codec import new_boot_id
@@ -47,13 +48,13 @@ class ProcessLog:
 
     def __init__(self, config: Config, warn: Callable[[str], None]) -> None:
         path = path_of(config)
+        file = RotatingFile(path, LOG_BYTES_MAX)
         try:
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+            file.open()
         except OSError as error:
             warn(f"{path}: cannot be written: {error.strerror}; the history will not say why processes ended")
-            self._fd = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
-        self._printer = Printer(self._fd, Prefixer([], colour=False), path)
+        self._writer = LogWriter(file)
         self._cluster = config.cluster.name
         self._boot_id = f"{new_boot_id():016x}"
         self._count = 0
@@ -75,13 +76,12 @@ class ProcessLog:
         data = {"what": what, **({"reason": reason} if reason else {})}
         wall_ms = time.time_ns() // 1_000_000 if at_ms is None else at_ms
         event = Event(1, self._cluster, node, self._boot_id, self._count, wall_ms, 0, None, "process", data)
-        self._printer.plain(events.as_json(event).decode())
+        self._writer.write(events.as_json(event) + b"\n")
 
     def close(self) -> None:
         """Write what waits, and close the file."""
         self._closed.set()
-        self._printer.close(_CLOSE_S)
-        os.close(self._fd)
+        self._writer.close(_CLOSE_S)
 
 
 class ProcessLogReader:

@@ -1,23 +1,19 @@
 """The text log of a node, through loguru: to standard output, to a file, and to the event stream.
 
-Every line has UTC time, level, node, role and term. No sink may stop or delay the node: with a full or hung disk, a closed pipe
-or a stopped reader, lines are lost and counted, and nothing else happens.
+Every line has UTC time, level, node, role and term. No sink may stop or delay the node: see `zraft.logwriter`.
 """
 
 import atexit
 import errno
 import os
-import select
-import stat
 import sys
 import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
-from queue import Full, Queue
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -25,6 +21,7 @@ from loguru import logger
 
 from zraft.config import Config
 from zraft.errors import ConfigError
+from zraft.logwriter import LogWriter, RotatingFile
 from zraft.text import one_line, several_lines
 
 if TYPE_CHECKING:
@@ -32,15 +29,9 @@ if TYPE_CHECKING:
 
 FILE_BYTES_MAX = 10 << 20
 """At this size, the log file is renamed to ``NODE.log.1``, which replaces the previous one."""
-_PIPE_BYTES = select.PIPE_BUF
-"""What a pipe that is ready for writing accepts without blocking."""
-_STALL_MS = 20
-"""How long a line waits for a reader that does not read. The lines after it do not wait at all."""
 _PENDING_MAX = 1_000
-_LINES_MAX = 10_000
-"""How many lines may wait for a terminal or a file."""
 _CLOSE_S = 0.5
-"""How long the end of the process waits for each of them."""
+"""How long the end of the process waits for each terminal, pipe or file."""
 
 Context = Callable[[], tuple[str | None, int]]
 """Returns the node's current role and term."""
@@ -84,11 +75,10 @@ def configure(
     path = file or Path(config.log.directory) / f"{node_id}.log"
     _live = _Live(node_id, level)
     render = _json_line if (config.log.json if json is None else json) else _text_line
-    writers = [_live.in_background(_File(path, make_directory=file is None).write)]
+    writers = [LogWriter(_opened(path, make_directory=file is None), partial(_live.say_failure, path))]
     if sys.stdout is not None and not quiet:
-        fd = sys.stdout.fileno()
-        may_block = os.isatty(fd) or stat.S_ISREG(os.fstat(fd).st_mode)
-        writers.insert(0, _live.in_background(partial(_write_all, fd)) if may_block else _Output(fd).write)
+        writers.insert(0, LogWriter(sys.stdout.fileno()))
+    _live.writers += writers
     logger.remove()
     logger.configure(patcher=_live.patch)
     # One sink for both writers: loguru takes a while to add one, and a node should start fast. Publishing has its own
@@ -102,7 +92,7 @@ def configure(
 @atexit.register
 def flush(within_s: float = _CLOSE_S) -> None:
     """Wait until the lines so far are written, unless a terminal or a disk stands still."""
-    for writer in _live.backgrounds if _live is not None else ():
+    for writer in _live.writers if _live is not None else ():
         writer.flush(within_s)
 
 
@@ -162,11 +152,17 @@ class _Live:
         """Set while `publisher` runs. What it logs itself is not published, which would never end."""
         self._pending: deque[tuple[str, str]] = deque(maxlen=_PENDING_MAX)
         """Level and message of records that are not published yet."""
-        self.backgrounds: list[_Background] = []
+        self.writers: list[LogWriter] = []
 
-    def in_background(self, write: Callable[[bytes], None]) -> Callable[[bytes], None]:
-        self.backgrounds.append(_Background(write))
-        return self.backgrounds[-1].write
+    @cached_property
+    def _standard_error(self) -> LogWriter:
+        self.writers.append(LogWriter(sys.stderr.fileno()))
+        return self.writers[-1]
+
+    def say_failure(self, path: Path, error: OSError) -> None:
+        if sys.stderr is not None:
+            why = "no process reads this pipe" if error.errno == errno.ENXIO else error.strerror
+            self._standard_error.write(os.fsencode(f"zraft: {path}: cannot write the log: {why}; the node goes on\n"))
 
     def patch(self, record: "Record") -> None:
         role, term = self.context()
@@ -194,13 +190,31 @@ class _Live:
 _live: _Live | None = None
 
 
-def _sink(render: Callable[["Record"], str], writers: list[Callable[[bytes], None]]) -> Callable[["Message"], None]:
+def _opened(path: Path, *, make_directory: bool) -> RotatingFile:
+    file = RotatingFile(path, FILE_BYTES_MAX)
+    with suppress(OSError):  # Such as a full disk. The first line tries again, and reports it.
+        try:
+            if make_directory:
+                path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            file.open()
+        except FileNotFoundError as error:
+            raise ConfigError(
+                f"{path}: there is no such directory; make it, or name another file with --log-file"
+            ) from error
+        except (PermissionError, NotADirectoryError, IsADirectoryError, FileExistsError) as error:
+            raise ConfigError(
+                f"{path}: cannot write the log there: {error.strerror}; correct log.directory or --log-file"
+            ) from error
+    return file
+
+
+def _sink(render: Callable[["Record"], str], writers: list[LogWriter]) -> Callable[["Message"], None]:
     """Return a sink for several writers, of which the last one writes the log file."""
 
     def take(message: "Message") -> None:
         line = render(message.record).encode("utf-8", "backslashreplace")
-        for write in writers[-1:] if "only_file" in message.record["extra"] else writers:
-            write(line)
+        for writer in writers[-1:] if "only_file" in message.record["extra"] else writers:
+            writer.write(line)
 
     return take
 
@@ -238,150 +252,3 @@ def _json_line(record: "Record") -> str:
     if trace := _trace(record):
         line["exception"] = trace
     return msgspec.json.encode(line).decode() + "\n"
-
-
-class _Output:
-    """Writes to a descriptor that another process reads; drops lines instead of waiting for the reader."""
-
-    def __init__(self, fd: int) -> None:
-        self._fd = fd
-        self._poll = select.poll()
-        self._poll.register(fd, select.POLLOUT)
-        self._dropped = 0
-        """Lines lost since the last line written."""
-        self._is_partial = False
-        """Whether the last line was written only in part."""
-
-    def write(self, line: bytes) -> None:
-        if self._dropped:
-            notice = b"\n" if self._is_partial else b""
-            if not self._put(notice + b"(%d lines dropped: output was not read)\n" % self._dropped, 0):
-                self._dropped += 1
-                return
-            self._dropped, self._is_partial = 0, False
-        for start in range(0, len(line), _PIPE_BYTES):
-            if not self._put(line[start : start + _PIPE_BYTES], _STALL_MS):
-                self._dropped, self._is_partial = 1, start > 0
-                return
-
-    def _put(self, data: bytes, wait_ms: int) -> bool:
-        if not self._poll.poll(wait_ms):
-            return False
-        try:
-            while data:
-                data = data[os.write(self._fd, data) :]
-        except OSError:
-            return False  # The reader is gone, or the disk behind a redirection is full.
-        return True
-
-
-class _Background:
-    """Writes lines from a thread of its own. A terminal or a disk that stands still blocks a write, although `poll` calls it ready."""
-
-    def __init__(self, write: Callable[[bytes], None]) -> None:
-        self._write = write
-        self._lines: Queue[bytes | threading.Event] = Queue(_LINES_MAX)
-        self._dropped = 0
-        """Lines lost since the last line accepted."""
-        threading.Thread(target=self._run, name="log", daemon=True).start()
-
-    def write(self, line: bytes) -> None:
-        notice = b"(%d lines dropped: output was not read)\n" % self._dropped if self._dropped else b""
-        try:
-            self._lines.put_nowait(notice + line)
-        except Full:
-            self._dropped += 1
-        else:
-            self._dropped = 0
-
-    def flush(self, within_s: float) -> None:
-        written = threading.Event()
-        with suppress(Full):
-            self._lines.put(written, timeout=within_s)
-            written.wait(within_s)
-
-    def _run(self) -> None:
-        while True:
-            line = self._lines.get()
-            if isinstance(line, bytes):
-                self._write(line)
-            else:
-                line.set()
-
-
-def _write_all(fd: int, line: bytes) -> None:
-    with suppress(OSError):  # The terminal is gone, or the disk is full. The log file has its own count of lost lines.
-        while line:
-            line = line[os.write(fd, line) :]
-
-
-class _File:
-    """A log file of limited size that one process writes."""
-
-    def __init__(self, path: Path, *, make_directory: bool) -> None:
-        self._path = path
-        self._fd: int | None = None
-        """None after a failure; the next line opens the file again."""
-        self._size = 0
-        """Size of a regular file; 0 for other files, which are never renamed."""
-        self._regular = True
-        self._lost = 0
-        """Lines lost since the last line written."""
-        try:
-            if make_directory:
-                path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._open()
-        except FileNotFoundError as error:
-            raise ConfigError(
-                f"{path}: there is no such directory; make it, or name another file with --log-file"
-            ) from error
-        except (PermissionError, NotADirectoryError, IsADirectoryError, FileExistsError) as error:
-            raise ConfigError(
-                f"{path}: cannot write the log there: {error.strerror}; correct log.directory or --log-file"
-            ) from error
-        except OSError as error:
-            self._failed(error)
-
-    def write(self, line: bytes) -> None:
-        try:
-            fd = self._open() if self._fd is None else self._fd
-            if self._regular and self._size and self._size + len(line) > FILE_BYTES_MAX:
-                fd = self._rotate()
-            if self._lost:
-                self._append(fd, b"\n(%d lines lost: the file could not be written)\n" % self._lost)
-                self._lost = 0
-            self._append(fd, line)
-        except OSError as error:
-            self._failed(error)
-
-    def _append(self, fd: int, line: bytes) -> None:
-        while line:
-            written = os.write(fd, line)
-            self._size += written
-            line = line[written:]
-
-    def _open(self) -> int:
-        self._fd = os.open(
-            self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | os.O_NOCTTY | os.O_NONBLOCK, 0o600
-        )
-        info = os.fstat(self._fd)
-        self._size, self._regular = info.st_size, stat.S_ISREG(info.st_mode)
-        return self._fd
-
-    def _rotate(self) -> int:
-        self._close()
-        self._path.replace(self._path.with_name(self._path.name + ".1"))
-        return self._open()
-
-    def _close(self) -> None:
-        if self._fd is not None:
-            os.close(self._fd)
-            self._fd = None
-
-    def _failed(self, error: OSError) -> None:
-        if self._lost == 0 and sys.stderr is not None:
-            why = "no process reads this pipe" if error.errno in (errno.ENXIO, errno.EAGAIN) else error.strerror
-            notice = f"zraft: {self._path}: cannot write the log: {why}; the node goes on\n"
-            _Output(sys.stderr.fileno()).write(notice.encode())
-        self._lost += 1
-        self._close()

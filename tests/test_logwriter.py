@@ -1,0 +1,141 @@
+"""The one writer of logs: it never blocks, and each line is either written or counted."""
+
+import errno
+import os
+import re
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.awaiting import PATIENCE_S, eventually
+from zraft import logwriter
+from zraft.logwriter import LogWriter, RotatingFile
+
+
+def read_until(fd, end):
+    seen = b""
+    while not seen.replace(b"\r", b"").endswith(end):
+        seen += os.read(fd, 1 << 16)
+    return seen.replace(b"\r", b"")
+
+
+def pipe_that_does_not_block():
+    reading, writing = os.pipe()
+    os.set_blocking(writing, False)
+    return reading, writing
+
+
+@pytest.fixture(params=[os.pipe, pipe_that_does_not_block, os.openpty])
+def ends(request):
+    reading, writing = request.param()
+    yield reading, writing
+    os.close(writing)
+    os.close(reading)
+
+
+def test_stopped_reader_learns_where_and_how_many_lines_are_lost(ends, monkeypatch):
+    monkeypatch.setattr(logwriter, "WAITING_BYTES_MAX", 1 << 16)
+    writer = LogWriter(ends[1])
+    for number in range(20_000):  # Far more than pipe and queue hold; a call that blocked would hang the test.
+        writer.write(b"%050d\n" % number)
+    writer.flush(0.01)
+    with ThreadPoolExecutor(1) as reader:
+        seen = reader.submit(read_until, ends[0], b"the end\n")
+        writer.flush(PATIENCE_S)
+        writer.write(b"the end\n")
+    writer.close(PATIENCE_S)
+    expected = lost = 0
+    for line in seen.result().splitlines()[:-1]:
+        if notice := re.fullmatch(rb"\((\d+) lines lost: output was not read\)", line):
+            expected, lost = expected + int(notice[1]), lost + int(notice[1])
+        else:
+            assert int(line) == expected
+            expected += 1
+    assert expected == 20_000 and lost > 10_000
+
+
+def test_line_longer_than_pipe_and_queue_arrives_whole(ends, monkeypatch):
+    monkeypatch.setattr(logwriter, "WAITING_BYTES_MAX", 1 << 16)
+    writer = LogWriter(ends[1])
+    writer.write(b"y" * 200_000 + b"\n")
+    assert len(read_until(ends[0], b"\n")) == 200_001
+    writer.close(PATIENCE_S)
+
+
+def test_writers_that_share_a_pipe_do_not_mix_their_lines():
+    reading, writing = os.pipe()
+    writers = {letter: LogWriter(writing) for letter in (b"a", b"b")}
+    for _ in range(2_000):
+        for letter, writer in writers.items():
+            writer.write(letter * 999 + b"\n")
+    with open(reading, "rb", buffering=1_024) as file:
+        assert {file.readline() for _ in range(4_000)} == {b"a" * 999 + b"\n", b"b" * 999 + b"\n"}
+    for writer in writers.values():
+        writer.close(PATIENCE_S)
+    os.close(writing)
+
+
+def test_closed_reader_is_reported_once_and_close_ends_the_thread():
+    reading, writing = os.pipe()
+    os.close(reading)
+    errors, before = [], set(threading.enumerate())
+    writer = LogWriter(writing, errors.append)
+    [thread] = set(threading.enumerate()) - before
+    for _ in range(3):
+        writer.write(b"x\n")
+        writer.flush(PATIENCE_S)
+    writer.close(PATIENCE_S)
+    eventually("the thread has ended", lambda: not thread.is_alive())
+    os.close(writing)
+    assert [error.errno for error in errors] == [errno.EPIPE]
+
+
+def test_disk_that_fills_within_a_line(tmp_path, monkeypatch):
+    path, write, room, errors = tmp_path / "log", os.write, [6], []
+
+    def write_what_fits(fd, data):
+        if not os.path.samestat(os.fstat(fd), path.stat()):
+            return write(fd, data)
+        if not room[0]:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        written = write(fd, data[: room[0]])
+        room[0] -= written
+        return written
+
+    writer = LogWriter(RotatingFile(path, 1_000), errors.append)
+    monkeypatch.setattr(os, "write", write_what_fits)
+    for line in (b"one\ntwo\nthree\n", b"four\n"):
+        writer.write(line)
+        writer.flush(PATIENCE_S)
+    room[0] = 100
+    writer.write(b"five\n")
+    writer.close(PATIENCE_S)
+    assert path.read_text() == "one\ntw\n(3 lines lost: No space left on device)\nfive\n"
+    assert len(errors) == 1
+
+
+def test_redirected_descriptors_follow_the_new_file(tmp_path):
+    path = tmp_path / "log"
+    other = os.open(os.devnull, os.O_WRONLY)
+    writer = LogWriter(RotatingFile(path, 10, (other,)))
+    for line in (b"1234\n", b"5678\n", b"new\n"):
+        writer.write(line)
+        writer.flush(PATIENCE_S)
+    os.write(other, b"trace\n")
+    writer.close(PATIENCE_S)
+    os.close(other)
+    assert ((tmp_path / "log.1").read_text(), path.read_text()) == ("1234\n5678\n", "new\ntrace\n")
+
+
+def test_removed_file_is_made_again_when_it_is_full(tmp_path):
+    path = tmp_path / "log"
+    writer = LogWriter(RotatingFile(path, 100))
+    writer.write(b"x" * 99 + b"\n")
+    writer.flush(PATIENCE_S)
+    path.unlink()
+    for line in (b"lost\n", b"kept\n"):
+        writer.write(line)
+        writer.flush(PATIENCE_S)
+    writer.close(PATIENCE_S)
+    assert path.read_text() == "(1 lines lost: No such file or directory)\nkept\n"

@@ -1,0 +1,145 @@
+"""Writes the log lines of nodes and of the supervisor, and never makes the caller wait.
+
+A thread does the writing, because a terminal or a disk that stands still blocks a write although `poll` calls it ready.
+With a full or hung disk, a closed pipe or a stopped reader, lines are lost; a line in their place says how many.
+"""
+
+import os
+import select
+import threading
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+
+WAITING_BYTES_MAX = 8 << 20
+"""How much may wait for the thread."""
+
+
+class RotatingFile:
+    """A log file that is renamed to ``NAME.1`` before it grows beyond `bytes_max`, which replaces the previous one.
+
+    `redirected` are descriptors of this process that shall always refer to the current file.
+    """
+
+    def __init__(self, path: Path, bytes_max: int, redirected: tuple[int, ...] = ()) -> None:
+        self._path = path
+        self._bytes_max = bytes_max
+        self._redirected = redirected
+        self._fd: int | None = None
+
+    def open(self, room: int = 0) -> int:
+        """Return the descriptor of a file that has room for so many bytes, or is empty."""
+        if self._fd is None:
+            flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOCTTY | os.O_NONBLOCK  # It may be a named pipe.
+            self._fd = os.open(self._path, flags, 0o600)
+            for fd in self._redirected:
+                os.dup2(self._fd, fd)
+        size = os.fstat(self._fd).st_size  # 0 for pipes and devices, which are thus never renamed.
+        if room and size and size + room > self._bytes_max:
+            self.close()
+            self._path.replace(f"{self._path}.1")
+            return self.open()
+        return self._fd
+
+    def close(self) -> None:
+        """Close the file; it may be opened again."""
+        fd, self._fd = self._fd, None
+        if fd is not None:
+            os.close(fd)
+
+
+class LogWriter:
+    """Writes lines to a descriptor or a file. `failed` is called in the thread with the first error of a series."""
+
+    def __init__(self, output: int | RotatingFile, failed: Callable[[OSError], None] = lambda _: None) -> None:
+        self._output = output
+        self._failed = failed
+        self._changed = threading.Condition()
+        self._waiting: deque[tuple[int, bytes]] = deque()
+        """Each line, after the number of lines that were dropped just before it."""
+        self._waiting_bytes = 0
+        """Their size, with that of the lines which are being written."""
+        self._dropped = 0
+        self._is_closed = False
+        self._lost = 0
+        """Lines lost since the last one written. This and the next two belong to the thread."""
+        self._error: OSError | None = None
+        self._is_within_line = False
+        threading.Thread(target=self._run, name="log", daemon=True).start()
+
+    def write(self, line: bytes) -> None:
+        """Queue a line, which ends with its newline; drop it if too much waits."""
+        with self._changed:
+            if self._waiting_bytes >= WAITING_BYTES_MAX:
+                self._dropped += 1
+                return
+            self._waiting.append((self._dropped, line))
+            self._waiting_bytes += len(line)
+            self._dropped = 0
+            self._changed.notify_all()
+
+    def flush(self, within_s: float) -> None:
+        """Wait until no line waits, but not longer than that."""
+        with self._changed:
+            self._changed.wait_for(lambda: not self._waiting_bytes, within_s)
+
+    def close(self, within_s: float) -> None:
+        """Flush, and let the thread end when no line waits."""
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify_all()
+        self.flush(within_s)
+
+    def _run(self) -> None:
+        while lines := self._take():
+            self._write(lines)
+            with self._changed:
+                self._waiting_bytes -= len(lines)
+                self._changed.notify_all()
+        self._close_file()
+
+    def _take(self) -> bytes:
+        """Wait for lines; return as many as a pipe takes in one piece, since other processes may share it."""
+        with self._changed:
+            self._changed.wait_for(lambda: self._waiting or self._is_closed)
+            dropped, lines = self._waiting.popleft() if self._waiting else (0, b"")
+            self._lost += dropped
+            while (
+                self._waiting and not self._waiting[0][0] and len(lines) + len(self._waiting[0][1]) <= select.PIPE_BUF
+            ):
+                lines += self._waiting.popleft()[1]
+            return lines
+
+    def _write(self, lines: bytes) -> None:
+        try:
+            if self._lost:
+                why = self._error.strerror if self._error else "output was not read"
+                notice = ("\n" if self._is_within_line else "") + f"({self._lost} lines lost: {why})\n"
+                rest = notice.encode()
+                while rest:
+                    rest = self._write_some(rest)
+                self._lost, self._error = 0, None
+            while lines:
+                lines = self._write_some(lines)
+        except OSError as error:
+            if self._error is None:
+                self._failed(error)
+            self._lost, self._error = self._lost + lines.count(b"\n"), error
+            self._close_file()  # The next line opens it again: it may have been replaced meanwhile.
+
+    def _write_some(self, data: bytes) -> bytes:
+        """Return what is left to write."""
+        fd = self._output if isinstance(self._output, int) else self._output.open(len(data))
+        try:
+            written = os.write(fd, data)
+        except BlockingIOError:
+            writable = select.poll()
+            writable.register(fd, select.POLLOUT)
+            writable.poll()
+            return data
+        self._is_within_line = not data.endswith(b"\n", 0, written)
+        return data[written:]
+
+    def _close_file(self) -> None:
+        if isinstance(self._output, RotatingFile):
+            self._output.close()
