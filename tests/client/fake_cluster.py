@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 import zmq
 
+from tests.machines.queries import query_all
 from zraft.config import Cluster, Config, Election, Node, Sessions
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.state import Machines
@@ -126,7 +127,7 @@ class FakeCluster:
             case requests.Commands():
                 return self.commit(EntryKind.COMMAND, data or b"")
             case requests.Queries():
-                result = self.machines.query_all(request.machine, request.queries)
+                result = query_all(self.machines, request.machine, request.queries)
                 return Reply(0, result.outcome, result.value, None, result.message)
         raise AssertionError(f"no fake for {request}")
 

@@ -46,7 +46,17 @@ def main() -> None:
         request = codec.decode(frames, REQUEST_KINDS).message
         role = "leader" if node_id == leader else "follower"
         status = Status(
-            *(node_id, settings.node(node_id).client, role, 1, leader, leader, 1, 1, 1, 0, 500),
+            node_id,
+            settings.node(node_id).client,
+            role,
+            1,
+            leader,
+            leader,
+            1,
+            1,
+            1,
+            0,
+            500,
             healthy=words[0] != "unhealthy",
             uptime_s=1.0,
             pid=os.getpid(),

@@ -22,8 +22,17 @@ def app() -> Iterator[Clusters]:
             'ZRAFT_LOG_JSON="true"\n'
         )
         made.run(
-            *("cluster", "up", "--nodes", "3", "--detach", "--env-file", ".env"),
-            *("--leader-script", str(script), "--follower-script", str(script)),
+            "cluster",
+            "up",
+            "--nodes",
+            "3",
+            "--detach",
+            "--env-file",
+            ".env",
+            "--leader-script",
+            str(script),
+            "--follower-script",
+            str(script),
         )
         made.remember()
         yield made

@@ -8,6 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule
 
+from tests.machines.queries import query_all
 from zraft.errors import ConfigError, InvalidRequest, StorageError
 from zraft.machines import state
 from zraft.machines.kv.store import KeyValueStore
@@ -269,9 +270,9 @@ def test_queries_are_answered_separately(monkeypatch: pytest.MonkeyPatch) -> Non
     assert node.machines.query("tally", b"a") == done(b"1")[0]
     assert node.machines.query("missing", b"a") == invalid("no machine 'missing' is mounted")
     answers = [*done(b"1"), invalid("the machine tally failed: ZeroDivisionError")]
-    assert node.machines.query_all("tally", [b"a", b"break"]).value == answers
+    assert query_all(node.machines, "tally", [b"a", b"break"]).value == answers
     monkeypatch.setattr(state, "REPLY_BYTES_MAX", 3)
-    assert node.machines.query_all("tally", [b"a"] * 3).value == [*done(b"1", b"1"), bytes([Answer.DEFERRED])]
+    assert query_all(node.machines, "tally", [b"a"] * 3).value == [*done(b"1", b"1"), bytes([Answer.DEFERRED])]
 
 
 @given(st.data())

@@ -149,7 +149,7 @@ def test_too_many_subscriptions_replace_the_socket(ends: Ends, kind: str) -> Non
         return bool(honest.poll(10))
 
     eventually("the honest one hears again", hears_again)
-    assert station.transport.has_subscribers
+    assert station.transport._topics
     if kind == "ipc":
         assert Path(station.me.events.removeprefix("ipc://")).is_socket()
 
@@ -176,7 +176,7 @@ def test_thousand_subscriptions_are_allowed(ends: Ends) -> None:
     many.close()
     subscribed(station, 0)
     assert station.transport.events is before
-    assert not station.transport.has_subscribers
+    assert not station.transport._topics
     assert station.rejected == []
 
 
@@ -235,7 +235,7 @@ def test_number_of_subscriptions_per_turn_is_limited(ends: Ends) -> None:
     flood.sendall(b"".join(frame(b"\x00never/%d" % number) for number in range(3 * SUBSCRIPTIONS_MAX)))
     flood.sendall(frame(b"\x01the last"))
     turns = 0
-    while not station.transport.has_subscribers:
+    while not station.transport._topics:
         assert station.transport.events.poll(15_000)
         station.transport.drain_subscriptions()
         turns += 1

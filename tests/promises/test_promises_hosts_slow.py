@@ -100,7 +100,7 @@ def test_leader_whose_long_packets_are_lost_is_replaced(network: Network, place:
         host.node(name)
     leader = hosts.pop(hosts["n1"].leader()["node"])
     leader.run(
-        *["tc", "qdisc", "add", "dev", "line", "root", "tbf", "rate", "100mbit", "burst", "1400", "latency", "50ms"]
+        "tc", "qdisc", "add", "dev", "line", "root", "tbf", "rate", "100mbit", "burst", "1400", "latency", "50ms"
     )
     began = time.monotonic()
     hosts.popitem()[1].zraft("kv", "put", "long", "x" * 4_000, "--timeout", "9")

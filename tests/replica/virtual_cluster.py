@@ -97,7 +97,11 @@ class VirtualNode:
                 () if self.id in cluster.spares else tuple(id for id in cluster.ids if id not in cluster.spares)
             ),
             environment=Environment(
-                *(Clock(cluster), Random(cluster.random.getrandbits(64)), Link(self), self.disk, self.guard),
+                Clock(cluster),
+                Random(cluster.random.getrandbits(64)),
+                Link(self),
+                self.disk,
+                self.guard,
                 secrets=Random(self.id),
             ),
             machines=self.machines,

@@ -7,9 +7,11 @@ from typing import Any
 
 import msgspec
 
+from tests.machines.queries import query_all
 from zraft.errors import InvalidRequest, ProtocolError
 from zraft.machines.state import Machines, Result
 from zraft.raft.types import Entry, EntryKind
+from zraft.simulation.context import Context
 from zraft.simulation.machines import LISTS_MACHINE, AppendOnlyLists, create_machines
 from zraft.simulation.plan import Plan
 from zraft.simulation.timeline import SeededRandom, Timeline, chance
@@ -84,6 +86,8 @@ class PretendedCluster:
             self.timeline.step()
 
     # -- the network ---------------------------------------------------------------------------------------------------
+
+    fault_happens = Context.fault_happens
 
     def add_client(self, name: bytes, deliver: Callable[[list[bytes]], None]) -> None:
         self._clients[name] = deliver
@@ -198,9 +202,9 @@ class PretendedCluster:
     def _queries(self, client: bytes, request: Queries) -> None:
         silent = self._strikes("stale, and silent")
         if not silent and not self._strikes("stale"):
-            self._answer(client, request.id, self.machines.query_all(request.machine, request.queries))
+            self._answer(client, request.id, query_all(self.machines, request.machine, request.queries))
             return
-        result = self._older.query_all(request.machine, request.queries)
+        result = query_all(self._older, request.machine, request.queries)
         reply = Reply(request.id, result.outcome, result.value, LEADER, result.message)
         frames = self._codecs[LEADER].encode(reply)
         stood = self.machines if silent else self._older

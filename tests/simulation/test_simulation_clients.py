@@ -133,12 +133,12 @@ def test_history_orders_all_invocations_and_returns() -> None:
     history = History()
     one = history.invoke(b"a", Kind.READ, 1.0)
     other = history.invoke(b"b", Kind.READ, 1.0)
-    history.succeed(one, 1.0, b"\x00", 1, 1)
-    history.lose(other, 1.0)
+    history.succeed(one, b"\x00", 1, 1)
+    history.lose(other)
     assert (one.invoked, other.invoked, one.returned, other.returned) == (1, 2, 3, None)
     assert not history.pending
     with pytest.raises(AssertionError, match="has already ended"):
-        history.fail(one, 2.0)
+        history.fail(one)
 
 
 # -- a user's state machine --------------------------------------------------------------------------------------------

@@ -120,7 +120,7 @@ def test_script_has_enough_crash_points() -> None:
 def test_reported_snapshot_survives_power_loss(variant: str) -> None:
     for number, run in enumerate(all_runs()):
         files = opened(run.fs.after_power_loss(variant, number))
-        there = {snapshot.last.index for snapshot in files.kept if files.is_intact(snapshot)}
+        there = {snapshot.last.index for snapshot in files.kept if not files._damage(snapshot)}
         assert {snapshot.last.index for snapshot in run.told} <= there, f"lost at crash point {number + 1}"
 
 
@@ -128,7 +128,7 @@ def test_reported_snapshot_survives_power_loss(variant: str) -> None:
 def test_named_snapshot_is_complete_after_power_loss(variant: str) -> None:
     for number, run in enumerate(all_runs()):
         files = opened(run.fs.after_power_loss(variant, number))
-        broken = [snapshot.last.index for snapshot in files.kept if not files.is_intact(snapshot)]
+        broken = [snapshot.last.index for snapshot in files.kept if files._damage(snapshot)]
         assert not broken, f"named before it was whole, at crash point {number + 1}"
         assert not files.sift()
 

@@ -6,7 +6,6 @@ from pathlib import Path
 from zraft.cluster.control import listens
 from zraft.cluster.processlog import ProcessLogReader
 from zraft.config import Config
-from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
 from zraft.wire import events
 from zraft.wire.events import Event
@@ -50,7 +49,7 @@ class LocalRecords:
             lines = [line for file in files for line in _lines(file)]
         except OSError:
             return None  # The files of another user.
-        found = (event for line in lines if (event := _event(line)) is not None)
+        found = events.read_lines(lines)
         matching = [event for event in found if event.wall_ms >= since_ms and (not kinds or event.kind in kinds)]
         return matching if files else None
 
@@ -60,11 +59,3 @@ def _lines(file: Path) -> list[bytes]:
         return file.read_bytes().splitlines()
     except FileNotFoundError:
         return []  # The node has just removed its oldest file.
-
-
-def _event(line: bytes) -> Event | None:
-    """Return the event in a line; None if a crash has cut the line."""
-    try:
-        return events.read_json(line)
-    except ProtocolError:
-        return None

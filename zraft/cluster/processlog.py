@@ -8,7 +8,7 @@ A thread writes it, so that a slow disk does not hold up the supervisor. The new
 import os
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,7 +16,6 @@ import msgspec
 
 from zraft.cluster.output import LOG_BYTES_MAX, LogFile
 from zraft.config import Config
-from zraft.errors import ProtocolError
 from zraft.logwriter import LogWriter, RotatingFile
 from zraft.raft.types import NodeId
 from zraft.wire import events
@@ -93,7 +92,7 @@ class ProcessLogReader:
 
     def past(self) -> list[Event]:
         """Return everything recorded so far; call this first, if at all."""
-        return [*_decoded(line.text for line in self._file.before()), *self.new()]
+        return [*events.read_lines(line.text.encode() for line in self._file.before()), *self.new()]
 
     def unrecorded_ends(self) -> list[Event]:
         """Return the ends of processes that a supervisor could not record, because it was killed itself. None must run now."""
@@ -109,10 +108,4 @@ class ProcessLogReader:
 
     def new(self) -> list[Event]:
         """Return what was recorded since the last call."""
-        return list(_decoded(line.text for line in self._file.read()))
-
-
-def _decoded(lines: Iterator[str]) -> Iterator[Event]:
-    for line in lines:
-        with suppress(ProtocolError):  # A full disk or a crash can cut a line.
-            yield events.read_json(line.encode())
+        return list(events.read_lines(line.text.encode() for line in self._file.read()))

@@ -28,7 +28,6 @@ Empty chunks are left out.
 import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from copy import copy
-from functools import partial
 from operator import itemgetter
 from random import Random
 from struct import Struct
@@ -419,10 +418,6 @@ class Machines:
                 raise  # A snapshot replaces the state.
             return self._report_failure(machine, error)
         return answer if len(answer) <= ANSWERS_BYTES_MAX else self._replace_long_answer(machine, len(answer))
-
-    def query_all(self, machine: str, queries: list[bytes], is_late: Callable[[], bool] = lambda: False) -> Result:
-        """Answer the queries of one request without a pause; see `answer_all`."""
-        return finish(answer_all(partial(self.answering, machine), queries, is_late))
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the whole state as of this call, in pieces of at most 256 KiB; equal on all nodes at one index."""

@@ -43,8 +43,13 @@ def log_startup(config: Config, node_id: NodeId, storage: Storage) -> None:
     last = describe.entry_id(found.entries[-1].id) if found.entries else "none"
     logger.debug(
         "data directory {}, disk_id {}: term {}, voted for {}, {} entries, last {}; {} bytes of an incomplete write trimmed",
-        *(config.data_directory(node_id), storage.disk_id, found.hard_state.term, found.hard_state.voted_for),
-        *(len(found.entries), last, found.trimmed_bytes),
+        config.data_directory(node_id),
+        storage.disk_id,
+        found.hard_state.term,
+        found.hard_state.voted_for,
+        len(found.entries),
+        last,
+        found.trimmed_bytes,
     )
 
 

@@ -15,7 +15,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.errors import ProtocolError
 from zraft.storage.filesystem import File, FileSystem
 from zraft.system.descriptors import Bell
 from zraft.wire import events
@@ -109,7 +108,7 @@ class EventFile:
                 lines += found
         except OSError as error:
             self._failed(error)
-        return [event for line in lines if (event := _event(line)) is not None]
+        return list(events.read_lines(lines))
 
     # -- called by the event loop --------------------------------------------------------------------------------------
 
@@ -257,14 +256,6 @@ def _standing(changes: list[Event]) -> list[Difference]:
         with suppress(msgspec.ValidationError):  # It is of another version.
             return msgspec.convert(event.data.get("standing"), list[Difference])
     return []
-
-
-def _event(line: bytes) -> Event | None:
-    """Return the event in a line; None if a crash has damaged the line."""
-    try:
-        return events.read_json(line)
-    except ProtocolError:
-        return None
 
 
 # -- files -------------------------------------------------------------------------------------------------------------

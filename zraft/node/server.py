@@ -175,7 +175,9 @@ class Node:
         )
         self._signals = StopSignals()
         self._clean_stop = CleanStop(
-            *(self._signals, self._guard, self._replica),
+            self._signals,
+            self._guard,
+            self._replica,
             publisher=self._publisher,
             clock=self._clock,
             patience_ms=config.election.timeout_upper_ms,
@@ -188,7 +190,11 @@ class Node:
 
     def _new_transport(self, listening: NodeConfig) -> Transport:
         return Transport(
-            *(listening, [], self._config.cluster_id, self._boot_id, self._rejected),
+            listening,
+            [],
+            self._config.cluster_id,
+            self._boot_id,
+            self._rejected,
             advertised=self._me.peer,
             counters=self._counters,
             patience_s=self._config.election.timeout_upper_ms / 1_000,
@@ -197,7 +203,9 @@ class Node:
 
     def _new_publisher(self) -> Publisher:
         return bootstrap.publisher(
-            *(self._config, self._id, self._boot_id),
+            self._config,
+            self._id,
+            self._boot_id,
             clock=self._clock,
             audience=self._transport,
             record=self._record,

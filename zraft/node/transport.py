@@ -302,11 +302,6 @@ class Transport:
         except zmq.Again:
             self.dropped["events"] += 1
 
-    @property
-    def has_subscribers(self) -> bool:
-        """Whether there is any subscription."""
-        return bool(self._topics)
-
     def has_subscribers_for(self, kind: str) -> bool:
         """Return whether there is a subscription for events of this kind. It is asked for each event, so the answers are kept."""
         known = self._wanted.get(kind)

@@ -140,7 +140,9 @@ class Replica:
         outside = (environment.disk, environment.network, environment.clock)
         self._compaction = Compaction(self.raft, machines, *outside, bytes_min=snapshot_bytes, log=log)
         self.lease_holder = LeaseHolder(
-            *(self.raft, machines, scheduler),
+            self.raft,
+            machines,
+            scheduler,
             clock=environment.clock,
             network=environment.network,
             guard=environment.guard,

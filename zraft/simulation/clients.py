@@ -20,6 +20,7 @@ from zraft.errors import ProtocolError
 from zraft.machines.kv import commands as kv
 from zraft.machines.registry import create_machine
 from zraft.raft.types import NodeId
+from zraft.simulation.clientprocess import ClientProcess
 from zraft.simulation.context import Context
 from zraft.simulation.history import History, Kind, Operation
 from zraft.simulation.lockclient import LockClient
@@ -161,7 +162,8 @@ class Client:
         self._writing: Request | None = None
         """The request in progress that uses, opens or closes the session."""
         self._is_thinking = False
-        self.context.add_client(self.name, self._receiver(self._incarnation))
+        self._process = ClientProcess(self.context)
+        self._process.attach(self.name, self._receive)
 
     @property
     def now(self) -> float:
@@ -175,18 +177,18 @@ class Client:
         if self._is_thinking or self._workload.finished:
             return
         self._is_thinking = True
-        plan, incarnation = self.context.plan, self._incarnation
+        plan = self.context.plan
         delay = self.random.expovariate(1 / plan.client_think_ms)
-        if self._fault_happens("client_idle"):
+        if self.context.fault_happens("client_idle", self.random):
             delay += plan.session_ttl_ms * self.random.uniform(0.9, 2)
 
         def make_request() -> Any:
-            if incarnation != self._incarnation or self._workload.finished:
+            if self._workload.finished:
                 return STALE
             self._is_thinking = False
             return self._make_request()
 
-        self.context.timeline.after(delay, make_request)
+        self._process.after(delay, make_request)
 
     def _make_request(self) -> None:
         kind, (machine, requests) = self._workload.generator.next()
@@ -226,14 +228,14 @@ class Client:
 
     def _send(self, message: msgspec.Struct, operations: list[Operation], batch: bytes | None = None) -> "Request":
         patience = float("inf")
-        if self._fault_happens("client_gives_up"):
+        if self.context.fault_happens("client_gives_up", self.random):
             # In half of the cases 0: the client gives up at the first refusal, which must then be final.
             patience = max(0.0, self.random.uniform(-5, 5)) * self.context.plan.client_timeout_ms
         request = Request(self, message, operations, batch=batch, patience_ms=patience)
         to_leader = self.leader is not None and request.is_for_leader and not chance(self.random, RANDOM_NODE_SHARE)
         request.send(self.leader if to_leader and self.leader is not None else self.random.choice(self.context.ids))
-        if self._fault_happens("client_crash"):
-            self._crash_after(self.random.expovariate(1 / self.context.plan.client_timeout_ms))
+        if self.context.fault_happens("client_crash", self.random):
+            self._process.after(self.random.expovariate(1 / self.context.plan.client_timeout_ms), self._crash)
         return request
 
     def new_id(self, request: "Request") -> int:
@@ -242,21 +244,7 @@ class Client:
         self._requests[self._last_id] = request
         return self._last_id
 
-    def _fault_happens(self, kind: str) -> bool:
-        """Draw whether a fault of clients happens now, and count it."""
-        if self.context.healed or not chance(self.random, self._faults.get(kind, 0.0)):
-            return False
-        self.context.hits[kind] += 1
-        return True
-
     # -- answers -------------------------------------------------------------------------------------------------------
-
-    def _receiver(self, incarnation: int) -> Any:
-        def deliver(frames: list[bytes]) -> None:
-            if incarnation == self._incarnation:
-                self._receive(frames)
-
-        return deliver
 
     def _receive(self, frames: list[bytes]) -> None:
         try:
@@ -284,9 +272,9 @@ class Client:
         history = self._workload.history
         for operation, answer in zip(request.operations, answers, strict=True):
             if operation.machine and answer[0] == Answer.DEFERRED:
-                history.lose(operation, self.now)
+                history.lose(operation)
                 continue
-            history.succeed(operation, self.now, answer, *place)
+            history.succeed(operation, answer, *place)
             self._workload.generator.learn(operation)
         self._end(request)
 
@@ -308,7 +296,7 @@ class Client:
         duplicates = "duplicate" in self._faults or "late_duplicate" in self._faults
         end = self._workload.history.lose if request.open_attempts or duplicates else self._workload.history.fail
         for operation in request.operations:
-            end(operation, self.now)
+            end(operation)
         self._end(request)
 
     def _end(self, request: "Request") -> None:
@@ -329,25 +317,16 @@ class Client:
 
     # -- crashes -------------------------------------------------------------------------------------------------------
 
-    def _crash_after(self, delay_ms: float) -> None:
-        incarnation = self._incarnation
-
-        def crash() -> Any:
-            if incarnation != self._incarnation:
-                return STALE
-            return self._crash()
-
-        self.context.timeline.after(delay_ms, crash)
-
     def _crash(self) -> None:
+        self._process.kill()
         history = self._workload.history
         for request in dict.fromkeys(self._requests.values()):
             if not request.has_ended:
                 request.has_ended = True
                 for operation in request.operations:
-                    history.lose(operation, self.now)
+                    history.lose(operation)
         for operation in self._waiting:
-            history.fail(operation, self.now)
+            history.fail(operation)
         self._begin()
         self.continue_later()
 

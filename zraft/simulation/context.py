@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable
+from random import Random
 
 from zraft.machines.machine import StateMachine
 from zraft.machines.state import Machines
@@ -11,7 +12,7 @@ from zraft.simulation.machines import create_machines
 from zraft.simulation.network import Name, Network
 from zraft.simulation.observer import Observer
 from zraft.simulation.plan import Plan
-from zraft.simulation.timeline import SeededRandom, Timeline
+from zraft.simulation.timeline import SeededRandom, Timeline, chance
 
 CLUSTER_ID = 0x51B
 
@@ -93,3 +94,10 @@ class Context:
     def request(self, client: bytes, node: NodeId, frames: list[bytes]) -> None:
         """Send a client's request to a node."""
         self.network.send(client, node, frames)
+
+    def fault_happens(self, kind: str, random: Random) -> bool:
+        """Draw whether a fault of clients or scripts happens now, and count it."""
+        if self.healed or not chance(random, self.plan.faults.get(kind, 0.0)):
+            return False
+        self.hits[kind] += 1
+        return True

@@ -67,7 +67,6 @@ class Operation(msgspec.Struct):
     """The term of that entry."""
     invoked_ms: float = 0.0
     """True time of its invocation. Checkers do not use times."""
-    returned_ms: float = 0.0
 
     @property
     def is_ok(self) -> bool:
@@ -123,22 +122,22 @@ class History:
         self.pending += 1
         return operation
 
-    def succeed(self, operation: Operation, now_ms: float, answer: bytes, term: int, index: int) -> None:
+    def succeed(self, operation: Operation, answer: bytes, term: int, index: int) -> None:
         """Record the answer to an operation, with term and index of the last entry that the node had applied."""
         operation.answer, operation.term, operation.index = answer, term, index
-        self._end(operation, Ending.OK, now_ms)
+        self._end(operation, Ending.OK)
 
-    def fail(self, operation: Operation, now_ms: float) -> None:
+    def fail(self, operation: Operation) -> None:
         """Record that an operation took no effect and never will."""
-        self._end(operation, Ending.FAILED, now_ms)
+        self._end(operation, Ending.FAILED)
 
-    def lose(self, operation: Operation, now_ms: float) -> None:
+    def lose(self, operation: Operation) -> None:
         """Record that the outcome of an operation is unknown."""
-        self._end(operation, Ending.UNKNOWN, now_ms)
+        self._end(operation, Ending.UNKNOWN)
 
-    def _end(self, operation: Operation, ending: Ending, now_ms: float) -> None:
+    def _end(self, operation: Operation, ending: Ending) -> None:
         assert operation.ending is Ending.PENDING, f"operation {operation.number} has already ended: {operation}"
-        operation.ending, operation.returned_ms = ending, now_ms
+        operation.ending = ending
         self.pending -= 1
         if ending is not Ending.UNKNOWN:
             self._last_number += 1

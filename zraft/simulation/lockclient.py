@@ -140,7 +140,7 @@ class LockClient(SessionClient):
             self._alarm.set(self.context.now + step)
         else:
             self.request(*step, self._continue)
-            if self._fault_happens("client_crash"):
+            if self.context.fault_happens("client_crash", self._random):
                 self.process.after(0, self._crash)
         return None
 

@@ -328,7 +328,10 @@ class Process:
         """Deadline of a clean stop: the process ends then, even if no other node leads yet."""
         self.disk_thread = self._open_disk_thread()
         self.guard = node.guard = SimulatedGuard(
-            *(node.id, self.clock, self.codec, context),
+            node.id,
+            self.clock,
+            self.codec,
+            context,
             random=context.random.of(f"scripts/{node.id}"),
             report=self._receive_report,
             predecessor=node.guard,
@@ -348,7 +351,9 @@ class Process:
     def _open_disk_thread(self) -> DiskThread:
         context = self.context
         return DiskThread(
-            *(self.storage, self.node.disk, self.durable),
+            self.storage,
+            self.node.disk,
+            self.durable,
             timeline=context.timeline,
             plan=context.plan,
             random=context.random.of(f"disk/{self.id}"),
@@ -416,7 +421,11 @@ class Process:
         if observer is None:
             return Publisher(CLUSTER, self.id, self.node.boots, self.clock.wall_ms, _unexpected, has_audience=_no)
         return Publisher(
-            *(CLUSTER, self.id, self.node.boots, lambda: int(timeline.now), observer.emit),
+            CLUSTER,
+            self.id,
+            self.node.boots,
+            lambda: int(timeline.now),
+            observer.emit,
             has_audience=lambda kind: kind not in UNSEEN,
         )
 

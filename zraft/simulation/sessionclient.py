@@ -16,7 +16,7 @@ from zraft.raft.types import NodeId
 from zraft.simulation.clientprocess import ClientProcess, Timer
 from zraft.simulation.context import Context
 from zraft.simulation.history import History, Kind, Operation
-from zraft.simulation.timeline import STALE, chance, log_uniform
+from zraft.simulation.timeline import STALE, log_uniform
 from zraft.simulation.violation import Violation
 from zraft.wire.codec import REPLY_KINDS, Codec
 from zraft.wire.requests import Batch, From, Reply
@@ -108,7 +108,7 @@ class SessionClient:
         """Make the next calls after a random time, whether or not the last ones have ended."""
         plan = self.context.plan
         delay = self._random.expovariate(1 / plan.client_think_ms)
-        if self._fault_happens("client_idle"):
+        if self.context.fault_happens("client_idle", self._random):
             delay += plan.session_ttl_ms * self._random.uniform(0.9, 2)
 
         def call() -> Any:
@@ -126,7 +126,7 @@ class SessionClient:
         limit_s = self.context.plan.client_timeout_ms / 1_000 * log_uniform(self._random, *TIMEOUTS)
         for request in requests:
             self._submit(kind, machine, request, source, limit_s)
-        if self._fault_happens("client_crash"):
+        if self.context.fault_happens("client_crash", self._random):
             self._crash()
         else:
             self._send()
@@ -157,32 +157,25 @@ class SessionClient:
     def _ended(self, call: Any) -> None:
         """Record how a call has ended, in the words of the client's documentation."""
         del self._calls[call]
-        error, now = call.exception(), self.context.now
+        error = call.exception()
         was_answered = error is None or (isinstance(error, InvalidRequest) and call.answer)
         if was_answered:
-            self.history.succeed(call.operation, now, call.answer, *self._place)
+            self.history.succeed(call.operation, call.answer, *self._place)
             self.generator.learn(call.operation)
         elif isinstance(error, Unavailable | InvalidRequest) and not self._may_arrive_twice:
-            self.history.fail(call.operation, now)
+            self.history.fail(call.operation)
         else:
-            self.history.lose(call.operation, now)
+            self.history.lose(call.operation)
 
     @property
     def _may_arrive_twice(self) -> bool:
         """Whether a copy of a refused attempt may still arrive, which no TCP connection does."""
         return "duplicate" in self.context.plan.faults or "late_duplicate" in self.context.plan.faults
 
-    def _fault_happens(self, kind: str) -> bool:
-        """Draw whether a fault of clients happens now, and count it."""
-        if self.context.healed or not chance(self._random, self.context.plan.faults.get(kind, 0.0)):
-            return False
-        self.context.hits[kind] += 1
-        return True
-
     def _crash(self) -> None:
         self.process.kill()  # Answers on their way are lost.
         for call in self._calls:
-            self.history.lose(call.operation, self.context.now)
+            self.history.lose(call.operation)
         self._begin()
         self.continue_later()
 
@@ -232,7 +225,7 @@ class SessionClient:
 
     def _look(self) -> None:
         for node in sorted(self._session.awaited_nodes()):
-            if node in self.context.network.absent or self._fault_happens("client_disconnected"):
+            if node in self.context.network.absent or self.context.fault_happens("client_disconnected", self._random):
                 self._session.disconnected(node, self._now_s)
         self._session.expire(self._now_s)
         self._send()

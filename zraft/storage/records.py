@@ -12,7 +12,6 @@ from zraft.raft.types import Entry, EntryId, HardState, Index
 from zraft.storage.segments import BLOCK_BYTES, SECTOR_BYTES
 
 RECORD_HEADER_BYTES = 12
-PAYLOAD_BYTES_MAX = (1 << 32) - 1
 FIRST = 1
 """Flag of the first record of a batch."""
 LAST = 2

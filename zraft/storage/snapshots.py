@@ -348,10 +348,6 @@ class SnapshotFiles:
             self._fs.sync_directory(DIRECTORY)
         return damaged
 
-    def is_intact(self, snapshot: Snapshot) -> bool:
-        """Return whether the file holds what was written; reads all of it."""
-        return not self._damage(snapshot)
-
     def pieces(self, snapshot: Snapshot) -> Iterator[bytes]:
         """Yield the data of a snapshot that is kept, unchecked."""
         file, _ = self._open(snapshot)

@@ -41,7 +41,8 @@ process           what, reason: the supervisor's record of a node's process. It 
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -120,6 +121,13 @@ def read_json(line: bytes) -> Event:
         return _read_json(line)
     except (msgspec.MsgspecError, UnicodeDecodeError, ValueError, RecursionError) as error:
         raise ProtocolError(f"not an event: {error}") from error
+
+
+def read_lines(lines: Iterable[bytes]) -> Iterator[Event]:
+    """Yield the events in the lines of a file, leaving out lines that a crash or a full disk has damaged."""
+    for line in lines:
+        with suppress(ProtocolError):
+            yield read_json(line)
 
 
 class Publisher:

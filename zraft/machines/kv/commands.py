@@ -459,9 +459,7 @@ Command = (
     | SetQuota
 )
 Query = Get | List | Range | ListLeases
-FIRST_COMMANDS = (Put, Delete, CompareAndSet, SetLimits)
-FIRST_QUERIES = (Get, List)
-"""What every version of zraft knows. All others need feature level 1."""
+"""Put, Delete, CompareAndSet, SetLimits, Get and List work at every feature level. All others need level 1."""
 
 encode = msgspec.msgpack.Encoder().encode
 decode_command = msgspec.msgpack.Decoder(Command).decode
