@@ -337,7 +337,8 @@ FORKS = {
     "node.snapshotchild": "which is all that goes on without exec",
     "hooks.guard.spawn": "which execs a script",
     "cli.screen": "which only waits, and then restores the terminal",
-    "cli.lockguard": "which execs a command",
+    "hooks.guard.command": "which execs a command",
+    "cli.commandkeeper": "which is a program of its own",
 }
 """Who may fork: a copy of the node that goes on holds its ports, locks and pipes."""
 
@@ -386,7 +387,14 @@ def outside_world_in_pure_code(modules: list[Module]) -> Iterator[str]:
 
 OTHER_PARSERS = ("argparse", "getopt", "optparse", "click", "sys.argv", "sys.orig_argv")
 HANDS_TO_TYPER = "cli.main"
-HELPER_PROGRAMS = {"hooks.guard", "hooks.keeper", "hooks.guard.guard", "cli.commandkeeper", "cli.lockguard"}
+HELPER_PROGRAMS = {
+    "hooks.guard",
+    "hooks.keeper",
+    "hooks.guard.guard",
+    "hooks.guard.command",
+    "cli.commandkeeper",
+    "cli.lockguard",
+}
 """Only zraft starts these, with words in fixed positions. They run without site-packages, so without typer."""
 
 

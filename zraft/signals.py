@@ -16,6 +16,14 @@ ALONE = signal.SIGUSR1
 """Tells a stopping node that no other node can take over leadership. Its scripts still get their time to end."""
 
 
+def name_of(number: int) -> str:
+    """Return the name of a signal, for a message."""
+    try:
+        return signal.Signals(number).name
+    except ValueError:  # Most real-time signals have none.
+        return f"signal {number}"
+
+
 class StopSignals:
     """SIGTERM and SIGINT: the first one asks for a clean stop, the second one for an immediate stop.
 

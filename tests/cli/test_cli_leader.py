@@ -13,7 +13,7 @@ import pytest
 
 from tests.awaiting import alive, eventually
 from tests.cli.command_process import ROOT, Process
-from zraft.cli.leaderwatch import GRACE_MS
+from zraft.hooks.runner import GRACE_MS
 
 pytestmark = pytest.mark.processes
 

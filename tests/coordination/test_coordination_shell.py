@@ -16,7 +16,7 @@ import pytest
 from tests.awaiting import alive, eventually
 from tests.cluster.cluster_rig import ZRAFT, Clusters
 from zraft import Client
-from zraft.cli.lock import GUARD
+from zraft.hooks.runner import GUARD
 
 pytestmark = pytest.mark.processes
 TRANSACTION = """
@@ -74,6 +74,29 @@ def test_watch_runs_a_command_for_each_change(client: Client, app: Clusters, tmp
     eventually("both are told", lambda: told.exists() and told.read_text() == "put w/1 one\ndelete w/1 \n")
     watching.terminate()
     assert "exit code 3" in watching.communicate(timeout=20)[1]
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGKILL])
+def test_end_of_watch_ends_its_command(client: Client, app: Clusters, number: int) -> None:
+    """Also while the command does not read a value that is larger than a pipe."""
+    first = client.kv.put("w/large", bytes(1 << 19))
+    program = "trap 'echo asked; exit' TERM; sh -c 'echo $$; exec sleep 60' & wait"
+    watching = start(app, "kv", "watch", "w/large", "--from-revision", str(first), "--", "sh", "-c", program)
+    child = int(watching.stdout.readline())
+    watching.send_signal(number)
+    shown, error = watching.communicate(timeout=20)
+    assert (watching.returncode, error) == (130 if number == signal.SIGINT else -number, "")
+    assert shown == "asked\n" or number == signal.SIGKILL
+    eventually("its child has ended", lambda: not alive(child))
+
+
+def test_watch_goes_on_after_a_signal_without_a_name(client: Client, app: Clusters) -> None:
+    first = client.kv.put("w/1", b"")
+    client.kv.put("w/1", b"")
+    with start(app, "kv", "watch", "w/1", "--from-revision", str(first), "--", "sh", "-c", "kill -35 $$") as watching:
+        lines = [watching.stderr.readline() for _ in range(2)]
+        watching.terminate()
+    assert lines == [f"zraft: sh for revision {each}: ended by signal 35\n" for each in (first, first + 1)]
 
 
 def test_leases(client: Client, app: Clusters) -> None:

@@ -1,8 +1,5 @@
 """``zraft fence``: runs a command only with the newest fencing token."""
 
-import errno
-import os
-import signal
 import sys
 from typing import Annotated
 
@@ -13,10 +10,10 @@ from zraft.cli.target import find_config
 from zraft.client.client import Client
 from zraft.client.fencing import TOKEN_MAX, show_token
 from zraft.errors import ConfigError
+from zraft.hooks.guard.command import become
 
 app = typer.Typer(add_completion=False)
 
-_NOT_FOUND, _NOT_RUNNABLE = 127, 126
 _DIGITS_MAX = 19
 
 
@@ -44,7 +41,9 @@ def fence(
     number = _number(token)
     with Client(find_config(config_file), timeout_s=timeout) as client:
         show_token(client, name, number)
-    raise typer.Exit(_become(command))
+    code, reason = become(command)
+    print(f"zraft: {command[0]}: cannot be run: {reason}; correct the command", file=sys.stderr)
+    raise typer.Exit(code)
 
 
 def _number(text: str) -> int:
@@ -53,19 +52,3 @@ def _number(text: str) -> int:
     raise ConfigError(
         f'TOKEN: must be a number from 0 to {TOKEN_MAX}, not {text!r}; hooks have one in "$ZRAFT_FENCING_TOKEN"'
     )
-
-
-def _become(command: list[str]) -> int:
-    """Replace this process by the command; return the exit code for a command that cannot be run."""
-    sys.stdout.flush()
-    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and the command would inherit that.
-        signal.signal(number, signal.SIG_DFL)
-    try:
-        os.execvp(command[0], command)  # noqa: S606 - the user's own command, and no shell
-    except OSError as error:
-        missing = error.errno in (errno.ENOENT, errno.ENOTDIR)
-        reason, code = error.strerror, _NOT_FOUND if missing else _NOT_RUNNABLE
-    except ValueError as error:
-        reason, code = str(error), _NOT_RUNNABLE
-    print(f"zraft: {command[0]}: cannot be run: {reason}; correct the command", file=sys.stderr)
-    return code

@@ -6,10 +6,12 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
 from typing import Any
 
 from zraft.client.watches import Watch
 from zraft.errors import ConfigError
+from zraft.hooks.runner import Runner
 from zraft.machines.kv.commands import Change, printable
 
 
@@ -28,10 +30,8 @@ def follow(watch: Watch, command: Sequence[str], shown: Callable[[Change], dict[
     for change in watch:
         if command:
             _run(command, change)
-        elif shown is not None:
-            print(json.dumps(shown(change)), flush=True)
         else:
-            print(line_of(change), flush=True)
+            print(line_of(change) if shown is None else json.dumps(shown(change)), flush=True)
 
 
 def line_of(change: Change) -> str:
@@ -42,18 +42,36 @@ def line_of(change: Change) -> str:
     return f"{entry.mod_revision} put {printable(entry.key)} {printable(entry.value)}"
 
 
+def _unwind_at_signals(stack: ExitStack) -> None:
+    """Have SIGTERM and SIGHUP unwind a stack, as Ctrl-C does, before they end this process. Ignored ones stay so."""
+    last = stack.enter_context(ExitStack())
+
+    def unwind(number: int, _frame: object) -> None:
+        last.callback(signal.raise_signal, number)
+        raise KeyboardInterrupt
+
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) is signal.SIG_DFL:
+            stack.callback(signal.signal, number, signal.signal(number, unwind))
+
+
 def _run(command: Sequence[str], change: Change) -> None:
     """Run the command for one change, and wait for it: the next one comes after it."""
     entry = change.entry
-    environment = os.environ | {
+    variables = {
         "ZRAFT_CHANGE": "delete" if change.removed else "put",
         "ZRAFT_KEY": os.fsdecode(entry.key) if b"\0" not in entry.key else printable(entry.key),
         "ZRAFT_REVISION": str(entry.mod_revision),
     }
     try:
-        done = subprocess.run(command, env=environment, input=entry.value, check=False)  # noqa: S603 - the user's own
+        with ExitStack() as stack:
+            _unwind_at_signals(stack)
+            runner = stack.enter_context(closing(Runner(command, variables, stdin=subprocess.PIPE)))
+            runner.begin()
+            result = runner.wait(entry.value)
     except OSError as error:
         raise ConfigError(f"{command[0]}: cannot be run: {error.strerror}") from error
-    if done.returncode:
-        how = f"exit code {done.returncode}" if done.returncode > 0 else signal.Signals(-done.returncode).name
-        print(f"zraft: {command[0]} for revision {entry.mod_revision}: {how}", file=sys.stderr, flush=True)
+    if result.how == "failed":
+        raise ConfigError(f"{command[0]}: {result.failure}")
+    if result.failure:
+        print(f"zraft: {command[0]} for revision {entry.mod_revision}: {result.failure}", file=sys.stderr, flush=True)

@@ -42,8 +42,8 @@ def leader(
     while it runs, it runs again only for the newest. If it fails, it is retried after 1 s, then 2 s, up to 30 s,
     until it succeeds or there is a newer leader. It has no time limit.
 
-    When the watch ends, the process group of CMD gets SIGTERM, and SIGKILL after 5 s or a second Ctrl-C. If the watch
-    itself is ended by SIGKILL, CMD keeps running.
+    When the watch ends, CMD and its descendants get SIGTERM, and SIGKILL after 5 s or a second Ctrl-C. If the watch
+    itself is killed, they are killed too.
     """
     if command and not watches:
         raise ConfigError("a command needs --watch: zraft leader --watch -- CMD...")

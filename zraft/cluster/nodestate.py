@@ -279,10 +279,7 @@ def describe_exit(code: int, error: str) -> str:
     """Return how a process ended: its exit code with its last error, or the signal that killed it."""
     if code >= 0:
         return f"exit code {code}: {error}" if error else f"exit code {code}"
-    try:
-        return f"killed by {signal.Signals(-code).name}"
-    except ValueError:
-        return f"killed by signal {-code}"
+    return f"killed by {stopsignals.name_of(-code)}"
 
 
 STEADY_MS = 10_000

@@ -16,6 +16,7 @@ Read in this order:
 4. `previousruns`: what earlier processes of the node have left.
 5. `healthcheck`: the script that decides whether the node is fit to lead.
 6. `guard`: the package with the programs of guard and keeper.
+7. `runner`: runs the ``-- CMD`` of the command line, under a smaller guard.
 
 `guard.py` and `keeper.py` beside the package `guard` are small programs for processes of version 0.1.0.
 """

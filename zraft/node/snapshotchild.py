@@ -32,7 +32,7 @@ from functools import partial
 from typing import NoReturn
 
 from zraft.errors import StorageError
-from zraft.signals import STOPPING
+from zraft.signals import STOPPING, name_of
 from zraft.storage.writequeue import Unsaved
 from zraft.system import family
 from zraft.system.descriptors import Bell, open_descriptors
@@ -106,7 +106,7 @@ class SnapshotChild:
         if code == 0:
             return None
         if code < 0:
-            return Unsaved(f"the snapshot process was killed by {_name(-code)}")
+            return Unsaved(f"the snapshot process was killed by {name_of(-code)}")
         if code == errno.ENOMEM:
             return Unsaved("the snapshot process ran out of memory")
         if code == BROKEN:
@@ -126,13 +126,6 @@ class SnapshotChild:
 
 def _wait(pid: int) -> int:
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-
-
-def _name(number: int) -> str:
-    try:
-        return signal.Signals(number).name
-    except ValueError:  # Real-time signals have no names.
-        return f"signal {number}"
 
 
 def _run(write: Callable[[], None], node: int, niceness: int, message: mmap.mmap) -> NoReturn:
