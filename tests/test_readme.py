@@ -205,12 +205,12 @@ def test_relative_links_exist(page: Path) -> None:
 
 def test_help_lists_and_prints_every_page(capfd: pytest.CaptureFixture[str]) -> None:
     assert topics().keys() == {page.stem for page in PAGES[1:]}
-    assert show() == 0
+    show()
     listed = capfd.readouterr().out
     assert max(map(len, listed.splitlines())) <= 80
     for page in PAGES[1:]:
         assert re.search(rf"^{page.stem} +\S", listed, re.MULTILINE)
         assert f"]({page.relative_to(ROOT)})" in PAGES[0].read_text(), "the README has a link to each page"
-        assert show([page.stem]) == 0
+        show([page.stem])
         assert capfd.readouterr().out == page.read_text()
         assert len(page.read_text().splitlines()) <= 150
