@@ -91,7 +91,7 @@ MAY_IMPORT = {
     "replica": "raft config.endpoints wire storage.writequeue machines hooks",
     "node": "raft config wire storage machines hooks replica",
     "simulation": "raft wire storage machines hooks replica"
-    " client.session client.transactions client.leases client.locks client.watches",
+    " client.operations client.session client.transactions client.leases client.locks client.watches",
     "client": "raft.types config wire machines.*.commands machines.*.records machines.kv.rangeindex",
     "cluster": "raft.types config wire storage machines hooks client",
     "monitor": "raft.types config wire client cluster",

@@ -72,7 +72,7 @@ def test_second_caller_leaves_the_loop_to_the_first_thread(cluster: FakeCluster,
     second: list[object] = []
     thread = threading.Thread(target=lambda: second.append(get(client, reader)))
     thread.start()
-    eventually("the second call is submitted", lambda: client._connection.queue_of("kv", From.LEADER))
+    eventually("the second call is submitted", lambda: client._caller.connection._session.queue_of("kv", From.LEADER))
     go.set()
     thread.join(WAIT_S)
     assert second == [held.result()]
@@ -214,12 +214,12 @@ def test_call_times_out_while_others_are_under_way(cluster: FakeCluster, connect
 
     def submit_more() -> None:
         cluster.wait_for(lambda: cluster.of(requests.Queries))
-        client._timeout_s = 60
+        client._caller.connection.timeout_s = 60
         client.kv.submit_put("b", b"1")
 
     thread = threading.Thread(target=submit_more)
     thread.start()
-    client._timeout_s = 0.2  # Only for the read. The concurrent command has 60 s.
+    client._caller.connection.timeout_s = 0.2  # Only for the read. The concurrent command has 60 s.
     with pytest.raises(Unavailable):
         client.kv.get("a")
     thread.join(WAIT_S)

@@ -25,7 +25,7 @@ SHORT_S = 0.15
 
 def within(timeout_s: float, client: Client) -> KeyValueClient:
     """Set the timeout of later calls, after the calls that must not fail."""
-    client._timeout_s = timeout_s
+    client._caller.connection.timeout_s = timeout_s
     return client.kv
 
 

@@ -1,6 +1,8 @@
 """The client's futures behave as those of the standard library, also when several threads use one at the same time."""
 
 import asyncio
+import itertools
+import sys
 import threading
 from collections.abc import Callable
 from concurrent.futures import (
@@ -19,7 +21,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.client.future import QuickFuture
+from tests.awaiting import eventually
+from zraft.client.future import QuickFuture, Wakeup
 
 ROUNDS = 2_000
 
@@ -130,6 +133,43 @@ def test_functions_of_the_standard_library_accept_it() -> None:
     timer.start()
     assert len(list(as_completed(futures, 10))) == 4
     assert not wait(futures, 10, ALL_COMPLETED).not_done
+
+
+@pytest.mark.parametrize("has_condition", [False, True])
+@pytest.mark.parametrize("line", range(12))
+def test_as_completed_yields_it_once_whenever_it_begins(line: int, has_condition: bool) -> None:
+    """Another thread begins to wait at each line of `set_result` in turn."""
+    first, last = QuickFuture(), QuickFuture()
+    if has_condition:
+        wait([first], 0)
+    found, lines = [], itertools.count()
+    waiting = threading.Thread(target=lambda: found.extend(as_completed([first, last], 10)))
+
+    def trace(frame, event, argument):
+        if event == "line" and frame.f_code.co_name == "_finish" and next(lines) == line:
+            waiting.start()
+            waiting.join(0.02)
+        return trace
+
+    sys.settrace(trace)
+    try:
+        first.set_result(1)
+    finally:
+        sys.settrace(None)
+    if waiting.ident is None:
+        waiting.start()
+    eventually("it has the first one", lambda: found)
+    last.set_result(2)
+    waiting.join(10)
+    assert found == [first, last]
+
+
+def test_wakeup_may_be_rung_again_and_after_it_was_cancelled() -> None:
+    rung, cancelled = Wakeup(), Wakeup()
+    assert cancelled.cancel()
+    for each in (rung, cancelled) * 2:
+        each.ring()
+    assert rung.result(0) is None and cancelled.cancelled()
 
 
 def test_event_loop_can_wait_for_it() -> None:

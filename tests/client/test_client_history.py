@@ -7,7 +7,7 @@ import pytest
 
 from tests.client.recorder import Recorder, event
 from zraft.client.history import HistoryClient
-from zraft.client.session import NextQuery
+from zraft.client.session import Call, NextQuery
 from zraft.client.topology import Topology
 from zraft.config import Config
 from zraft.errors import InvalidRequest, Unavailable
@@ -26,9 +26,10 @@ class Asked:
         self._config = config
         self.machine = History()
 
-    def submit_query(self, machine: str, query: bytes, read: Callable[[bytes], Any]) -> Any:
-        assert machine == "history"
-        found = read(self.machine.query(query))
+    def submit(self, call: Call) -> Any:
+        assert call.machine == "history"
+        read = call.read
+        found = read(self.machine.query(call.payload))
         while isinstance(found, NextQuery):
             found = read(self.machine.query(found.payload))
         return found

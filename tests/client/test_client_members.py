@@ -177,7 +177,7 @@ def test_client_learns_new_nodes_before_the_old_ones_leave(grown: FakeCluster, m
     client.kv.put("key", b"1")
     assert set(client.topology().endpoints) == {"n1", "n2", "n3"}
     monkeypatch.setattr(wire, "LEARN_EVERY_S", 0.0)
-    client._connection._loop._learn_at = 0.0
+    client._caller.connection._loop._learn_at = 0.0
     client.kv.put("key", b"2")
     client.kv.put("key", b"3")
     assert set(client.topology().endpoints) == {"n1", "n2", "n3", "n4"}

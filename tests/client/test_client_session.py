@@ -24,7 +24,8 @@ class Talk:
         self.now = 0.0
 
     def write(self, command: bytes, deadline: float = 100.0) -> Call:
-        call = Call("m", command, deadline, bytes)
+        call = Call("m", command, bytes)
+        call.deadline = deadline
         self.session.writes.append(call)
         return call
 
@@ -153,7 +154,7 @@ def test_batch_after_an_abandoned_one_has_a_higher_sequence(talk: Talk) -> None:
 
 def test_commands_for_other_machines_form_another_batch(talk: Talk) -> None:
     talk.write(b"1")
-    talk.session.writes.append(Call("other", b"2", 100.0, bytes))
+    talk.session.writes.append(Call("other", b"2", bytes))
     talk.open()
     id, request = talk.send()
     assert batch_of(request).machine == "m"
@@ -162,7 +163,7 @@ def test_commands_for_other_machines_form_another_batch(talk: Talk) -> None:
 
 
 def test_deferred_queries_precede_newer_ones(talk: Talk) -> None:
-    calls = [Call("m", b"%d" % number, 100.0, bytes) for number in range(4)]
+    calls = [Call("m", b"%d" % number, bytes, From.LEADER) for number in range(4)]
     talk.session.queue_of("m", From.LEADER).extend(calls[:3])
     id, _ = talk.send()
     talk.session.queue_of("m", From.LEADER).append(calls[3])
@@ -196,7 +197,7 @@ def test_has_new_reports_calls_that_can_be_sent(talk: Talk) -> None:
     talk.send()
     talk.write(b"2")
     assert not talk.session.has_new, "the call waits for the batch under way"
-    talk.session.queue_of("m", From.LEADER).append(Call("m", b"3", 100.0, bytes))
+    talk.session.queue_of("m", From.LEADER).append(Call("m", b"3", bytes, From.LEADER))
     assert talk.session.has_new
 
 
@@ -265,7 +266,8 @@ def test_nodes_are_asked_in_turn_without_a_leader() -> None:
 
 class TestReadsThatAnyNodeMayAnswer:
     def ask(self, talk: Talk, source: From, query: bytes = b"q") -> Call:
-        call = Call("m", query, 100.0, bytes, source)
+        call = Call("m", query, bytes, source)
+        call.deadline = 100.0
         talk.session.queue_of("m", From.ANY).append(call)
         return call
 
@@ -380,7 +382,7 @@ def test_keep_alive_waits_for_no_other_request(talk: Talk) -> None:
     """It goes to the node that has answered the last one, although that is silent to a read."""
 
     def submit(machine: str) -> None:
-        talk.session.queue_of(machine, From.LEADER).append(Call(machine, b"", 100.0, bytes))
+        talk.session.queue_of(machine, From.LEADER).append(Call(machine, b"", bytes, From.LEADER))
 
     submit(LEASE_TIMES)
     talk.receive(talk.send()[0], Outcome.DONE, done(b""))

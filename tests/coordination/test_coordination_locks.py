@@ -263,7 +263,7 @@ def test_threads_get_a_shared_lock_in_their_order(client: Client) -> None:
         threads = [threading.Thread(target=take, args=(number,)) for number in range(3)]
         for number, thread in enumerate(threads, 1):
             thread.start()
-            eventually("it waits", lambda number=number: len(lock._waiting) == number)
+            eventually("it waits", lambda number=number: len(lock._attempts) == number + 1)
     for thread in threads:
         thread.join(30)
     assert order == sorted(order)
@@ -294,7 +294,7 @@ def test_closed_client_ends_the_waiting(app: Clusters) -> None:
         assert lock.acquire()
         waiting = threading.Thread(target=wait)
         waiting.start()
-        eventually("it waits", lambda: lock._waiting)
+        eventually("it waits", lambda: len(lock._attempts) == 2)
     waiting.join(20)
     assert "release it first" in str(failures)
 
@@ -431,8 +431,7 @@ def test_watch_whose_first_reader_was_cancelled_misses_nothing(app: Clusters) ->
         reading.cancel()
         await asyncio.wait([reading])
         first = asyncio.create_task(anext(watch))
-        while watch._once._future is None or not watch._once._future.done():
-            await asyncio.sleep(0.01)
+        await watch._starting
         await own.kv.put("a", b"1")
         assert (await asyncio.wait_for(first, 20)).entry.value == b"1"
         await watch.close()

@@ -2,7 +2,8 @@
 
 `Client` (`client`) and `DistDict` (`distdict`) are the public entry points. A call passes through these modules:
 
-1. `kv`, `catalog`, `escort` or `history` encodes the command or query and decodes the result.
+1. `kv`, `catalog`, `escort` or `history` describes it as a call with `operations`; `caller` does that work, or a
+   task of `asynchronous`.
 2. `session` collects calls in batches, numbers the batches so that a retry is not applied twice, and handles deadlines.
 3. `route` chooses the node to ask, and `topology` knows the nodes and their endpoints.
 4. `eventloop` has the sockets, and `connection` chooses the thread that serves them.

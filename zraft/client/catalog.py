@@ -2,12 +2,13 @@
 
 import re
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future
 from typing import Any, Generic, TypedDict, TypeVar, Unpack
 
 import msgspec
 
-from zraft.client.session import Caller, NextQuery
+from zraft.client.caller import Caller
+from zraft.client.operations import operation, submitting
+from zraft.client.session import Call, NextQuery
 from zraft.errors import InvalidRequest, NotFound
 from zraft.machines.catalog import commands
 from zraft.machines.catalog.commands import (
@@ -43,11 +44,10 @@ from zraft.machines.catalog.records import (
     RegistrationChange,
     Topic,
 )
+from zraft.wire.requests import From
 
 KINDS = ("broker", "topic", "partition", "producer")
 """The kinds of records that have events."""
-CallArguments = tuple[str, bytes, Callable[[bytes], Any]]
-"""The first arguments of `Caller.command` and `Caller.query`: state machine, encoded request, reader of the result."""
 
 
 class Metadata(msgspec.Struct, frozen=True):
@@ -101,13 +101,14 @@ class CatalogClient:
     """
 
     def __init__(self, client: Caller) -> None:
-        self._client = client
+        self._caller = client
         self.broker = Brokers(client)
         self.topic = Topics(client)
         self.partition = Partitions(client)
         self.producer = Producers(client)
 
-    def fetch(self, since: int = 0) -> Metadata:
+    @operation
+    def fetch(self, since: int = 0) -> Call[Metadata]:
         """Return the whole catalog, or what changed since a revision; `apply_delta` combines the two.
 
         Raises
@@ -115,14 +116,12 @@ class CatalogClient:
         InvalidRequest
             The catalog never had the revision `since`, or no longer knows what was deleted after it.
         """
-        metadata: Metadata = self._client.query(*_fetch_query(since))
-        return metadata
+        return _query(Fetch(since), Pages(Fetch(since)).read)
 
-    def submit_fetch(self, since: int = 0) -> "Future[Metadata]":
-        """Like `fetch`, but return a future at once."""
-        return self._client.submit_query(*_fetch_query(since))
+    submit_fetch = submitting(fetch)
 
-    def events(self, since_ms: int = 0, *, kind: str | None = None) -> list[Happened]:
+    @operation
+    def events(self, since_ms: int = 0, *, kind: str | None = None) -> Call[list[Happened]]:
         """Return the newest 10,000 registrations, changes and deletions, oldest first.
 
         Parameters
@@ -132,33 +131,21 @@ class CatalogClient:
         kind
             Only events of this kind of record: ``broker``, ``topic``, ``partition`` or ``producer``.
         """
-        events: list[Happened] = self._client.query(*_events_query(since_ms, kind))
-        return events
+        if kind is not None and kind not in KINDS:
+            raise InvalidRequest(f"the catalog has no events of kind {kind!r}; there are {', '.join(KINDS)}")
+        query = Events(0, None if kind is None else Kind(kind), since_ms)
+        events: list[Happened] = []
 
-    def submit_events(self, since_ms: int = 0, *, kind: str | None = None) -> "Future[list[Happened]]":
-        """Like `events`, but return a future at once."""
-        return self._client.submit_query(*_events_query(since_ms, kind))
+        def read(result: bytes) -> list[Happened] | NextQuery:
+            page = commands.decode_events(result)
+            events.extend(page.events)
+            if not page.more:
+                return events
+            return NextQuery(commands.encode(msgspec.structs.replace(query, after=events[-1].revision)))
 
+        return _query(query, read)
 
-def _fetch_query(since: int) -> CallArguments:
-    fetch = Fetch(since)
-    return commands.MACHINE, _encode(fetch), Pages(fetch).read
-
-
-def _events_query(since_ms: int, kind: str | None) -> CallArguments:
-    if kind is not None and kind not in KINDS:
-        raise InvalidRequest(f"the catalog has no events of kind {kind!r}; there are {', '.join(KINDS)}")
-    query = Events(0, None if kind is None else Kind(kind), since_ms)
-    events: list[Happened] = []
-
-    def read(result: bytes) -> list[Happened] | NextQuery:
-        page = commands.decode_events(result)
-        events.extend(page.events)
-        if not page.more:
-            return events
-        return NextQuery(commands.encode(msgspec.structs.replace(query, after=events[-1].revision)))
-
-    return commands.MACHINE, _encode(query), read
+    submit_events = submitting(events)
 
 
 # -- the kinds of records ----------------------------------------------------------------------------------------------
@@ -185,26 +172,17 @@ class RecordClient(Generic[Name, AnyRecord]):
     _key: Callable[[Any], Key]
 
     def __init__(self, client: Caller) -> None:
-        self._client = client
+        self._caller = client
 
-    def get(self, name: Name) -> AnyRecord | None:
+    @operation
+    def get(self, name: Name) -> Call[AnyRecord | None]:
         """Return a record, or None if there is none of that name."""
-        record: AnyRecord | None = self._client.query(*self._get_query(name))
-        return record
+        return _query(Get(type(self)._key(name)), commands.decode_record)
 
-    def submit_get(self, name: Name) -> "Future[AnyRecord | None]":
-        """Like `get`, but return a future at once."""
-        return self._client.submit_query(*self._get_query(name))
+    submit_get = submitting(get)
 
-    def list(self) -> Records[AnyRecord]:
-        """Return all records at a single point in time, in the order of their keys."""
-        return self._list(None)
-
-    def submit_list(self) -> "Future[Records[AnyRecord]]":
-        """Like `list`, but return a future at once."""
-        return self._submit_list(None)
-
-    def delete(self, name: Name) -> AnyRecord:
+    @operation
+    def delete(self, name: Name) -> Call[AnyRecord]:
         """Delete a record and return its last state.
 
         Raises
@@ -214,23 +192,11 @@ class RecordClient(Generic[Name, AnyRecord]):
         InvalidRequest
             Other records refer to it: partitions to their topic and brokers, producers to their broker.
         """
-        return self._apply(Delete(type(self)._key(name)))
+        return _command(Delete(type(self)._key(name)))
 
-    def submit_delete(self, name: Name) -> "Future[AnyRecord]":
-        """Like `delete`, but return a future at once."""
-        return self._submit(Delete(type(self)._key(name)))
+    submit_delete = submitting(delete)
 
-    def _get_query(self, name: Name) -> CallArguments:
-        return commands.MACHINE, _encode(Get(type(self)._key(name))), commands.decode_record
-
-    def _list(self, owner: BrokerKey | TopicKey | None) -> Records[AnyRecord]:
-        records: Records[AnyRecord] = self._client.query(*self._list_query(owner))
-        return records
-
-    def _submit_list(self, owner: BrokerKey | TopicKey | None) -> "Future[Records[AnyRecord]]":
-        return self._client.submit_query(*self._list_query(owner))
-
-    def _list_query(self, owner: BrokerKey | TopicKey | None) -> CallArguments:
+    def _list(self, owner: BrokerKey | TopicKey | None) -> Call[Records[AnyRecord]]:
         fetch = Fetch(kind=self._kind, owner=owner)
         pages = Pages(fetch)
 
@@ -238,14 +204,18 @@ class RecordClient(Generic[Name, AnyRecord]):
             whole = pages.read(result)
             return whole if isinstance(whole, NextQuery) else getattr(whole, f"{self._kind}s")
 
-        return commands.MACHINE, _encode(fetch), read
+        return _query(fetch, read)
 
-    def _apply(self, command: Command) -> AnyRecord:
-        record: AnyRecord = self._client.command(*_command(command))
-        return record
 
-    def _submit(self, command: Command) -> "Future[AnyRecord]":
-        return self._client.submit_command(*_command(command))
+class Unowned(RecordClient[Name, AnyRecord]):
+    """The records of a kind that belongs to no other."""
+
+    @operation
+    def list(self) -> Call[Records[AnyRecord]]:
+        """Return all records at a single point in time, in the order of their keys."""
+        return self._list(None)
+
+    submit_list = submitting(list)
 
 
 class BrokerFields(TypedDict, total=False):
@@ -261,25 +231,23 @@ class BrokerFields(TypedDict, total=False):
 _UNCHANGED: BrokerFields = {"host": None, "port": None, "security_protocol": None, "rack_id": None, "status": None}
 
 
-class Brokers(RecordClient[BrokerName, Broker]):
+class Brokers(Unowned[BrokerName, Broker]):
     """The brokers, named by broker_id or uuid."""
 
     _kind = Kind.BROKER
     _key = BrokerKey
 
+    @operation
     def register(
         self, broker_id: int, host: str, port: int, security_protocol: str = "PLAINTEXT", rack_id: str = ""
-    ) -> Broker:
+    ) -> Call[Broker]:
         """Add a broker with status ALIVE and epoch 0; if the broker_id exists, return that broker unchanged."""
-        return self._apply(RegisterBroker(broker_id, host, port, security_protocol, rack_id))
+        return _command(RegisterBroker(broker_id, host, port, security_protocol, rack_id))
 
-    def submit_register(
-        self, broker_id: int, host: str, port: int, security_protocol: str = "PLAINTEXT", rack_id: str = ""
-    ) -> "Future[Broker]":
-        """Like `register`, but return a future at once."""
-        return self._submit(RegisterBroker(broker_id, host, port, security_protocol, rack_id))
+    submit_register = submitting(register)
 
-    def change(self, name: BrokerName, **fields: Unpack[BrokerFields]) -> Broker:
+    @operation
+    def change(self, name: BrokerName, **fields: Unpack[BrokerFields]) -> Call[Broker]:
         """Change some fields of a broker, raise its epoch, and record the change in `Metadata.registration_changes`.
 
         Parameters
@@ -294,32 +262,26 @@ class Brokers(RecordClient[BrokerName, Broker]):
         NotFound
             There is no such broker.
         """
-        return self._apply(_change_broker(name, fields))
+        return _command(ChangeBroker(BrokerKey(name), **(_UNCHANGED | fields)))
 
-    def submit_change(self, name: BrokerName, **fields: Unpack[BrokerFields]) -> "Future[Broker]":
-        """Like `change`, but return a future at once."""
-        return self._submit(_change_broker(name, fields))
+    submit_change = submitting(change)
 
 
-def _change_broker(name: BrokerName, fields: BrokerFields) -> ChangeBroker:
-    return ChangeBroker(BrokerKey(name), **(_UNCHANGED | fields))
-
-
-class Topics(RecordClient[str, Topic]):
+class Topics(Unowned[str, Topic]):
     """The topics, named by name or uuid."""
 
     _kind = Kind.TOPIC
     _key = TopicKey
 
-    def register(self, name: str) -> Topic:
+    @operation
+    def register(self, name: str) -> Call[Topic]:
         """Add a topic; if the name exists, return that topic."""
-        return self._apply(RegisterTopic(name))
+        return _command(RegisterTopic(name))
 
-    def submit_register(self, name: str) -> "Future[Topic]":
-        """Like `register`, but return a future at once."""
-        return self._submit(RegisterTopic(name))
+    submit_register = submitting(register)
 
-    def change(self, name: str, new_name: str) -> Topic:
+    @operation
+    def change(self, name: str, new_name: str) -> Call[Topic]:
         """Rename a topic. Its uuid and partitions stay the same.
 
         Raises
@@ -327,11 +289,9 @@ class Topics(RecordClient[str, Topic]):
         NotFound
             There is no such topic.
         """
-        return self._apply(ChangeTopic(TopicKey(name), new_name))
+        return _command(ChangeTopic(TopicKey(name), new_name))
 
-    def submit_change(self, name: str, new_name: str) -> "Future[Topic]":
-        """Like `change`, but return a future at once."""
-        return self._submit(ChangeTopic(TopicKey(name), new_name))
+    submit_change = submitting(change)
 
 
 class PartitionFields(TypedDict, total=False):
@@ -352,17 +312,17 @@ class Partitions(RecordClient[PartitionName, Partition]):
     _kind = Kind.PARTITION
     _key = PartitionKey
 
-    def list(self, topic: str | None = None) -> PartitionList:
+    @operation
+    def list(self, topic: str | None = None) -> Call[PartitionList]:
         """Return all partitions, or those of a topic."""
-        return self._list(_topic_key(topic))
+        return self._list(None if topic is None else TopicKey(topic))
 
-    def submit_list(self, topic: str | None = None) -> "Future[PartitionList]":
-        """Like `list`, but return a future at once."""
-        return self._submit_list(_topic_key(topic))
+    submit_list = submitting(list)
 
+    @operation
     def register(
         self, topic: str, partition_id: int, replicas: Sequence[int] = (), **fields: Unpack[PartitionFields]
-    ) -> Partition:
+    ) -> Call[Partition]:
         """Add a partition to a topic; if the partition_id exists, return that partition unchanged.
 
         Parameters
@@ -377,17 +337,16 @@ class Partitions(RecordClient[PartitionName, Partition]):
             Any of isr, removing_replicas, adding_replicas and leader; all are broker_ids. isr defaults to all replicas.
             leader must be in isr, and defaults to the first one in it.
         """
-        return self._apply(_register_partition(topic, partition_id, replicas, fields))
+        complete = _complete(fields)
+        lists: dict[str, Any] = {name: complete[name] or () for name in ("removing_replicas", "adding_replicas")}
+        return _command(RegisterPartition(TopicKey(topic), partition_id, tuple(replicas), **(complete | lists)))
 
-    def submit_register(
-        self, topic: str, partition_id: int, replicas: Sequence[int] = (), **fields: Unpack[PartitionFields]
-    ) -> "Future[Partition]":
-        """Like `register`, but return a future at once."""
-        return self._submit(_register_partition(topic, partition_id, replicas, fields))
+    submit_register = submitting(register)
 
+    @operation
     def change(
         self, name: PartitionName, *, replicas: Sequence[int] | None = None, **fields: Unpack[PartitionFields]
-    ) -> Partition:
+    ) -> Call[Partition]:
         """Replace some fields of a partition and raise its epoch. A list is replaced as a whole.
 
         Parameters
@@ -402,29 +361,9 @@ class Partitions(RecordClient[PartitionName, Partition]):
         NotFound
             There is no such partition.
         """
-        return self._apply(_change_partition(name, replicas, fields))
+        return _command(ChangePartition(PartitionKey(name), _tuple(replicas), **_complete(fields)))
 
-    def submit_change(
-        self, name: PartitionName, *, replicas: Sequence[int] | None = None, **fields: Unpack[PartitionFields]
-    ) -> "Future[Partition]":
-        """Like `change`, but return a future at once."""
-        return self._submit(_change_partition(name, replicas, fields))
-
-
-def _topic_key(topic: str | None) -> TopicKey | None:
-    return None if topic is None else TopicKey(topic)
-
-
-def _register_partition(
-    topic: str, partition_id: int, replicas: Sequence[int], fields: PartitionFields
-) -> RegisterPartition:
-    complete = _complete(fields)
-    lists: dict[str, Any] = {name: complete[name] or () for name in ("removing_replicas", "adding_replicas")}
-    return RegisterPartition(TopicKey(topic), partition_id, tuple(replicas), **(complete | lists))
-
-
-def _change_partition(name: PartitionName, replicas: Sequence[int] | None, fields: PartitionFields) -> ChangePartition:
-    return ChangePartition(PartitionKey(name), _tuple(replicas), **_complete(fields))
+    submit_change = submitting(change)
 
 
 def _complete(fields: PartitionFields) -> dict[str, Any]:
@@ -442,23 +381,22 @@ class Producers(RecordClient[ProducerName, Producer]):
     _kind = Kind.PRODUCER
     _key = ProducerKey
 
-    def list(self, broker: BrokerName | None = None) -> ProducerList:
+    @operation
+    def list(self, broker: BrokerName | None = None) -> Call[ProducerList]:
         """Return all producers, or those of a broker."""
-        return self._list(_broker_key(broker))
+        return self._list(None if broker is None else BrokerKey(broker))
 
-    def submit_list(self, broker: BrokerName | None = None) -> "Future[ProducerList]":
-        """Like `list`, but return a future at once."""
-        return self._submit_list(_broker_key(broker))
+    submit_list = submitting(list)
 
-    def register(self, broker: BrokerName, producer_id: int) -> Producer:
+    @operation
+    def register(self, broker: BrokerName, producer_id: int) -> Call[Producer]:
         """Add a producer with the epoch of its broker; if the producer_id exists, return that producer unchanged."""
-        return self._apply(RegisterProducer(BrokerKey(broker), producer_id))
+        return _command(RegisterProducer(BrokerKey(broker), producer_id))
 
-    def submit_register(self, broker: BrokerName, producer_id: int) -> "Future[Producer]":
-        """Like `register`, but return a future at once."""
-        return self._submit(RegisterProducer(BrokerKey(broker), producer_id))
+    submit_register = submitting(register)
 
-    def change(self, name: ProducerName) -> Producer:
+    @operation
+    def change(self, name: ProducerName) -> Call[Producer]:
         """Set a producer's epoch to the current epoch of its broker.
 
         Raises
@@ -466,21 +404,19 @@ class Producers(RecordClient[ProducerName, Producer]):
         NotFound
             There is no such producer.
         """
-        return self._apply(ChangeProducer(ProducerKey(name)))
+        return _command(ChangeProducer(ProducerKey(name)))
 
-    def submit_change(self, name: ProducerName) -> "Future[Producer]":
-        """Like `change`, but return a future at once."""
-        return self._submit(ChangeProducer(ProducerKey(name)))
-
-
-def _broker_key(broker: BrokerName | None) -> BrokerKey | None:
-    return None if broker is None else BrokerKey(broker)
+    submit_change = submitting(change)
 
 
 # -- requests ----------------------------------------------------------------------------------------------------------
 
 
-def _command(command: Command) -> CallArguments:
+def _query(query: Query, read: Callable[[bytes], Any]) -> Call[Any]:
+    return Call(commands.MACHINE, _encode(query), read, From.LEADER)
+
+
+def _command(command: Command) -> Call[Any]:
     """Return the call of a command whose result is the record that it registered, changed or deleted."""
 
     def read(result: bytes) -> Any:
@@ -489,7 +425,7 @@ def _command(command: Command) -> CallArguments:
             raise missing(command.key)
         return record
 
-    return commands.MACHINE, _encode(command), read
+    return Call(commands.MACHINE, _encode(command), read)
 
 
 def missing(key: Key) -> NotFound:

@@ -2,9 +2,7 @@
 
 import errno
 import functools
-import os
 import time
-from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from pathlib import Path
@@ -14,13 +12,20 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 import zmq
 
 from zraft import config as configuration
-from zraft.client.connection import Connection
+from zraft.client.caller import Caller
 from zraft.client.kv import KeyValueClient
+from zraft.client.leaderrequest import LeaderClient
+from zraft.client.leaseclient import LeaseClient
+from zraft.client.leases import Lease
+from zraft.client.locks import Election, Lock
+from zraft.client.members import MembersClient
+from zraft.client.operations import operation, submitting
 from zraft.client.session import Call
 from zraft.client.status import ask, read_status
 from zraft.client.topology import Topology
+from zraft.client.watches import Watcher
 from zraft.config import Config, Limits
-from zraft.errors import ConfigError, InvalidRequest, TooLarge, Unavailable, ZraftError
+from zraft.errors import ConfigError, InvalidRequest
 from zraft.raft.types import NodeId
 from zraft.wire import requests
 from zraft.wire.requests import From, HooksPause, Outcome
@@ -29,10 +34,6 @@ if TYPE_CHECKING:
     from zraft.client.catalog import CatalogClient
     from zraft.client.escort import EscortClient
     from zraft.client.history import HistoryClient
-    from zraft.client.leases import Lease, LeaseKeeper
-    from zraft.client.locks import Election, Lock
-    from zraft.client.members import MembersClient
-    from zraft.client.watches import Watcher
 
 Result = TypeVar("Result")
 PATIENCE_LOWER_S = 0.3
@@ -41,10 +42,6 @@ _PATIENCE_UNKNOWN_S = 1.0
 """How long it may stay unanswered if only endpoints are given, so that the election timeout is unknown."""
 _STATUS_S = 0.8
 """How long `Client.status` waits for nodes."""
-_BATCH_OVERHEAD_BYTES = 64
-_FORKS: list[None] = []
-"""Has one more item in a process that was forked. Asking for the process id would take a system call for each put."""
-os.register_at_fork(after_in_child=lambda: _FORKS.append(None))
 
 
 class Client:
@@ -97,18 +94,18 @@ class Client:
             seeds = [endpoints] if isinstance(endpoints, str) else list(endpoints or ())
         if topology is None and not seeds:
             raise ConfigError("endpoints is empty; name the client endpoint of at least one node")
-        self._timeout_s, self._patience_s = timeout_s, patience_s
-        self._pid, self._forks = os.getpid(), len(_FORKS)
-        self._closed = False
-        self._connection = Connection(topology, seeds, patience_s)
         try:
-            self._connection.start()
+            self._caller = Caller(topology, seeds, patience_s, timeout_s)
         except zmq.ZMQError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE):
                 raise ConfigError("a client cannot open its sockets: too many open files; raise ulimit -n") from error
             raise ConfigError(f"not endpoints (tcp://host:port or ipc://path): {', '.join(seeds)}: {error}") from error
-        self.kv = KeyValueClient(self)
+        self.kv = KeyValueClient(self._caller)
         """The key-value store."""
+        self.leases = LeaseClient(self._caller)
+        """The leases of the key-value store; `lease` is all that most programs need."""
+        self.members = MembersClient(self._caller)
+        """The members of the cluster."""
 
     # A program seldom uses all of these, and their modules take longer to import than all the rest.
 
@@ -117,64 +114,44 @@ class Client:
         """Elections, leaders and events."""
         from zraft.client.history import HistoryClient  # noqa: PLC0415
 
-        return HistoryClient(self)
+        return HistoryClient(self._caller)
 
     @functools.cached_property
     def catalog(self) -> "CatalogClient":
         """Brokers, topics, partitions and producers."""
         from zraft.client.catalog import CatalogClient  # noqa: PLC0415
 
-        return CatalogClient(self)
+        return CatalogClient(self._caller)
 
     @functools.cached_property
     def escort(self) -> "EscortClient":
         """The formation of the nodes, and its marches."""
         from zraft.client.escort import EscortClient  # noqa: PLC0415
 
-        return EscortClient(self)
+        return EscortClient(self._caller)
 
-    @functools.cached_property
-    def members(self) -> "MembersClient":
-        """The members of the cluster."""
-        from zraft.client.members import MembersClient  # noqa: PLC0415
-
-        return MembersClient(self, self._patience_s)
-
-    @functools.cached_property
-    def watcher(self) -> "Watcher":
+    @property
+    def watcher(self) -> Watcher:
         """All watches of this client."""
-        from zraft.client.watches import Watcher  # noqa: PLC0415
+        return self._caller.watcher
 
-        return Watcher(lambda: self._connection.topology, self.kv.revision, self._timeout_s)
-
-    @functools.cached_property
-    def leases(self) -> "LeaseKeeper":
-        """The leases of the key-value store; `lease` is all that most programs need."""
-        from zraft.client.leases import LeaseKeeper  # noqa: PLC0415
-
-        return LeaseKeeper(self)
-
-    def lease(self, ttl_s: float = 10.0) -> "Lease":
+    def lease(self, ttl_s: float = 10.0) -> Lease:
         """Return a lease: the keys that are put with it are removed when this program has been gone for `ttl_s`.
 
         A lease lasts at least 2 s, and a whole number of seconds.
         """
         return self.leases.grant(ttl_s)
 
-    def lock(self, name: str | bytes, ttl_s: float = 10.0) -> "Lock":
+    def lock(self, name: str | bytes, ttl_s: float = 10.0) -> Lock:
         """Return a lock that one program holds at a time; use it in a ``with`` statement, which waits in line.
 
         It is lost `ttl_s` after this program has vanished. The program itself notices that earlier: `Lock.lost`.
         """
-        from zraft.client.locks import Lock  # noqa: PLC0415
+        return Lock(self._caller, name, ttl_s)
 
-        return Lock(self, name, ttl_s)
-
-    def election(self, name: str | bytes, ttl_s: float = 10.0) -> "Election":
+    def election(self, name: str | bytes, ttl_s: float = 10.0) -> Election:
         """Return an election among programs: one of them leads at a time."""
-        from zraft.client.locks import Election  # noqa: PLC0415
-
-        return Election(self, name, ttl_s)
+        return Election(self._caller, name, ttl_s)
 
     def __enter__(self) -> Self:
         return self
@@ -187,21 +164,21 @@ class Client:
     @property
     def limits(self) -> Limits | None:
         """The cluster's limits for keys and values. With `endpoints`, None until a node has answered."""
-        topology = self._connection.topology
-        return None if topology is None else topology.limits
+        return self._caller.limits
 
     @property
     def timeout_s(self) -> float:
         """How long each call may take before it fails."""
-        return self._timeout_s
+        return self._caller.timeout_s
 
     @property
     def header(self) -> requests.Header | None:
         """The store's revision and the term of the newest answer; each future has those of its own answer as `header`."""
-        return self._connection.header
+        return self._caller.connection.header
 
-    def submit_command(self, machine: str, command: bytes, read: Callable[[bytes], Any] = bytes) -> "Future[Any]":
-        """Have a state machine apply `command`, exactly once; return a future. For state machines of your own.
+    @operation
+    def command(self, machine: str, command: bytes, read: Callable[[bytes], Any] = bytes) -> Call[Any]:
+        """Have a state machine apply `command`, exactly once; return the result. For state machines of your own.
 
         Parameters
         ----------
@@ -210,61 +187,31 @@ class Client:
         command
             The argument of its `apply`.
         read
-            Converts the bytes that `apply` returned to the result of the future.
+            Converts the bytes that `apply` returned to the result.
         """
-        call = self._call(machine, command, read)
-        self._connection.submit(call, self._connection.writes)
-        return call
+        return Call(machine, command, read)
 
-    def submit_query(
+    @operation
+    def query(
         self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes, source: From = From.LEADER
-    ) -> "Future[Any]":
-        """Have a state machine answer `query`; return a future.
+    ) -> Call[Any]:
+        """Have a state machine answer `query`; return the result.
 
         Parameters
         ----------
         machine, query, read
-            As for `submit_command`, with the state machine's `query` instead of `apply`.
+            As for `command`, with the state machine's `query` instead of `apply`.
         source
             Which nodes may answer. LEADER and ANY are linearizable; STALE is not.
         """
-        call = self._call(machine, query, read, source)
-        self._connection.submit(call, self._connection.queue_of(machine, source))
-        return call
+        return Call(machine, query, read, source)
 
-    def command(self, machine: str, command: bytes, read: Callable[[bytes], Any] = bytes) -> Any:
-        """Like `submit_command`, but wait for the result and return it."""
-        return self._perform(self._call(machine, command, read), self._connection.writes)
-
-    def query(
-        self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes, source: From = From.LEADER
-    ) -> Any:
-        """Like `submit_query`, but wait for the result and return it."""
-        return self._perform(self._call(machine, query, read, source), self._connection.queue_of(machine, source))
-
-    def _perform(self, call: Call, queue: deque[Call]) -> Any:
-        if self._connection.is_inside_loop:
-            raise _deadlock_error()
-        self._connection.perform(call, queue)
-        return call.result()
-
-    def _call(self, machine: str, payload: bytes, read: Callable[[bytes], Any], source: From = From.LEADER) -> Call:
-        if self._closed or self._forks != len(_FORKS):
-            raise self._unusable()
-        if len(payload) > requests.BATCH_BYTES_MAX - _BATCH_OVERHEAD_BYTES:
-            raise TooLarge(f"the request has {len(payload):,} bytes; the limit is {requests.BATCH_BYTES_MAX:,}")
-        return Call(machine, payload, time.monotonic() + self._timeout_s, read, source)
-
-    def _unusable(self) -> Unavailable:
-        if self._closed:
-            return Unavailable("this client is closed; nothing happened; open another one")
-        return Unavailable(f"this client belongs to process {self._pid}, which forked; open another one in the child")
+    submit_command = submitting(command)
+    submit_query = submitting(query)
 
     def wait(self, future: "Future[Result]") -> Result:
         """Wait for a future of this client and return its result."""
-        if self._connection.is_inside_loop:
-            raise _deadlock_error()
-        return future.result()
+        return self._caller.wait(future)
 
     def status(self) -> dict[NodeId, requests.Status | None]:
         """Return the status of every node, as it reports it; None for a node that does not answer within 0.8 s.
@@ -272,7 +219,7 @@ class Client:
         The first call also waits for a slow name server, for about 6 s at most.
         """
         topology = self.topology()
-        replies = ask(topology.cluster_id, topology.endpoints, requests.StatusRequest, min(_STATUS_S, self._timeout_s))
+        replies = ask(topology.cluster_id, topology.endpoints, requests.StatusRequest, min(_STATUS_S, self.timeout_s))
         return {node: None if reply is None else read_status(reply.result) for node, reply in replies.items()}
 
     def pause_hooks(self) -> None:
@@ -285,10 +232,8 @@ class Client:
 
     def _set_paused(self, paused: bool) -> None:
         """Have the leader replicate whether hooks are paused; return once that is in effect."""
-        from zraft.client.leaderrequest import LeaderClient  # noqa: PLC0415 - see above
-
-        until = time.monotonic() + self._timeout_s
-        leader = LeaderClient(self.topology(), self._patience_s)
+        until = time.monotonic() + self.timeout_s
+        leader = LeaderClient(self.topology(), self._caller.patience_s)
         try:
             request = functools.partial(HooksPause, paused=paused)
             reply = leader.ask(request, until, changes=True, check_with="zraft status")
@@ -299,26 +244,8 @@ class Client:
 
     def topology(self) -> Topology:
         """Return the cluster's id, endpoints and limits once they are known; raise `Unavailable` if no node answers."""
-        if self._closed or self._pid != os.getpid():
-            raise self._unusable()
-        if not self._connection.known.wait(self._timeout_s):
-            raise Unavailable("none of the endpoints answered; is the cluster running? zraft cluster up")
-        topology = self._connection.topology
-        assert topology is not None, "known without a topology"
-        return topology
+        return self._caller.topology()
 
     def close(self) -> None:
         """Close the session, fail all calls under way and release all resources. This takes a limited time."""
-        if self._closed:
-            return
-        self._closed = True
-        if self._pid != os.getpid():
-            return
-        for name in ("leases", "watcher"):
-            if name in self.__dict__:
-                self.__dict__[name].close()
-        self._connection.close()
-
-
-def _deadlock_error() -> ZraftError:
-    return ZraftError("a blocking call inside a client callback would deadlock; use the submit_* methods")
+        self._caller.close()

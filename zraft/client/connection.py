@@ -11,18 +11,22 @@ if it sleeps. If no thread runs the loop, they wake the I/O thread.
 import threading
 import time
 from collections import deque
+from concurrent.futures import Future
+from typing import Any
 
 import zmq
 
 from zraft.client.eventloop import Alarm, EventLoop, Interrupted
-from zraft.client.session import Call, ClientSession
+from zraft.client.session import Call, ClientSession, Result
 from zraft.client.topology import Topology
+from zraft.errors import TooLarge, Unavailable, ZraftError
 from zraft.wire import requests
 from zraft.wire.link import LINGER_MS
 from zraft.wire.sockets import Context
 
 CLOSE_S = 0.2
 """How long `Connection.close` waits for the cluster to close the session."""
+_BATCH_OVERHEAD_BYTES = 64
 
 
 class Connection:
@@ -36,9 +40,12 @@ class Connection:
         Endpoints to learn the cluster from.
     patience_s
         How long an attempt may stay unanswered before another node is asked.
+    timeout_s
+        How long each call may take before it fails.
     """
 
-    def __init__(self, topology: Topology | None, seeds: list[str], patience_s: float) -> None:
+    def __init__(self, topology: Topology | None, seeds: list[str], patience_s: float, timeout_s: float) -> None:
+        self.timeout_s = timeout_s
         self.topology = topology
         """The cluster; None until it is known."""
         self.known = threading.Event()
@@ -46,8 +53,6 @@ class Connection:
         self._targets = topology or seeds
         self._patience_s = patience_s
         self._session = ClientSession(patience_s)
-        self.writes: deque[Call] = self._session.writes
-        """The queue of commands, for `submit` and `perform`."""
         self._context: Context = zmq.Context()
         self._loop: EventLoop | None = None
         self._alarm = Alarm()
@@ -65,10 +70,6 @@ class Connection:
         """Set by the I/O thread when no thread reads the queues any more."""
         self._io_thread = threading.Thread(target=self._run, name="zraft-client", daemon=True)
 
-    def queue_of(self, machine: str, source: requests.From) -> deque[Call]:
-        """Return the queue for a query."""
-        return self._session.queue_of(machine, source)
-
     @property
     def header(self) -> requests.Header | None:
         """That of the newest answer."""
@@ -83,8 +84,9 @@ class Connection:
             raise
         self._io_thread.start()
 
-    def submit(self, call: Call, queue: deque[Call]) -> None:
-        """Append a call to one of the queues, and return at once. Any thread may do this."""
+    def submit(self, call: Call[Result]) -> Call[Result]:
+        """Append a call to its queue, and return it at once. Any thread may do this."""
+        queue = self._admit(call)
         queue.append(call)
         if self._alarm.is_needed:
             # Otherwise the call is sent with the next batch, when an answer wakes the loop.
@@ -94,19 +96,33 @@ class Connection:
             self._has_work.set()
         if self._has_ended:
             self._session.fail_queued()
+        return call
 
-    def perform(self, call: Call, queue: deque[Call]) -> None:
-        """Submit a call that the caller waits for; run the loop until it is answered, unless another thread does."""
+    def _admit(self, call: Call[Any]) -> deque[Call[Any]]:
+        """Begin the time of a call, and return its queue."""
+        self.check_open()
+        if len(call.payload) > requests.BATCH_BYTES_MAX - _BATCH_OVERHEAD_BYTES:
+            raise TooLarge(f"the request has {len(call.payload):,} bytes; the limit is {requests.BATCH_BYTES_MAX:,}")
+        call.deadline = time.monotonic() + self.timeout_s
+        return self._session.queue_of(call.machine, call.source)
+
+    def check_open(self) -> None:
+        """Raise `Unavailable` if the client is closed."""
+        if self._is_stopping:
+            raise Unavailable("this client is closed; nothing happened; open another one")
+
+    def perform(self, call: Call[Result]) -> Result:
+        """Submit a call, and return its result; run the loop until it is answered, unless another thread does."""
+        self._check_outside_loop()
         if not self._loop_lock.acquire(blocking=False):
-            self.submit(call, queue)
-            return
+            return self.submit(call).result()
         loop, runs_here = self._loop, False
         try:
             is_free = not (self._is_stopping or self._is_broken or self._session.is_busy)
             runs_here = loop is not None and loop.knows_cluster and is_free
             if runs_here and loop is not None:
                 self._loop_thread = threading.get_ident()
-                queue.append(call)
+                self._admit(call).append(call)
                 self._run_until_done(call, loop)
         finally:
             self._loop_thread = None
@@ -114,10 +130,22 @@ class Connection:
             # After the release: a thread that found the lock taken has appended its call before, so it is seen here.
             if self._is_broken or self._is_stopping or self._session.is_busy:
                 self._has_work.set()
-        if not runs_here:
-            self.submit(call, queue)
+        return (call if runs_here else self.submit(call)).result()
 
-    def _run_until_done(self, call: Call, loop: EventLoop) -> None:
+    def wait(self, future: Future[Result], timeout_s: float | None = None) -> Result | None:
+        """Return the result of a future; None if it has none in time."""
+        self._check_outside_loop()
+        try:
+            future.exception(None if timeout_s is None else min(timeout_s, threading.TIMEOUT_MAX))
+        except TimeoutError:
+            return None
+        return future.result()
+
+    def _check_outside_loop(self) -> None:
+        if self.is_inside_loop:
+            raise ZraftError("a blocking call inside a client callback would deadlock; use the submit_* methods")
+
+    def _run_until_done(self, call: Call[Any], loop: EventLoop) -> None:
         try:
             while not (call.done() or self._is_stopping):
                 loop.run_once()

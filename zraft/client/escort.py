@@ -1,15 +1,17 @@
 """The escort: moves the formation of the nodes, and returns their positions, in units; whole numbers are int."""
 
 from collections.abc import Callable
-from concurrent.futures import Future
 
 import msgspec
 
-from zraft.client.session import Caller, NextQuery
+from zraft.client.caller import Caller
+from zraft.client.operations import operation, submitting
+from zraft.client.session import Call, NextQuery
 from zraft.errors import InvalidRequest
 from zraft.machines.escort import commands
 from zraft.machines.escort.commands import EVERY_MS, Marching, Number, Row, units, vector
 from zraft.raft.types import NodeId, Term
+from zraft.wire.requests import From
 
 Point = tuple[float, float]
 """A position, or the difference of two positions, in units."""
@@ -84,18 +86,17 @@ class EscortClient:
     """
 
     def __init__(self, client: Caller) -> None:
-        self._client = client
+        self._caller = client
 
-    def move(self, x: Number, y: Number) -> Step:
+    @operation
+    def move(self, x: Number, y: Number) -> Call[Step]:
         """Move the formation by [x, y], exactly once; return the new step of the history."""
-        step: Step = self._client.command(_MACHINE, _move_command(x, y), _read_step)
-        return step
+        return Call(_MACHINE, _encode(commands.Move(vector(x, y))), _read_step)
 
-    def submit_move(self, x: Number, y: Number) -> "Future[Step]":
-        """Like `move`, but return a future at once."""
-        return self._client.submit_command(_MACHINE, _move_command(x, y), _read_step)
+    submit_move = submitting(move)
 
-    def march(self, x: Number, y: Number, *, every_ms: int = EVERY_MS) -> March:
+    @operation
+    def march(self, x: Number, y: Number, *, every_ms: int = EVERY_MS) -> Call[March]:
         """Start a march to [x, y], in place of any other march, and return at once.
 
         The leader of the cluster takes the steps, each at most one unit long. The march goes on if this client is
@@ -108,50 +109,33 @@ class EscortClient:
         every_ms
             Cluster time between two steps, 1 to 3,600,000 ms.
         """
-        march: March = self._client.command(_MACHINE, _march_command(x, y, every_ms), _read_march)
-        return march
+        if (refusal := commands.pace_error(every_ms)) is not None:
+            raise InvalidRequest(refusal)
+        return Call(_MACHINE, _encode(commands.March(vector(x, y), every_ms)), _read_march)
 
-    def submit_march(self, x: Number, y: Number, *, every_ms: int = EVERY_MS) -> "Future[March]":
-        """Like `march`, but return a future at once."""
-        return self._client.submit_command(_MACHINE, _march_command(x, y, every_ms), _read_march)
+    submit_march = submitting(march)
 
-    def positions(self) -> list[Position]:
+    @operation
+    def positions(self) -> Call[list[Position]]:
         """Return the position of each member; linearizable."""
-        return self.formation().positions
-
-    def submit_positions(self) -> "Future[list[Position]]":
-        """Like `positions`, but return a future at once."""
         query = _encode(commands.AskFormation())
-        return self._client.submit_query(_MACHINE, query, lambda result: _read_formation(result).positions)
+        return Call(_MACHINE, query, lambda result: _read_formation(result).positions, From.LEADER)
 
-    def formation(self) -> Formation:
+    submit_positions = submitting(positions)
+
+    @operation
+    def formation(self) -> Call[Formation]:
         """Return the position of each member and the newest march; linearizable."""
-        formation: Formation = self._client.query(_MACHINE, _encode(commands.AskFormation()), _read_formation)
-        return formation
+        return Call(_MACHINE, _encode(commands.AskFormation()), _read_formation, From.LEADER)
 
-    def submit_formation(self) -> "Future[Formation]":
-        """Like `formation`, but return a future at once."""
-        return self._client.submit_query(_MACHINE, _encode(commands.AskFormation()), _read_formation)
+    submit_formation = submitting(formation)
 
-    def history(self) -> StepList:
+    @operation
+    def history(self) -> Call[StepList]:
         """Return the newest 10,000 moves, oldest first; linearizable."""
-        steps: StepList = self._client.query(_MACHINE, _encode(commands.AskHistory()), _pages())
-        return steps
+        return Call(_MACHINE, _encode(commands.AskHistory()), _pages(), From.LEADER)
 
-    def submit_history(self) -> "Future[StepList]":
-        """Like `history`, but return a future at once."""
-        return self._client.submit_query(_MACHINE, _encode(commands.AskHistory()), _pages())
-
-
-def _move_command(x: Number, y: Number) -> bytes:
-    return _encode(commands.Move(vector(x, y)))
-
-
-def _march_command(x: Number, y: Number, every_ms: int) -> bytes:
-    refusal = commands.pace_error(every_ms)
-    if refusal is not None:
-        raise InvalidRequest(refusal)
-    return _encode(commands.March(vector(x, y), every_ms))
+    submit_history = submitting(history)
 
 
 def _read_step(result: bytes) -> Step:

@@ -1,18 +1,17 @@
 """A future that takes no lock until a thread waits for it.
 
-A future of the standard library creates a lock and a condition at once, and takes the lock at each step of its life. That is half of the time
-that the client spends on a put, and hardly ever needed: programs with many calls under way use callbacks, or wait when all is over.
+A future of the standard library creates a lock and a condition at once, and takes the lock at each step of its life. That doubles the time
+that the client spends on a put, and ``zraft bench`` loses a quarter. Programs with many calls under way use callbacks, or wait when all is over.
 
-This one creates its condition when it is first asked for, by `result`, by `concurrent.futures.wait` and the like. Why no wake-up is lost: the
-thread that sets the result first stores the state, and then looks for a condition. The thread that waits first creates the condition, and then
-looks at the state. So at least one of them sees what the other has done. This needs the global interpreter lock; without it, each future has
-its condition from the start.
+This one creates its condition when it is first asked for, by `result`, by `concurrent.futures.wait` and the like. These rely on the state
+changing only under the condition. So the thread that finishes the future and the first one that waits race for one slot of a dictionary. If
+the waiter wins, the state changes under its condition. If it loses, the future is finished before it has a condition.
 """
 
 import logging
-import sys
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
+from contextlib import suppress
 from threading import Condition
 from typing import Any, TypeVar
 
@@ -21,8 +20,8 @@ PENDING, RUNNING, FINISHED = "PENDING", "RUNNING", "FINISHED"
 CANCELLED, CANCELLED_AND_NOTIFIED = "CANCELLED", "CANCELLED_AND_NOTIFIED"
 """The states of a future in the standard library, whose functions read `_state`."""
 _DONE = frozenset((FINISHED, CANCELLED, CANCELLED_AND_NOTIFIED))
-_CONDITION, _FATE = "condition", "fate"
-_HAS_NO_GIL = not getattr(sys, "_is_gil_enabled", lambda: True)()
+_CONDITION, _LATE_CONDITION, _FATE = "condition", "late condition", "fate"
+_TOO_LATE = object()
 _log = logging.getLogger("concurrent.futures")
 
 
@@ -38,15 +37,14 @@ class QuickFuture(Future[Result]):
         self._done_callbacks: list[Callable[[Future[Result]], object]] = []
         self._once: dict[str, Any] = {}
         """What only one thread may decide: `setdefault` of a dictionary is atomic."""
-        if _HAS_NO_GIL:
-            self._once[_CONDITION] = Condition()
 
     @property
     def _condition(self) -> Condition:  # type: ignore[override]
         """The condition that functions of the base class and of `concurrent.futures` use."""
-        found: Condition | None = self._once.get(_CONDITION)
-        if found is None:
-            found = self._once.setdefault(_CONDITION, Condition())
+        found: Condition = self._once.get(_CONDITION) or self._once.setdefault(_CONDITION, Condition())
+        if found is _TOO_LATE:
+            self._state = FINISHED  # The other thread may not have come to that.
+            found = self._once.get(_LATE_CONDITION) or self._once.setdefault(_LATE_CONDITION, Condition())
         return found
 
     # -- for those who wait --------------------------------------------------------------------------------------------
@@ -114,12 +112,15 @@ class QuickFuture(Future[Result]):
     def _finish(self, result: Any, exception: BaseException | None) -> None:
         if self._state in _DONE or self._once.setdefault(_FATE, RUNNING) != RUNNING:
             raise InvalidStateError(f"{self._state}: {self!r}")
-        self._result, self._exception, self._state = result, exception, FINISHED
-        condition: Condition | None = self._once.get(_CONDITION)
-        if condition is not None:
+        self._result, self._exception = result, exception
+        condition = self._once.setdefault(_CONDITION, _TOO_LATE)
+        if condition is _TOO_LATE:
+            self._state = FINISHED
+        else:
             with condition:
+                self._state = FINISHED
                 for waiter in self._waiters:
-                    (waiter.add_result if self._exception is None else waiter.add_exception)(self)
+                    (waiter.add_result if exception is None else waiter.add_exception)(self)
                 condition.notify_all()
         if self._done_callbacks:
             self._call_back()
@@ -135,3 +136,13 @@ class QuickFuture(Future[Result]):
                 callback(self)
             except Exception:  # noqa: BLE001 - as in the standard library: it must not disturb the others
                 _log.exception("exception calling callback for %r", self)
+
+
+class Wakeup(QuickFuture[None]):
+    """Ends one sleep, of a thread or of a task."""
+
+    def ring(self) -> None:
+        """End the sleep, unless it has ended. Any thread may do this."""
+        if self._once.setdefault("rung", own := object()) is own:
+            with suppress(InvalidStateError):  # The task that slept was cancelled.
+                self.set_result(None)

@@ -13,15 +13,17 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from zraft.client.caller import Caller
 from zraft.client.elections import ELECTION_KINDS, Candidacy, Election, merged_elections
 from zraft.client.eventlog import Past, Records, completed, merged, read_past
 from zraft.client.leaderperiods import PERIOD_KINDS, LeaderPeriod, leader_periods
-from zraft.client.session import Caller, NextQuery
+from zraft.client.session import Call, NextQuery
 from zraft.errors import InvalidRequest, Unavailable
 from zraft.machines.history import commands
 from zraft.machines.history.commands import Elections, Leaders, Leadership
 from zraft.raft.types import NodeId, Term
 from zraft.wire.events import RECORDED, Event
+from zraft.wire.requests import From
 
 __all__ = ["Candidacy", "Election", "HistoryClient", "HookRun", "LeaderPeriod", "hook_runs", "merged_elections"]
 
@@ -180,7 +182,7 @@ class HistoryClient:
     def _submit(
         self, query: Elections | Leaders, read: Callable[[bytes], list[Item] | NextQuery]
     ) -> "Future[list[Item]]":
-        return self._client.submit_query(commands.MACHINE, commands.encode(query), read)
+        return self._client.submit(Call(commands.MACHINE, commands.encode(query), read, From.LEADER))
 
 
 def _check_term(term: object) -> None:

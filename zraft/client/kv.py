@@ -3,20 +3,18 @@
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from functools import partial
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from zraft.client.session import Caller, NextQuery
-from zraft.client.transactions import Compare, Put, Step, checked, encoded, end_of_prefix, number, raw
+from zraft.client.caller import Caller
+from zraft.client.operations import Program, described, operation, read_nothing, steps, submitting
+from zraft.client.session import Call, NextQuery
+from zraft.client.transactions import Compare, Numbered, Put, Step, checked, encoded, end_of_prefix, number, raw
+from zraft.client.watches import Watch, revision_call
 from zraft.errors import EmptyKey, InvalidRequest, TooLarge
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Field, Found, KeyValue, Range, TransactionResult
 from zraft.wire.requests import From
-
-if TYPE_CHECKING:
-    from zraft.client.leases import Lease
-    from zraft.client.watches import Watch
 
 Entries = list[KeyValue]
 LISTINGS_MAX = 5
@@ -45,28 +43,28 @@ class KeyValueClient:
     """
 
     def __init__(self, client: Caller) -> None:
-        self._client = client
+        self._caller = client
 
-    def put(self, key: str | bytes, value: bytes, *, lease: "Lease | int | None" = None) -> int:
+    @operation
+    def put(self, key: str | bytes, value: bytes, *, lease: Numbered | int | None = None) -> Call[int]:
         """Set `key` to `value`; return the store's revision, which rises by one with each change.
 
         With a `lease`, the key is removed when that ends. Without one, the key is detached from its lease.
         """
         if lease is not None:
-            return self.transaction(then=[Put(key, value, lease)]).revision
-        revision: int = self._client.command(_MACHINE, self._put(key, value), commands.decode_revision)
-        return revision
+            return Call(_MACHINE, encoded((), [Put(key, value, lease)], ()), _read_revision)
+        _check_value(value)
+        return Call(_MACHINE, _encode(commands.Put(self._checked_key(key, value), value)), commands.decode_revision)
 
-    def submit_put(self, key: str | bytes, value: bytes) -> "Future[int]":
-        """Like `put`, but return a future at once."""
-        return self._client.submit_command(_MACHINE, self._put(key, value), commands.decode_revision)
+    submit_put = submitting(put)
 
     def submit_puts(self, entries: Iterable[tuple[str | bytes, bytes]]) -> "list[Future[int]]":
         """Submit many puts, in order; none of them if one is invalid."""
-        puts = [self._put(key, value) for key, value in entries]
-        return [self._client.submit_command(_MACHINE, put, commands.decode_revision) for put in puts]
+        puts = [described(self.put)(key, value) for key, value in entries]
+        return [self._caller.submit(put) for put in puts]
 
-    def get(self, key: str | bytes, *, from_follower: bool = False, stale: bool = False) -> bytes | None:
+    @operation
+    def get(self, key: str | bytes, *, from_follower: bool = False, stale: bool = False) -> Call[bytes | None]:
         """Return the value of `key`, or None if there is none; linearizable, unless `stale`.
 
         Parameters
@@ -77,38 +75,26 @@ class KeyValueClient:
         stale
             Any node may answer from its own state, without asking the leader. The answer may be arbitrarily old.
         """
-        value: bytes | None = self._client.query(_MACHINE, self._get(key), _read_value, _source(from_follower, stale))
-        return value
+        return Call(_MACHINE, _encode(commands.Get(raw(key))), _read_value, _source(from_follower, stale))
 
-    def submit_get(
-        self, key: str | bytes, *, from_follower: bool = False, stale: bool = False
-    ) -> "Future[bytes | None]":
-        """Like `get`, but return a future at once."""
-        return self._client.submit_query(_MACHINE, self._get(key), _read_value, _source(from_follower, stale))
+    submit_get = submitting(get)
 
-    def entry(self, key: str | bytes, *, from_follower: bool = False, stale: bool = False) -> KeyValue | None:
+    @operation
+    def entry(self, key: str | bytes, *, from_follower: bool = False, stale: bool = False) -> Call[KeyValue | None]:
         """Return the entry of `key` with its revisions, or None if there is none. The options are those of `get`."""
-        source = _source(from_follower, stale)
-        entry: KeyValue | None = self._client.query(_MACHINE, self._get(key), commands.decode_entry, source)
-        return entry
+        return Call(_MACHINE, _encode(commands.Get(raw(key))), commands.decode_entry, _source(from_follower, stale))
 
-    def submit_entry(
-        self, key: str | bytes, *, from_follower: bool = False, stale: bool = False
-    ) -> "Future[KeyValue | None]":
-        """Like `entry`, but return a future at once."""
-        source = _source(from_follower, stale)
-        return self._client.submit_query(_MACHINE, self._get(key), commands.decode_entry, source)
+    submit_entry = submitting(entry)
 
-    def delete(self, key: str | bytes) -> bool:
+    @operation
+    def delete(self, key: str | bytes) -> Call[bool]:
         """Remove `key`; return whether it existed."""
-        existed: bool = self._client.command(_MACHINE, self._delete(key), _read_existed)
-        return existed
+        return Call(_MACHINE, _encode(commands.Delete(raw(key))), _read_existed)
 
-    def submit_delete(self, key: str | bytes) -> "Future[bool]":
-        """Like `delete`, but return a future at once."""
-        return self._client.submit_command(_MACHINE, self._delete(key), _read_existed)
+    submit_delete = submitting(delete)
 
-    def compare_and_set(self, key: str | bytes, expected: bytes | int | None, value: bytes | None) -> int | None:
+    @operation
+    def compare_and_set(self, key: str | bytes, expected: bytes | int | None, value: bytes | None) -> Call[int | None]:
         """Set `key` to `value` if it is as expected, atomically.
 
         Parameters
@@ -125,79 +111,75 @@ class KeyValueClient:
             The store's new revision, which is also the `mod_revision` of the entry. None if the key was not as expected
             and nothing has changed.
         """
-        command = self._compare_and_set(key, expected, value)
-        revision: int | None = self._client.command(_MACHINE, command, commands.decode_swapped)
-        return revision
+        if expected is None and value is None:
+            raise InvalidRequest(commands.EMPTY_CONDITION)
+        if isinstance(expected, int) and (isinstance(expected, bool) or expected < 1):
+            raise InvalidRequest(f"expected must be a revision of at least 1, not {expected}")
+        if isinstance(expected, int):
+            number(expected, "expected")
+        elif expected is not None:
+            _check_value(expected)
+        if value is not None:
+            _check_value(value)
+        command = commands.CompareAndSet(raw(key) if value is None else self._checked_key(key, value), expected, value)
+        return Call(_MACHINE, _encode(command), commands.decode_swapped)
 
-    def submit_compare_and_set(
-        self, key: str | bytes, expected: bytes | int | None, value: bytes | None
-    ) -> "Future[int | None]":
-        """Like `compare_and_set`, but return a future at once."""
-        command = self._compare_and_set(key, expected, value)
-        return self._client.submit_command(_MACHINE, command, commands.decode_swapped)
+    submit_compare_and_set = submitting(compare_and_set)
 
+    @operation
     def list(
         self, prefix: str | bytes = b"", limit: int = 0, *, from_follower: bool = False, stale: bool = False
-    ) -> Entries:
+    ) -> Call[Entries]:
         """Return the entries whose keys begin with `prefix`, in the order of their keys: all, or the first `limit`.
 
         The other options are those of `get`. All entries are of one revision. While a node runs version 0.1.0, that holds
         only within each page of 1 MiB.
         """
-        source = _source(from_follower, stale)
-        entries: Entries = self._client.query(_MACHINE, *self._list(prefix, limit), source)
-        return entries
+        listing = _Listing(raw(prefix), number(limit, "limit"))
+        return Call(_MACHINE, listing.next_page().payload, listing.read, _source(from_follower, stale))
 
-    def submit_list(
-        self, prefix: str | bytes = b"", limit: int = 0, *, from_follower: bool = False, stale: bool = False
-    ) -> "Future[Entries]":
-        """Like `list`, but return a future at once."""
-        return self._client.submit_query(_MACHINE, *self._list(prefix, limit), _source(from_follower, stale))
+    submit_list = submitting(list)
 
     # -- history, transactions and watches -------------------------------------------------------------------------------
 
+    @operation
     def transaction(
         self, *, when: Iterable[Compare] = (), then: Iterable[Step] = (), otherwise: Iterable[Step] = ()
-    ) -> TransactionResult:
+    ) -> Call[TransactionResult]:
         """Carry out `then` if all conditions in `when` hold, and `otherwise` if not; in one revision, all or nothing.
 
         A transaction has up to 128 conditions, and as many operations in each branch. It reads up to 17 MiB.
         """
-        command = encoded(when, then, otherwise)
-        result: TransactionResult = self._client.command(_MACHINE, command, commands.decode_transaction)
-        return result
+        return Call(_MACHINE, encoded(when, then, otherwise), commands.decode_transaction)
 
-    def submit_transaction(
-        self, *, when: Iterable[Compare] = (), then: Iterable[Step] = (), otherwise: Iterable[Step] = ()
-    ) -> "Future[TransactionResult]":
-        """Like `transaction`, but return a future at once."""
-        return self._client.submit_command(_MACHINE, encoded(when, then, otherwise), commands.decode_transaction)
+    submit_transaction = submitting(transaction)
 
-    def revision(self) -> int:
+    @operation
+    def revision(self) -> Call[int]:
         """Return the store's present revision; linearizable."""
-        return self.read(Range(b"\0", count_only=True, uncounted=True)).revision
+        return revision_call()
 
-    def read(self, query: Range, *, from_follower: bool = False, stale: bool = False) -> Found:
+    submit_revision = submitting(revision)
+
+    @operation
+    def read(self, query: Range, *, from_follower: bool = False, stale: bool = False) -> Call[Found]:
         """Return the entries of a range, all as of one revision, however many there are.
 
         It also says how many keys the range has, and which revision that was. The options are those of `get`.
         """
         query = checked(query)
-        found: Found = self._client.query(_MACHINE, _encode(query), _all_pages(query), _source(from_follower, stale))
-        is_cut = found.more and (not query.limit or len(found.entries) < query.limit)
-        if query.order == Field.KEY or not is_cut:
-            return found
-        # A node sorts only what fits on one page. So all entries are read by key, and sorted here.
-        revision = query.revision or found.revision
-        changes = {"order": Field.KEY, "descending": False, "limit": 0, "keys_only": False, "revision": revision}
-        whole = self.read(msgspec.structs.replace(query, **changes), from_follower=from_follower, stale=stale)
-        return _sorted(whole, query)
+        return Call(_MACHINE, _encode(query), _in_order(query), _source(from_follower, stale))
 
-    def compact(self, revision: int) -> None:
+    submit_read = submitting(read)
+
+    @operation
+    def compact(self, revision: int) -> Call[None]:
         """Forget what entries were before `revision`. The store forgets the oldest by itself when it is too large."""
-        command = commands.Compact(number(revision, "revision"))
-        self._client.command(_MACHINE, _encode(command), commands.decode_done)
+        return Call(_MACHINE, _encode(commands.Compact(number(revision, "revision"))), read_nothing)
 
+    submit_compact = submitting(compact)
+
+    @operation
     def watch(
         self,
         key: str | bytes | None = None,
@@ -209,7 +191,7 @@ class KeyValueClient:
         end: str | bytes | None = None,
         puts: bool = True,
         deletes: bool = True,
-    ) -> "Watch":
+    ) -> Program[Watch]:
         """Return an iterator over the changes of `key`, or of all keys that begin with `prefix`; close it when done.
 
         Each change comes once, in order. Changes of one transaction come together.
@@ -232,47 +214,20 @@ class KeyValueClient:
             raise InvalidRequest(
                 "initial= begins with what is there now, and start_revision= earlier; give one of them"
             )
-        watcher = self._client.watcher
-        begin = partial(watcher.watch, start, end, previous=previous, puts=puts, deletes=deletes)
+        watcher = self._caller.watcher
+        begin = partial(watcher.watch, start, end, previous=previous, puts=puts, deletes=deletes, caller=self._caller)
         if start_revision and watcher.is_in_use:
             return begin(start_revision)
-        found = self.read(Range(start, end, count_only=not initial))  # Raises an error if the store cannot be watched.
+        # This raises an error if the store cannot be watched.
+        found = yield from steps(self.read)(Range(start, end, count_only=not initial))
         watch = begin(start_revision or found.revision + 1)
         watch.begin_with(found.entries)
         return watch
 
-    def _put(self, key: str | bytes, value: bytes) -> bytes:
-        _check_value(value)
-        return _encode(commands.Put(self._checked_key(key, value), value))
-
-    def _get(self, key: str | bytes) -> bytes:
-        return _encode(commands.Get(raw(key)))
-
-    def _delete(self, key: str | bytes) -> bytes:
-        return _encode(commands.Delete(raw(key)))
-
-    def _compare_and_set(self, key: str | bytes, expected: bytes | int | None, value: bytes | None) -> bytes:
-        if expected is None and value is None:
-            raise InvalidRequest(commands.EMPTY_CONDITION)
-        if isinstance(expected, int) and (isinstance(expected, bool) or expected < 1):
-            raise InvalidRequest(f"expected must be a revision of at least 1, not {expected}")
-        if isinstance(expected, int):
-            number(expected, "expected")
-        if expected is not None and not isinstance(expected, int):
-            _check_value(expected)
-        if value is None:
-            return _encode(commands.CompareAndSet(raw(key), expected, None))
-        _check_value(value)
-        return _encode(commands.CompareAndSet(self._checked_key(key, value), expected, value))
-
-    def _list(self, prefix: str | bytes, limit: int) -> tuple[bytes, Callable[[bytes], Entries | NextQuery]]:
-        listing = _Listing(raw(prefix), number(limit, "limit"))
-        return listing.next_page().payload, listing.read
-
     def _checked_key(self, key: str | bytes, value: bytes) -> bytes:
         """Return the key as bytes; raise `InvalidRequest` if key or value exceeds the limits, if these are known."""
         found = raw(key)
-        limits = self._client.limits
+        limits = self._caller.limits
         if limits is not None and not (0 < len(found) <= limits.key_bytes_max and len(value) <= limits.value_bytes_max):
             commands.check_entry(found, value, limits.key_bytes_max, limits.value_bytes_max)
         return found
@@ -305,6 +260,10 @@ def _check_value(value: object) -> None:
 def _read_value(result: bytes) -> bytes | None:
     entry = commands.decode_entry(result)
     return None if entry is None else entry.value
+
+
+def _read_revision(result: bytes) -> int:
+    return commands.decode_transaction(result).revision
 
 
 def _read_existed(result: bytes) -> bool:
@@ -383,6 +342,27 @@ def _all_pages(query: Range) -> Callable[[bytes], Found | NextQuery]:
         place = {"end": page.next} if query.descending else {"key": page.next, "end": end_of(query)}
         rest = msgspec.structs.replace(query, uncounted=True, limit=max(1, missing) if query.limit else 0, **place)
         return NextQuery(_encode(msgspec.structs.replace(rest, revision=query.revision or first.revision)))
+
+    return read
+
+
+def _in_order(query: Range) -> Callable[[bytes], Found | NextQuery]:
+    """Return a function that collects a range. A node sorts only what fits on one page; more is read by key, and sorted here."""
+    collect, is_by_key = _all_pages(query), False
+
+    def read(result: bytes) -> Found | NextQuery:
+        nonlocal collect, is_by_key
+        found = collect(result)
+        if isinstance(found, NextQuery) or query.order == Field.KEY:
+            return found
+        if is_by_key:
+            return _sorted(found, query)
+        if not found.more or 0 < query.limit <= len(found.entries):
+            return found
+        changes = {"order": Field.KEY, "descending": False, "limit": 0, "keys_only": False}
+        by_key = msgspec.structs.replace(query, revision=query.revision or found.revision, **changes)
+        collect, is_by_key = _all_pages(by_key), True
+        return NextQuery(_encode(by_key))
 
     return read
 

@@ -7,20 +7,25 @@ is lost before anything is removed.
 `Renewals` decides, and uses no thread, socket or clock. `LeaseKeeper` drives it with that thread, and the simulator in virtual time.
 """
 
-import secrets
 import threading
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
 from math import inf
 from types import TracebackType
-from typing import NamedTuple, Protocol, Self
+from typing import Any, NamedTuple, Protocol, Self
 
-from zraft.client.session import Call, Caller
-from zraft.client.transactions import number_of
-from zraft.errors import InvalidRequest, ZraftError
+from zraft.client.connection import Connection
+from zraft.client.future import Wakeup
+from zraft.client.operations import read_nothing
+from zraft.client.session import Call
+from zraft.errors import InvalidRequest, Unavailable
 from zraft.machines.kv import commands
-from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Grant, KeepAlive, ListLeases, Revoke
+from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, KeepAlive, Revoke
 from zraft.system.clock import boot_ms
+from zraft.wire.requests import From
 
 RENEWALS = 5
 """How often a lease is kept alive within its time to live."""
@@ -41,6 +46,9 @@ class Keeper(Protocol):
 
     def revoke(self, lease: "Lease") -> None:
         """End a lease."""
+
+    def submit_revoke(self, lease: "Lease") -> Future[None] | None:
+        """Begin to end a lease; return the future of that, or None if there is nothing to wait for."""
 
     def report_loss_to(self, lease: "Lease", lost: threading.Event) -> None:
         """Have an event stand for the loss of a lease."""
@@ -108,6 +116,10 @@ class Lease:
     def revoke(self) -> None:
         """End the lease and remove its keys. It does no harm to call this again."""
         self._keeper.revoke(self)
+
+    def submit_revoke(self) -> Future[None] | None:
+        """Like `revoke`, but return at once: a future, or None if there is nothing to wait for."""
+        return self._keeper.submit_revoke(self)
 
     def report_loss_to(self, lost: threading.Event) -> None:
         """Have this event stand for `lost`."""
@@ -226,67 +238,34 @@ class LeaseView(NamedTuple):
 
 
 class LeaseKeeper:
-    """All leases of the store, and those that this program keeps alive; use it as `Client.leases`.
+    """The leases that a client keeps alive, and the thread that does it."""
 
-    Parameters
-    ----------
-    client
-        Sends the requests.
-    """
-
-    def __init__(self, client: Caller) -> None:
-        self._client = client
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
         self._renewals = Renewals()
-        self._changed = threading.Condition()
+        self._lock = threading.RLock()
         self._thread: threading.Thread | None = None
+        self._woken = Wakeup()
         self._wakes_ms = inf
         """When that thread looks at the leases next."""
+        self._answers: deque[Call[list[int]]] = deque()
+        """The keep-alive that has ended. The event loop leaves it here, so that it never waits for the lock."""
+        self._retries: deque[tuple[float, Callable[[], object]]] = deque()
+        """What to call, and when."""
         self._is_closed = False
 
-    # -- leases of other programs ------------------------------------------------------------------------------------------
-
-    def create(self, ttl_s: float, number: int | None = None) -> tuple[int, int]:
-        """Create a lease that is not kept alive; return its number, which can be chosen, and its time to live."""
-        if isinstance(ttl_s, bool) or not isinstance(ttl_s, int | float) or not 0 <= ttl_s <= commands.LEASE_S_MAX:
-            raise InvalidRequest(f"{ttl_s!r} s: a lease lasts from 2 s to {commands.LEASE_S_MAX:,} s")
-        number = number_of(number) or secrets.randbits(62) + 1
-        done = self._client.command(MACHINE, _encode(Grant(number, int(-(-ttl_s // 1)))), commands.decode_done)
-        return number, done.seconds
-
-    def end(self, number: int) -> None:
-        """End a lease and remove its keys; raise `InvalidRequest` if there is none."""
-        self._client.command(MACHINE, _encode(Revoke(number_of(number))), commands.decode_done)
-
-    def numbers(self) -> list[int]:
-        """Return the numbers of all leases, oldest first."""
-        found: commands.Leases = self._client.query(MACHINE, _encode(ListLeases()), commands.decode_leases)
-        return found.leases
-
-    def view(self, number: int, *, renews: bool = False) -> LeaseView | None:
-        """Return what is known of a lease, None if there is none; with `renews`, give it its full time first."""
-        number = number_of(number)
-        found: commands.Leases = self._client.query(MACHINE, _encode(ListLeases(number)), commands.decode_leases)
-        question = _encode(KeepAlive([number], renews))
-        (left_ms,) = self._client.query(LEASE_TIMES, question, commands.decode_times)
-        if not found.leases or left_ms < 0:
-            return None
-        return LeaseView(number, found.seconds, left_ms // 1_000, found.keys)
-
-    # -- leases of this program --------------------------------------------------------------------------------------------
-
-    def grant(self, ttl_s: float) -> Lease:
-        """Return a new lease that is kept alive."""
-        sent_ms = boot_ms()
-        number, seconds = self.create(ttl_s)
-        lease = Lease(self, number, seconds, sent_ms)
-        with self._changed:
+    def keep(self, number: int, ttl_s: int, sent_ms: float) -> Lease:
+        """Return a lease that was granted on a request of that time, and keep it alive."""
+        lease = Lease(self, number, ttl_s, sent_ms)
+        with self._lock:
             self._renewals.add(lease)
-            if self._thread is None:
-                self._thread = threading.Thread(target=self._run, name="zraft-leases", daemon=True)
-                self._thread.start()
-            if lease.renew_ms < self._wakes_ms:
-                self._changed.notify()
+            self._wake_at(lease.renew_ms)
         return lease
+
+    def retry(self, call: Callable[[], object]) -> None:
+        """Have the thread call a function after a pause, since its request has failed, perhaps at once."""
+        self._retries.append((boot_ms() + AGAIN_MS, call))
+        self._woken.ring()
 
     def is_known(self, lease: Lease) -> bool:
         """Return whether a lease may still exist, as far as this program knows."""
@@ -294,54 +273,88 @@ class LeaseKeeper:
 
     def revoke(self, lease: Lease) -> None:
         """End a lease."""
-        with self._changed:
+        if (revoked := self.submit_revoke(lease)) is not None:
+            self._connection.wait(revoked)
+
+    def submit_revoke(self, lease: Lease) -> Future[None] | None:
+        """Begin to end a lease; return the future of that, or None if there is nothing to wait for."""
+        with self._lock:
             is_known = self._renewals.remove(lease)
-        if is_known:
-            try:
-                self.end(lease.number)
-            except InvalidRequest:
-                return  # It has run out, which is as good.
+        return self.give_back(lease.number) if is_known else None
+
+    def give_back(self, number: int) -> Future[None]:
+        """Begin to end the lease of that number, if there is one. This cannot be cancelled."""
+        revoked: Future[None] = Future()
+        revoked.set_running_or_notify_cancel()
+        self._submit(revoking(number), partial(self._revoked, revoked))
+        return revoked
 
     def report_loss_to(self, lease: Lease, lost: threading.Event) -> None:
         """Have an event stand for the loss of a lease."""
-        with self._changed:
+        with self._lock:
             self._renewals.report_loss_to(lease, lost)
 
     def lose(self, lease: Lease) -> None:
         """Give up a lease without revoking it."""
-        with self._changed:
+        with self._lock:
             self._renewals.lose(lease)
 
     def close(self) -> None:
         """Stop keeping leases alive. They run out."""
-        with self._changed:
+        with self._lock:
             self._is_closed = True
             self._renewals.clear()
-            self._changed.notify()
+        self._woken.ring()
+
+    def _wake_at(self, due_ms: float) -> None:
+        if self._thread is None:
+            self._thread = threading.Thread(target=self._run, name="zraft-leases", daemon=True)
+            self._thread.start()
+        elif due_ms < self._wakes_ms:
+            self._woken.ring()
+
+    def _submit(self, call: Call[Any], then: Callable[[Call[Any]], None]) -> None:
+        """Send a call; `then` gets it when it has ended, also if the client is closed."""
+        call.add_done_callback(then)  # type: ignore[arg-type]
+        try:
+            self._connection.submit(call)
+        except Unavailable as error:
+            call.fail_queued(error)
+
+    def _revoked(self, revoked: Future[None], call: Call[None]) -> None:
+        error = call.exception()
+        if error is None or isinstance(error, InvalidRequest):  # It has run out, which is as good.
+            revoked.set_result(None)
+        else:
+            revoked.set_exception(error)
+
+    def _answered(self, call: Call[list[int]]) -> None:
+        self._answers.append(call)
+        self._woken.ring()
 
     def _run(self) -> None:
-        with self._changed:
-            while not self._is_closed:
-                now = boot_ms()
-                self._renewals.expire(now)
-                if (question := self._renewals.due(now)) is not None and not self._ask(question):
-                    return
-                at = self._renewals.wakes_at()
-                self._wakes_ms = inf if at is None else at
-                self._changed.wait(None if at is None else max(0.0, at - boot_ms()) / 1_000)
+        woken = self._woken = Wakeup()
+        while not self._is_closed:
+            while self._retries and self._retries[0][0] <= boot_ms():
+                self._retries.popleft()[1]()
+            with self._lock:
+                at = self._wakes_ms = self._renew(boot_ms())
+            with suppress(TimeoutError):
+                woken.result(None if at == inf else max(0.0, at - boot_ms()) / 1_000)
+            woken = self._woken = Wakeup()
 
-    def _ask(self, question: KeepAlive) -> bool:
-        """Send a keep-alive; return False if the client was closed."""
-        try:
-            asked = self._client.submit_query(LEASE_TIMES, _encode(question), commands.decode_times)
-        except ZraftError:
-            return False
-        asked.add_done_callback(self._answered)
-        return True
+    def _renew(self, now: float) -> float:
+        """Do what is due; return when to look again."""
+        if self._answers:
+            call = self._answers.popleft()
+            left_ms = None if call.exception() else call.result()
+            self._renewals.answered(left_ms, now, call.header.revision if call.header else 0)
+        self._renewals.expire(now)
+        if (question := self._renewals.due(now)) is not None:
+            self._submit(Call(LEASE_TIMES, _encode(question), commands.decode_times, From.LEADER), self._answered)
+        return min(self._renewals.wakes_at() or inf, self._retries[0][0] if self._retries else inf)
 
-    def _answered(self, future: "Future[list[int]]") -> None:
-        with self._changed:
-            header = future.header if isinstance(future, Call) else None
-            failed = future.cancelled() or future.exception() is not None
-            self._renewals.answered(None if failed else future.result(), boot_ms(), header.revision if header else 0)
-            self._changed.notify()
+
+def revoking(number: int) -> Call[None]:
+    """Return the call that ends a lease."""
+    return Call(MACHINE, _encode(Revoke(number)), read_nothing)

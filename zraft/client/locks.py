@@ -7,7 +7,7 @@ none asks anything meanwhile. The keys are laid out as etcd's clients do: the na
 The revision in which a program's key was created is its token. It rises with each turn. Send it along with everything that
 the lock protects, and refuse lower ones there: then a program that has lost its lock without noticing can do no harm.
 
-`Place` decides, and uses no thread, socket or clock. `Turn` drives it with calls that wait, and the simulator in virtual time.
+`Place` decides, and uses no thread, socket or clock. `Turn` drives it with the steps of a program, and the simulator in virtual time.
 """
 
 import threading
@@ -15,32 +15,26 @@ import time
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from math import inf
 from types import TracebackType
-from typing import Protocol, Self
+from typing import Self
 
+from zraft.client.caller import Caller
+from zraft.client.future import Wakeup
 from zraft.client.kv import KeyValueClient
+from zraft.client.leaseclient import LeaseClient
 from zraft.client.leases import Lease
+from zraft.client.operations import Program, Wait, operation, steps
 from zraft.client.transactions import Compare, Get, Nested, Put, end_of_prefix, raw
 from zraft.client.watches import Watch
-from zraft.errors import Compacted, InvalidRequest, Unavailable, ZraftError
+from zraft.errors import Compacted, InvalidRequest, Unavailable
 from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, TransactionResult
 from zraft.system.clock import boot_ms
 
 LOOK_S = 0.5
-"""The pause after a failed read; and how often a call that waits for another one of the same object looks whether that is lost."""
-
-
-class Member(Protocol):
-    """What a lock needs of a client."""
-
-    @property
-    def kv(self) -> KeyValueClient:
-        """The key-value store."""
-
-    def lease(self, ttl_s: float) -> Lease:
-        """Return a lease that is kept alive."""
+"""How often a call that waits for another one of the same object looks whether that is lost."""
 
 
 class Place(ABC):
@@ -137,17 +131,17 @@ class Place(ABC):
             changes.on_change = self.lease.on_news = None
             changes.close()
 
-    def leave(self) -> None:
-        """Leave the line without a turn."""
+    def leave(self) -> Future[None] | None:
+        """Begin to leave the line without a turn; return what `Lease.submit_revoke` returns."""
         self._unwatch()
-        self.lease.revoke()
+        return self.lease.submit_revoke()
 
-    def end(self) -> None:
-        """Leave the line, so that the next one has its turn."""
+    def end(self) -> Future[None] | None:
+        """Do the same after a turn, so that the next one comes."""
         self._unwatch()
         if self.lease.is_to_be_revoked:
             self._submit_delete(self.key)  # Revoking does not remove it if it was put again without the lease.
-        self.lease.revoke()
+        return self.lease.submit_revoke()
 
     def _unwatch(self) -> None:
         if self._own is not None:
@@ -212,56 +206,68 @@ def _shows_removal(changes: Watch) -> bool:
     return False
 
 
+class _Attempt:
+    """One call that wants a turn, until `until` on the monotonic clock, or until `given_up` is set."""
+
+    def __init__(self, timeout_s: float | None, given_up: threading.Event, in_block: bool) -> None:
+        self.until = inf if timeout_s is None else time.monotonic() + timeout_s
+        self.given_up = given_up
+        self.in_block = in_block
+        """Whether it is that of a ``with`` block, which will end its turn."""
+        self.woken = Wakeup()
+
+    def prepare_sleep(self) -> bool:
+        """Hear every `woken` from now on; return False if it may not wait any longer."""
+        self.woken = Wakeup()
+        return time.monotonic() < self.until and not self.given_up.is_set()
+
+    def sleep(self, at_most_s: float = inf) -> Wait:
+        """Return the step that sleeps until it is woken, or its time is over."""
+        seconds = min(at_most_s, self.until - time.monotonic())
+        return Wait(self.woken, None if seconds == inf else max(0.0, seconds))
+
+
 class Turn(Place):
-    """A place in the line that a program has joined through its client, and the turn that comes of it."""
+    """A place in the line that a program takes through its client, and the turn that comes of it."""
 
-    def __init__(self, kv: KeyValueClient, name: str | bytes, lease: Lease, value: bytes = b"") -> None:
+    def __init__(self, caller: Caller, name: str | bytes, lease: Lease) -> None:
         super().__init__(name, lease)
-        self._kv = kv
-        self.woken = threading.Event()
-        """Makes `wait` look again."""
-        self.joined(_transact(kv, self.joining(value)))
+        self._caller, self._kv = caller, KeyValueClient(caller)
 
-    def wait(self, timeout_s: float | None, given_up: threading.Event) -> bool:
-        """Wait until all who came before have gone; return False if that takes too long, or if `given_up` is set before `woken`.
+    def wait(self, attempt: _Attempt) -> Program[bool]:
+        """Wait until all who came before have gone; return False if the attempt ends first.
 
         Raises
         ------
         Unavailable
             The lease was lost while waiting, or the key was deleted.
         """
-        until = inf if timeout_s is None else time.monotonic() + timeout_s
-        while not self.has_turn(self._kv.read(self.looking()), boot_ms()):
-            self.woken.clear()
-            if time.monotonic() >= until or given_up.is_set():
+        while not self.has_turn((yield from steps(self._kv.read)(self.looking())), boot_ms()):
+            if not attempt.prepare_sleep():
                 return False
-            with self.watch_before(self.woken.set):
-                self.woken.wait(None if until == inf else min(until - time.monotonic(), threading.TIMEOUT_MAX))
-            if given_up.is_set():
+            with self.watch_before(attempt.woken.ring):
+                yield attempt.sleep()
+            if attempt.given_up.is_set():
                 return False
             self.check_lease(boot_ms())
         return True
 
     def _watch(self, key: bytes, revision: int) -> Watch:
-        return self._kv.watch(key, start_revision=revision)
+        return self._caller.watcher.watch(key, key + b"\0", revision, previous=False)
 
     def _submit_read(self, query: Range, then: Callable[[Found | None], None]) -> None:
-        def read() -> None:
-            found = None
-            try:
-                found = self._kv.read(query)
-            except ZraftError:
-                self.lease.lost.wait(LOOK_S)  # An error may come at once, and this read is repeated.
-            then(found)
+        def answered(future: Future[Found]) -> None:
+            if future.exception() is None:
+                then(future.result())
+            else:
+                self._caller.keeper.retry(lambda: then(None))
 
-        threading.Thread(target=read, name="zraft-lock", daemon=True).start()
+        with suppress(Unavailable):  # The client is closed, which ends the turn.
+            self._kv.submit_read(query).add_done_callback(answered)
 
     def _submit_delete(self, key: bytes) -> None:
-        self._kv.submit_delete(key)
-
-
-def _transact(kv: KeyValueClient, steps: Nested) -> TransactionResult:
-    return kv.transaction(when=steps.when, then=steps.then, otherwise=steps.otherwise)
+        with suppress(Unavailable):  # As above.
+            self._kv.submit_delete(key)
 
 
 class _Candidate:
@@ -278,20 +284,15 @@ class _Candidate:
         Set when the turn is over, also without `release` or `resign`: end at once what it protects.
     """
 
-    def __init__(self, client: Member, name: str | bytes, ttl_s: float) -> None:
+    def __init__(self, caller: Caller, name: str | bytes, ttl_s: float) -> None:
         if not raw(name):
             raise InvalidRequest("the name is empty")
-        self._client, self._name, self._ttl_s = client, name, ttl_s
-        self._changed = threading.Condition()
-        self._waiting: deque[object] = deque()
-        """The calls that wait for the place of this object, in order."""
-        self._is_taken = False
-        """Whether a call has the place."""
-        self._is_in_block = False
-        """Whether the turn is that of a ``with`` block, which will end it."""
-        self._in_line: Turn | None = None
-        """The place of the call that waits in the line."""
-        self.turn: Turn | None = None
+        self._caller, self._name, self._ttl_s = caller, name, ttl_s
+        self._kv = KeyValueClient(caller)
+        self._attempts: deque[_Attempt] = deque()
+        """In order. The first one has the place of this object, until its turn has ended."""
+        self._turns: dict[Turn, _Attempt] = {}
+        """The present turn, if any. Of several threads that end it, one takes it from here."""
         self.token = 0
         self.lost = threading.Event()
         self.has_joined = False
@@ -299,110 +300,108 @@ class _Candidate:
         self.behind = b""
         """The key that was still before the own one when the time to wait was over."""
 
+    @property
+    def turn(self) -> Turn | None:
+        """The present turn; None if there is none."""
+        return next(iter(self._turns.copy()), None)
+
+    @operation
     def join(
         self, value: bytes, timeout_s: float | None, given_up: threading.Event, *, in_block: bool = False
-    ) -> Turn | None:
+    ) -> Program[Turn | None]:
         """Wait for a turn; return None, and leave the line, if it does not come in time, or after `give_up`."""
-        until = inf if timeout_s is None else time.monotonic() + timeout_s
-        if not self._take_place(until, given_up):
-            return None
-        turn = None
+        attempt, turn = _Attempt(timeout_s, given_up, in_block), None
         try:
-            turn = self._wait_in_line(value, until, given_up)
-            if turn is not None:
-                with self._changed:
-                    self.turn, self.token, self._is_in_block = turn, turn.token, in_block
+            self._attempts.append(attempt)
+            if (yield from self._wait_for_place(attempt)):
+                turn = yield from self._wait_in_line(value, attempt)
             return turn
         finally:
             if turn is None:
-                self._give_place()
+                self._give_place(attempt)
 
     def give_up(self, given_up: threading.Event) -> None:
         """End the waiting of the call of `join` that has this event."""
         given_up.set()
-        with self._changed:
-            self._changed.notify_all()
-        if (waiting := self._in_line) is not None:
-            waiting.woken.set()
+        for attempt in self._attempts.copy():
+            if attempt.given_up is given_up:
+                attempt.woken.ring()
 
-    def end(self, turn: Turn | None) -> None:
+    @operation
+    def end(self, turn: Turn | None) -> Program[None]:
         """End a turn, so that the next one comes; do nothing if it has ended."""
-        with self._changed:
-            if turn is None or self.turn is not turn:
-                return
-            self.turn = None
+        if turn is None or (attempt := self._turns.pop(turn, None)) is None:
+            return
         try:
-            turn.end()
+            if (ended := turn.end()) is not None:
+                yield Wait(ended)
         finally:
-            self._give_place()
+            self._give_place(attempt)
 
-    def _take_place(self, until: float, given_up: threading.Event) -> bool:
-        """Wait until no other call has the place of this object; return False if that takes too long."""
-        call = object()
-        with self._changed:
-            self._waiting.append(call)
-            try:
-                is_own = self._await_place(call, until, given_up)
-            finally:
-                self._waiting.remove(call)
-                self._changed.notify_all()
-            self._is_taken = self._is_taken or is_own
-            return is_own
-
-    def _await_place(self, call: object, until: float, given_up: threading.Event) -> bool:
-        while self._waiting[0] is not call or self._is_taken:
-            if self.turn is not None and self.lost.is_set() and not self._is_in_block:
+    def _wait_for_place(self, attempt: _Attempt) -> Program[bool]:
+        """Wait until no other call has the place of this object; return False if the attempt ends first."""
+        while True:
+            may_wait, first = attempt.prepare_sleep(), self._attempts[0]
+            if first is attempt:
+                return True
+            if self._turns and self.lost.is_set() and not first.in_block:
                 # Its holder may still look at `lost` and `token`, so that no other call may replace them.
                 raise Unavailable("this object has lost its turn, and not given it back; release it first")
-            left_s = until - time.monotonic()
-            if left_s <= 0 or given_up.is_set():
+            if not may_wait:
                 return False
-            self._changed.wait(min(left_s, LOOK_S))
-        return True
+            yield attempt.sleep(LOOK_S)
 
-    def _give_place(self) -> None:
-        with self._changed:
-            self._is_taken = False
-            self._changed.notify_all()
+    def _give_place(self, attempt: _Attempt) -> None:
+        self._attempts.remove(attempt)
+        with suppress(IndexError):
+            self._attempts[0].woken.ring()
 
-    def _wait_in_line(self, value: bytes, until: float, given_up: threading.Event) -> Turn | None:
+    def _wait_in_line(self, value: bytes, attempt: _Attempt) -> Program[Turn | None]:
         if self.lost.is_set():
             self.lost = threading.Event()
-        lease = self._client.lease(self._ttl_s)
-        turn, is_held = None, False
+        turn = Turn(self._caller, self._name, (yield from steps(LeaseClient(self._caller).grant)(self._ttl_s)))
         try:
-            turn = self._in_line = Turn(self._client.kv, self._name, lease, value)
+            turn.joined((yield from self._transact(turn.joining(value))))
             self.has_joined = True
-            is_held = turn.wait(None if until == inf else max(0.0, until - time.monotonic()), given_up)
-        finally:
-            self._in_line = None
-            if not is_held:
-                (lease.revoke if turn is None else turn.leave)()
-        if not is_held:
-            self.behind = turn.behind
-            return None
-        lease.report_loss_to(self.lost)
-        return turn
+            if (yield from turn.wait(attempt)):
+                turn.lease.report_loss_to(self.lost)
+                self.token, self._turns[turn] = turn.token, attempt
+                return turn
+        except BaseException:
+            turn.leave()
+            raise
+        self.behind = turn.behind
+        if (left := turn.leave()) is not None:
+            yield Wait(left)
+        return None
+
+    def _transact(self, parts: Nested) -> Program[TransactionResult]:
+        return steps(self._kv.transaction)(when=parts.when, then=parts.then, otherwise=parts.otherwise)
+
+    def _take_turn(self, value: bytes, timeout_s: float | None) -> Program[bool]:
+        return (yield from steps(self.join)(value, timeout_s, threading.Event())) is not None
 
 
 class Lock(_Candidate):
     """A lock that one program holds at a time; see `Client.lock`."""
 
-    def __init__(self, client: Member, name: str | bytes, ttl_s: float) -> None:
-        super().__init__(client, name, ttl_s)
+    def __init__(self, caller: Caller, name: str | bytes, ttl_s: float) -> None:
+        super().__init__(caller, name, ttl_s)
         self._blocks: dict[int, Turn | None] = {}
         """By thread: the turn of the ``with`` block that it has begun."""
 
-    def acquire(self, timeout_s: float | None = None) -> bool:
+    @operation
+    def acquire(self, timeout_s: float | None = None) -> Program[bool]:
         """Wait for the lock; return False if it was not free in time.
 
         The time does not count while no node answers: then it raises an error after the time that each call may take.
         """
-        return self.join(b"", timeout_s, threading.Event()) is not None
+        return self._take_turn(b"", timeout_s)
 
-    def release(self) -> None:
+    @operation
+    def release(self) -> Program[None]:
         """Give the lock to the next in line, also if another thread has acquired it; it does no harm to call this again."""
-        self.end(self.turn)
+        return steps(self.end)(self.turn)
 
     def __enter__(self) -> Self:
         self._blocks[threading.get_ident()] = self.join(b"", None, threading.Event(), in_block=True)
@@ -418,25 +417,29 @@ class Lock(_Candidate):
 class Election(_Candidate):
     """An election among programs: one leads at a time, and all know which; see `Client.election`."""
 
-    def campaign(self, value: bytes, timeout_s: float | None = None) -> bool:
+    @operation
+    def campaign(self, value: bytes, timeout_s: float | None = None) -> Program[bool]:
         """Stand for election with `value`, which the others see; return once this program leads, or False in time.
 
         To replace the value later, call `proclaim`.
         """
-        return self.join(value, timeout_s, threading.Event()) is not None
+        return self._take_turn(value, timeout_s)
 
-    def proclaim(self, value: bytes) -> bool:
+    @operation
+    def proclaim(self, value: bytes) -> Program[bool]:
         """Replace the value that the others see; return False if this program does not lead."""
         turn = self.turn
-        return turn is not None and _transact(self._client.kv, proclaiming(turn, value)).succeeded
+        return turn is not None and (yield from self._transact(proclaiming(turn, value))).succeeded
 
-    def resign(self) -> None:
+    @operation
+    def resign(self) -> Program[None]:
         """Let the next one lead; it does no harm to call this again."""
-        self.end(self.turn)
+        return steps(self.end)(self.turn)
 
-    def leader(self) -> bytes | None:
+    @operation
+    def leader(self) -> Program[bytes | None]:
         """Return the value of the program that leads; None if none does."""
-        entry, _ = self.first()
+        entry, _ = yield from steps(self.first)()
         return None if entry is None else entry.value
 
     def observe(self) -> Iterator[bytes | None]:
@@ -449,20 +452,22 @@ class Election(_Candidate):
                 if entry != before:
                     yield None if entry is None else entry.value
 
-    def changes(self, revision: int) -> Watch:
+    @operation
+    def changes(self, revision: int) -> Program[Watch]:
         """Return all changes of the line from a revision on."""
-        return self._client.kv.watch(prefix=raw(self._name) + b"/", start_revision=revision)
+        return steps(self._kv.watch)(prefix=raw(self._name) + b"/", start_revision=revision)
 
-    def first(self, revision: int = 0) -> tuple[KeyValue | None, int]:
+    @operation
+    def first(self, revision: int = 0) -> Program[tuple[KeyValue | None, int]]:
         """Return the entry of the program that led at a revision, None if none did, and that revision.
 
         For 0, and for a revision that is compacted, it is the present one.
         """
         line = raw(self._name) + b"/"
         try:
-            found = self._client.kv.read(Range(line, end_of_prefix(line), revision, limit=1, order=Field.CREATED))
+            found = yield from steps(self._kv.read)(Range(line, end_of_prefix(line), revision, 1, order=Field.CREATED))
         except InvalidRequest:
             if not revision:
                 raise
-            return self.first()
+            return (yield from steps(self.first)())
         return (found.entries[0] if found.entries else None), revision or found.revision

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import msgspec
 
+from zraft.client.caller import Caller
 from zraft.client.leaderrequest import LeaderClient, read_result
-from zraft.client.session import Caller
 from zraft.config import endpoints as parsing
 from zraft.errors import InvalidRequest
 from zraft.raft.types import Endpoints, NodeId
@@ -27,9 +27,8 @@ class MembersClient:
     * `OutcomeUnknown`, only for changes, if no node answered in time.
     """
 
-    def __init__(self, client: Caller, patience_s: float) -> None:
+    def __init__(self, client: Caller) -> None:
         self._client = client
-        self._patience_s = patience_s
         self._known: dict[NodeId, str] = {}
         """The client endpoints of the members, from the last answer."""
 
@@ -84,7 +83,7 @@ class MembersClient:
         until = time.monotonic() + client.timeout_s
         topology = client.topology()
         known = msgspec.structs.replace(topology, endpoints=self._known | topology.endpoints)
-        leader = LeaderClient(known, self._patience_s)
+        leader = LeaderClient(known, client.patience_s)
         try:
             reply = leader.ask(
                 lambda id: msgspec.structs.replace(request, id=id),

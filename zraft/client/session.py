@@ -16,26 +16,21 @@ more.
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import Future
 from functools import partial
+from math import inf
 from random import Random
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
 from zraft.client.future import QuickFuture
 from zraft.client.route import Route
-from zraft.client.topology import Topology
-from zraft.config import Limits
 from zraft.errors import Compacted, InvalidRequest, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
 from zraft.machines.kv.commands import LEASE_TIMES, UNKNOWN_COMMAND, UNKNOWN_QUERY
 from zraft.raft.types import NodeId
 from zraft.wire import requests
 from zraft.wire.codec import Codec
 from zraft.wire.requests import REFUSALS, Answer, From, Header, Outcome
-
-if TYPE_CHECKING:
-    from zraft.client.watches import Watcher
 
 BATCH_COUNT_MAX = 1_024
 BATCH_BYTES_MAX = 1 << 20
@@ -49,44 +44,6 @@ _HINTS_MAX = 2
 """How many hints to follow in a row without a pause. Two nodes may name each other as leader for a while."""
 _encode = msgspec.msgpack.Encoder().encode
 Result = TypeVar("Result")
-
-
-class Caller(Protocol):
-    """What `client.kv`, `client.catalog` and the others need of a client."""
-
-    @property
-    def timeout_s(self) -> float:
-        """How long each call may take before it fails."""
-
-    @property
-    def limits(self) -> Limits | None:
-        """The cluster's limits for keys and values; None until a node has reported them."""
-
-    def command(self, machine: str, command: bytes, read: Callable[[bytes], Any] = bytes) -> Any:
-        """Have the state machine `machine` apply `command`, exactly once, and return the result."""
-
-    def query(
-        self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes, source: From = From.LEADER
-    ) -> Any:
-        """Have the state machine `machine` answer `query`, and return the answer."""
-
-    def submit_command(self, machine: str, command: bytes, read: Callable[[bytes], Any] = bytes) -> "Future[Any]":
-        """Like `command`, but return a future at once."""
-
-    def submit_query(
-        self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes, source: From = From.LEADER
-    ) -> "Future[Any]":
-        """Like `query`, but return a future at once."""
-
-    def wait(self, future: "Future[Result]") -> Result:
-        """Return the result of a future of this client."""
-
-    def topology(self) -> Topology:
-        """Return the cluster's id, nodes and limits, once a node has reported them."""
-
-    @property
-    def watcher(self) -> "Watcher":
-        """All watches of this client."""
 
 
 class NextQuery:
@@ -105,7 +62,7 @@ class NextQuery:
         self.instead = instead
 
 
-class Call(QuickFuture[Any]):
+class Call(QuickFuture[Result]):
     """One command or query, and the future of its result.
 
     Parameters
@@ -114,32 +71,24 @@ class Call(QuickFuture[Any]):
         The state machine that applies the command or answers the query.
     payload
         The encoded command or query.
-    deadline
-        When the call fails if it is not answered; in seconds, on the monotonic clock.
     read
         Converts the bytes that the state machine returned. For a query it may return `NextQuery`.
     source
-        For a query: which nodes may answer it.
+        For a query: which nodes may answer it. None for a command.
     """
 
+    deadline = inf
+    """When the call fails if it is not answered; in seconds, on the monotonic clock. Set when it is submitted."""
     header: Header | None = None
     """Revision and term with which the node has answered, also for an error; None from a version before 0.6.0."""
     _instead: Callable[[str], NextQuery | None] | None = None
     """Of the `NextQuery` under way."""
 
-    def __init__(
-        self,
-        machine: str,
-        payload: bytes,
-        deadline: float,
-        read: Callable[[bytes], Any],
-        source: From = From.LEADER,
-    ) -> None:
+    def __init__(self, machine: str, payload: bytes, read: Callable[[bytes], Any], source: From | None = None) -> None:
         QuickFuture.__init__(self)
         self.source = source
         self.machine = machine
         self.payload = payload
-        self.deadline = deadline
         self.read = read
         self._is_started = False
         """Whether the call was part of a batch. It may have returned to a queue since."""
@@ -213,7 +162,7 @@ class PendingRequest:
         self,
         message: requests.Request,
         batch: bytes | None = None,
-        calls: Iterable[Call] = (),
+        calls: Iterable[Call[Any]] = (),
         *,
         random: Random | None = None,
     ) -> None:
@@ -285,7 +234,7 @@ class PendingRequest:
             self.expired += 1
         return self.expired < len(self.calls)
 
-    def waiting(self) -> list[Call]:
+    def waiting(self) -> list[Call[Any]]:
         """Return the calls that have not failed."""
         return self.calls[self.expired :]
 
@@ -294,7 +243,7 @@ class _Lane:
     """Queries that wait for each other: one request of them is under way at a time."""
 
     def __init__(self) -> None:
-        self.queue: deque[Call] = deque()
+        self.queue: deque[Call[Any]] = deque()
         self.request: PendingRequest | None = None
 
 
@@ -314,7 +263,7 @@ class ClientSession:
         self._random = random or _RANDOM
         self.route = Route((), patience_s)
         """Chooses the node to ask; replaced once the nodes are known."""
-        self.writes: deque[Call] = deque()
+        self.writes: deque[Call[Any]] = deque()
         """Commands that wait for a batch. Any thread appends; only the thread that runs the event loop removes."""
         self._keep_alives, self._reading, self._reading_any = self._lanes = _Lane(), _Lane(), _Lane()
         """For keep-alives, for other queries to the leader, and for those that any node may answer. Used as `writes` is."""
@@ -331,7 +280,7 @@ class ClientSession:
         self._opening: PendingRequest | None = None
         self._writing: PendingRequest | None = None
         self._closing: PendingRequest | None = None
-        self._taken: list[Call] = []
+        self._taken: list[Call[Any]] = []
         """Calls that have left a queue and may not be in a request yet."""
         self._attempts: dict[int, PendingRequest] = {}
         """Every request id whose answer still counts."""
@@ -341,8 +290,10 @@ class ClientSession:
         """Set the nodes of the cluster, and its name for error messages. Nothing can be sent before this."""
         self.route = Route(nodes, self._patience_s, cluster)
 
-    def queue_of(self, machine: str, source: From) -> deque[Call]:
-        """Return the queue for a query."""
+    def queue_of(self, machine: str, source: From | None) -> deque[Call[Any]]:
+        """Return the queue for a call."""
+        if source is None:
+            return self.writes
         if source != From.LEADER:
             return self._reading_any.queue
         return self._keep_alives.queue if machine == LEASE_TIMES else self._reading.queue
@@ -405,7 +356,7 @@ class ClientSession:
         return [request for request in slots if request is not None]
 
     @property
-    def _queues(self) -> tuple[deque[Call], ...]:
+    def _queues(self) -> tuple[deque[Call[Any]], ...]:
         return (self.writes, self._keep_alives.queue, self._reading.queue, self._reading_any.queue)
 
     def _next_batch(self) -> PendingRequest | None:
@@ -418,14 +369,16 @@ class ClientSession:
         batch = requests.Batch(self._session, self._sequence, calls[0].machine, commands)
         return PendingRequest(requests.Commands(0), _encode(batch), calls, random=self._random)
 
-    def _next_queries(self, queue: deque[Call]) -> PendingRequest | None:
+    def _next_queries(self, queue: deque[Call[Any]]) -> PendingRequest | None:
         calls = self._take(queue, BATCH_COUNT_MAX)
         if not calls:
             return None
-        queries = requests.Queries(0, calls[0].machine, [call.payload for call in calls], calls[0].source)
+        queries = requests.Queries(
+            0, calls[0].machine, [call.payload for call in calls], calls[0].source or From.LEADER
+        )
         return PendingRequest(queries, None, calls, random=self._random)
 
-    def _take(self, queue: deque[Call], count_max: int) -> list[Call]:
+    def _take(self, queue: deque[Call[Any]], count_max: int) -> list[Call[Any]]:
         """Remove and return the calls of the next batch: for one machine and source, within the limits."""
         calls = self._taken = []
         size = 0
@@ -522,7 +475,9 @@ class ClientSession:
             _fail_all(waiting, lambda: OutcomeUnknown(_invalid_answer(reply)))
         self._finish(request)  # Last, so that an interrupt loses no call.
 
-    def _settle_queries(self, request: PendingRequest, node: NodeId, reply: requests.Reply, queue: deque[Call]) -> None:
+    def _settle_queries(
+        self, request: PendingRequest, node: NodeId, reply: requests.Reply, queue: deque[Call[Any]]
+    ) -> None:
         """Settle the queries of `request`; put those that need another answer back at the head of `queue`."""
         waiting = request.waiting()
         if reply.outcome == Outcome.DONE and _is_answer_list(reply.result, len(request.calls)):
@@ -631,7 +586,7 @@ class ClientSession:
             return True
         return any(lane.queue and lane.request is None for lane in self._lanes)
 
-    def sends_at_once(self, queue: deque[Call]) -> bool:
+    def sends_at_once(self, queue: deque[Call[Any]]) -> bool:
         """Whether a call that joins `queue` now is sent now, and not with the next batch."""
         if queue is self.writes:
             return self._writing is None
@@ -692,7 +647,7 @@ def _is_answer_list(result: object, length: int) -> bool:
     return isinstance(result, list) and len(result) == length
 
 
-def _fail_all(calls: list[Call], make_error: Callable[[], ZraftError]) -> None:
+def _fail_all(calls: list[Call[Any]], make_error: Callable[[], ZraftError]) -> None:
     """Fail each call with an error object of its own."""
     for call in calls:
         call.set_exception(make_error())

@@ -28,7 +28,9 @@ RELATIONS = {
 class Numbered(Protocol):
     """What a transaction needs of a `Lease`."""
 
-    number: int
+    @property
+    def number(self) -> int:
+        """The number of the lease."""
 
 
 class Compare(NamedTuple):

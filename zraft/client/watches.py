@@ -11,7 +11,6 @@ A change costs by the watches that it concerns: an index finds them, and all oth
 virtual time. Both pass the changes on to a `Watch`, in which only a reader waits.
 """
 
-import os
 import secrets
 import threading
 import time
@@ -20,16 +19,19 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from math import inf
 from types import TracebackType
-from typing import Protocol, Self
+from typing import Any, Protocol, Self
 
 import msgspec
 import zmq
 
-from zraft.client.topology import Topology
+from zraft.client.connection import Connection
+from zraft.client.future import Wakeup
+from zraft.client.operations import Program, Wait, operation
+from zraft.client.session import Call
 from zraft.client.watchlink import WatchLink, hear
 from zraft.errors import Compacted, ProtocolError, Unavailable
 from zraft.machines.kv import commands
-from zraft.machines.kv.commands import CHANGES, Change, KeyValue, News
+from zraft.machines.kv.commands import CHANGES, MACHINE, Change, KeyValue, News, Range
 from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
 from zraft.system.descriptors import Bell, is_readable
 from zraft.wire.requests import From, Outcome, Queries, Reply
@@ -62,7 +64,7 @@ class Driver(Protocol):
     def ask_again(self) -> None:
         """Send the query again, so that the node says how far it has come."""
 
-    def catch_up(self, watch: "Watch") -> int:
+    def catch_up(self, watch: "Watch") -> Program[int]:
         """Do what `Watch.progress` says."""
 
 
@@ -85,8 +87,9 @@ class Watch:
         previous: bool,
         puts: bool = True,
         deletes: bool = True,
+        caller: object = None,
     ) -> None:
-        self._watcher = watcher
+        self._watcher, self._caller = watcher, caller
         self.start, self.end, self.previous = start, end, previous
         self._shows = {False: puts, True: deletes}
         """By `Change.removed`: whether such changes are wanted."""
@@ -108,7 +111,8 @@ class Watch:
         group = self._group
         return self._next if group is None else max(self._next, group.next)
 
-    def progress(self) -> int:
+    @operation
+    def progress(self) -> Program[int]:
         """Return the store's present revision, as soon as all changes up to it have arrived; `take` then has them at once.
 
         It is an earlier one if the watch was closed, or if so many changes wait to be read that it pauses.
@@ -120,7 +124,7 @@ class Watch:
         Unavailable
             No node has answered within the time that each call may take.
         """
-        revision = self._watcher.catch_up(self)
+        revision = yield from self._watcher.catch_up(self)
         if self._failure is not None:
             raise self._failure
         return revision
@@ -391,47 +395,30 @@ class WatchQueries:
 
 
 class Watcher:
-    """All watches of one client, and the thread that asks for their changes.
+    """All watches of one client, and the thread that asks for their changes."""
 
-    Parameters
-    ----------
-    topology
-        Returns what is known of the cluster; None if nothing is.
-    revision
-        Reads the store's present revision.
-    timeout_s
-        How long a call may take.
-    """
-
-    def __init__(self, topology: Callable[[], Topology | None], revision: Callable[[], int], timeout_s: float) -> None:
-        self._topology, self._revision, self._timeout_s = topology, revision, timeout_s
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
         self._queries = WatchQueries(self)
-        self._answered = threading.Condition()
-        """Notified after each answer."""
+        self._catching_up: deque[Wakeup] = deque()
+        """Woken by the next answer."""
         self._answer_by = inf
         """When to leave the node, unless it has answered the queries that were replaced."""
         self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
         """One that the program has forgotten, as in a loop that it has left, vanishes from here."""
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
         self._bell = Bell()
         self._thread: threading.Thread | None = None
         self._is_closed = False
-        self._pid = os.getpid()
 
     @property
     def is_in_use(self) -> bool:
-        """Whether there have been watches in this process."""
-        return self._thread is not None and self._pid == os.getpid()
+        """Whether there have been watches."""
+        return self._thread is not None
 
-    def watch(
-        self, start: bytes, end: bytes, first: int, *, previous: bool, puts: bool = True, deletes: bool = True
-    ) -> Watch:
-        """Watch a range of keys from revision `first` on; an empty `end` is the end of all keys."""
-        if self._pid != os.getpid():
-            raise Unavailable(
-                f"this client belongs to process {self._pid}, which forked; open another one in the child"
-            )
-        made = Watch(self, start, end, first, previous=previous, puts=puts, deletes=deletes)
+    def watch(self, start: bytes, end: bytes, first: int, **options: Any) -> Watch:
+        """Watch a range of keys from revision `first` on; an empty `end` is the end of all keys. The options are those of `Watch`."""
+        made = Watch(self, start, end, first, **options)
         with self._lock:
             if self._is_closed:
                 raise Unavailable("this client is closed; open another one")
@@ -459,17 +446,18 @@ class Watcher:
             if not self._is_closed:
                 self._bell.ring()
 
-    def catch_up(self, watch: Watch) -> int:
+    def catch_up(self, watch: Watch) -> Program[int]:
         """Ask for progress until a watch has come to the store's present revision; see `Watch.progress`."""
-        until, revision = time.monotonic() + self._timeout_s, self._revision()
-        with self._answered:
-            while watch.next <= revision and not (watch.is_closed or watch.is_full):
-                if time.monotonic() >= until:
-                    raise Unavailable(
-                        f"the watch has not come to revision {revision} in time; is a node behind? zraft status"
-                    )
-                self.ask_again()
-                self._answered.wait(AGAIN_S)  # Nothing is answered while a connection is being made.
+        until = time.monotonic() + self._connection.timeout_s
+        revision: int = yield revision_call()
+        while watch.next <= revision and not (watch.is_closed or watch.is_full):
+            if time.monotonic() >= until:
+                raise Unavailable(
+                    f"the watch has not come to revision {revision} in time; is a node behind? zraft status"
+                )
+            self._catching_up.append(answered := Wakeup())
+            self.ask_again()
+            yield Wait(answered, AGAIN_S)  # Nothing is answered while a connection is being made.
         return min(revision, watch.next - 1)
 
     def close(self) -> None:
@@ -493,7 +481,7 @@ class Watcher:
         link: WatchLink | None = None
         turn = first_turn = first_node()
         while not self._is_closed:
-            topology = self._topology()
+            topology = self._connection.topology
             request = None if topology is None else self._next_request()
             if request is None or topology is None:
                 self._sleep(None if topology is not None else AGAIN_S)
@@ -528,8 +516,8 @@ class Watcher:
             while queries.is_waiting and (reply := self._receive(link)) is not None:
                 if (rest := queries.received(reply)) is not None:
                     link.send(rest)
-                with self._answered:
-                    self._answered.notify_all()
+                while self._catching_up:
+                    self._catching_up.popleft().ring()
         except (Unavailable, ProtocolError):
             return False
         return True
@@ -546,6 +534,12 @@ class Watcher:
     def _sleep(self, timeout_s: float | None) -> None:
         if is_readable(self._bell.fileno(), timeout_s):
             hear(self._bell)
+
+
+def revision_call() -> Call[int]:
+    """Return the call that reads the store's present revision."""
+    query = _encode(Range(b"\0", count_only=True, uncounted=True))
+    return Call(MACHINE, query, lambda result: commands.decode_found(result).revision, From.LEADER)
 
 
 def first_node() -> int:

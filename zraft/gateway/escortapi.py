@@ -14,9 +14,9 @@ from fastapi.responses import Response
 from fastapi.routing import APIRoute
 from pydantic import BaseModel, ConfigDict
 
+from zraft.client.caller import Caller
 from zraft.client.client import Client
 from zraft.client.history import Candidacy, Election, HistoryClient, LeaderPeriod
-from zraft.client.session import Caller
 from zraft.client.status import ask_statuses, elected
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
@@ -284,11 +284,11 @@ class _Hurried:
     """A client that gives up early, so that a request that asks several times is answered within the time limit."""
 
     def __init__(self, client: Client) -> None:
-        self._client = client
+        self._caller = client._caller
         self.timeout_s = PATIENCE * client.timeout_s
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._client, name)
+        return getattr(self._caller, name)
 
     def wait(self, future: "Future[Result]") -> Result:
         """Wait for a future of this client and return its result."""

@@ -27,6 +27,8 @@ class SimulatedKeeper(Renewals):
         if self.remove(lease):
             self._client.request(Kind.WRITE, kv.MACHINE, kv.encode(kv.Revoke(lease.number)))
 
+    submit_revoke = revoke
+
     def _turn(self) -> None:
         now = self._client.context.now
         self.expire(now)

@@ -39,11 +39,12 @@ class Source(Protocol):
         """Take note of an operation that has succeeded."""
 
 
-class RecordedCall(Call):
+class RecordedCall(Call[bytes]):
     """A call, and the operation of the history that it belongs to."""
 
     def __init__(self, operation: Operation, deadline_s: float, source: From) -> None:
-        super().__init__(operation.machine, operation.request, deadline_s, bytes, source)
+        super().__init__(operation.machine, operation.request, bytes, source)
+        self.deadline = deadline_s
         self.operation = operation
         self.answer = b""
         """The last answer, as it was sent."""

@@ -1,5 +1,6 @@
 """The watches of a simulated client: drives the product's `WatchQueries` in virtual time, as `zraft.client.watches.Watcher` does."""
 
+from zraft.client.operations import Program
 from zraft.client.watches import SILENCE_S, Watch, WatchQueries
 from zraft.errors import ProtocolError, Unavailable
 from zraft.simulation.clientprocess import ClientProcess, Timer
@@ -59,9 +60,10 @@ class SimulatedWatcher:
         """Send the query again."""
         self._bell.set(self._context.now + SETTLE_MS)
 
-    def catch_up(self, watch: Watch) -> int:
+    def catch_up(self, watch: Watch) -> Program[int]:
         """Ask again, and return how far a watch has come so far: no call can wait in virtual time."""
         self.ask_again()
+        yield from ()
         return watch.next - 1
 
     def _ask(self) -> object:

@@ -1,0 +1,72 @@
+"""The leases of the store: creates, ends and shows them."""
+
+import secrets
+
+from zraft.client.caller import Caller
+from zraft.client.leases import Lease, LeaseView, revoking
+from zraft.client.operations import Program, operation, steps
+from zraft.client.session import Call
+from zraft.client.transactions import number_of
+from zraft.errors import InvalidRequest
+from zraft.machines.kv import commands
+from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Grant, KeepAlive, ListLeases, encode
+from zraft.system.clock import boot_ms
+from zraft.wire.requests import From
+
+
+class LeaseClient:
+    """All leases of the store; use it as `Client.leases`."""
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+
+    @operation
+    def create(self, ttl_s: float, number: int | None = None) -> Call[tuple[int, int]]:
+        """Create a lease that is not kept alive; return its number, which can be chosen, and its time to live."""
+        if isinstance(ttl_s, bool) or not isinstance(ttl_s, int | float) or not 0 <= ttl_s <= commands.LEASE_S_MAX:
+            raise InvalidRequest(f"{ttl_s!r} s: a lease lasts from 2 s to {commands.LEASE_S_MAX:,} s")
+        grant = Grant(number := number_of(number) or _new_number(), int(-(-ttl_s // 1)))
+        return Call(MACHINE, encode(grant), lambda result: (number, commands.decode_done(result).seconds))
+
+    @operation
+    def end(self, number: int) -> Call[None]:
+        """End a lease and remove its keys; raise `InvalidRequest` if there is none."""
+        return revoking(number_of(number))
+
+    @operation
+    def numbers(self) -> Call[list[int]]:
+        """Return the numbers of all leases, oldest first."""
+        return Call(MACHINE, encode(ListLeases()), lambda result: commands.decode_leases(result).leases, From.LEADER)
+
+    @operation
+    def view(self, number: int, *, renews: bool = False) -> Program[LeaseView | None]:
+        """Return what is known of a lease, None if there is none; with `renews`, give it its full time first."""
+        number = number_of(number)
+        found = yield Call(MACHINE, encode(ListLeases(number)), commands.decode_leases, From.LEADER)
+        (left_ms,) = yield Call(LEASE_TIMES, encode(KeepAlive([number], renews)), commands.decode_times, From.LEADER)
+        if not found.leases or left_ms < 0:
+            return None
+        return LeaseView(number, found.seconds, left_ms // 1_000, found.keys)
+
+    @operation
+    def grant(self, ttl_s: float) -> Program[Lease]:
+        """Return a new lease that is kept alive."""
+        keeper, number, sent_ms = self._caller.keeper, _new_number(), boot_ms()
+        try:
+            _, seconds = yield from steps(self.create)(ttl_s, number)
+        except BaseException as error:
+            if not isinstance(error, Exception):  # The caller was cancelled or interrupted, and the request goes on.
+                keeper.give_back(number)
+            raise
+        return keeper.keep(number, seconds, sent_ms)
+
+    def revoke(self, lease: Lease | int) -> None:
+        """End a lease that `grant` has returned, or that of a number. It does no harm if there is none."""
+        if isinstance(lease, Lease):
+            lease.revoke()
+        else:
+            self._caller.wait(self._caller.keeper.give_back(number_of(lease)))
+
+
+def _new_number() -> int:
+    return secrets.randbits(62) + 1

@@ -1,0 +1,79 @@
+"""Each operation is built once. Its blocking form, its future and its form for asyncio only wait differently.
+
+A method marked with `operation` describes the work, and does none. Most work is one `Call`. Work of several steps, such as waiting for a
+lock, is a `Program`: a generator that yields calls and waits, and gets their results and errors. It runs in the thread or task that wants
+its result, so no work needs a thread of its own.
+"""
+
+import functools
+import inspect
+from collections.abc import Callable, Generator
+from concurrent.futures import Future
+from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar, get_args
+
+from zraft.client.session import Call
+
+Result = TypeVar("Result")
+Part = TypeVar("Part")
+"""A part of a client, such as `Client.kv`. Its attribute `_caller` is the `Caller` that does the work."""
+Parameters = ParamSpec("Parameters")
+
+
+class Wait(NamedTuple):
+    """A step of a program: wait for a future that is under way. It gets the result, or None if the time is over first."""
+
+    future: Future[Any]
+    seconds: float | None = None
+
+
+Program = Generator[Call[Any] | Wait, Any, Result]
+Work = Call[Result] | Program[Result]
+
+
+def operation(
+    build: Callable[Concatenate[Part, Parameters], Work[Result]],
+) -> Callable[Concatenate[Part, Parameters], Result]:
+    """Turn a method that describes work into one that does it, and waits for the result."""
+
+    @functools.wraps(build)
+    def blocking(self: Any, /, *arguments: Any, **options: Any) -> Any:
+        return self._caller.perform(build(self, *arguments, **options))
+
+    described = inspect.signature(build)
+    shown = described.replace(return_annotation=get_args(described.return_annotation)[-1])
+    vars(blocking).update(build=build, __signature__=shown)
+    return blocking
+
+
+def submitting(
+    blocking: Callable[Concatenate[Part, Parameters], Result],
+) -> Callable[Concatenate[Part, Parameters], Future[Result]]:
+    """Return the twin of an `operation` of one call, which returns a future at once."""
+    build, shown = vars(blocking)["build"], inspect.signature(blocking)
+
+    def submit(self: Any, /, *arguments: Any, **options: Any) -> Any:
+        return self._caller.submit(build(self, *arguments, **options))
+
+    submit.__name__ = submit.__qualname__ = f"submit_{blocking.__name__}"
+    submit.__doc__ = f"Like `{blocking.__name__}`, but return a future at once."
+    vars(submit)["__signature__"] = shown.replace(return_annotation=Future[shown.return_annotation])  # type: ignore[name-defined]
+    return submit
+
+
+def described(method: Callable[Parameters, Result]) -> Callable[Parameters, Any]:
+    """Return the function that describes the `Work` of an `operation`, which is bound to its part."""
+    return functools.partial(method.build, method.__self__)  # type: ignore[attr-defined]
+
+
+def steps(method: Callable[Parameters, Result]) -> Callable[Parameters, Program[Result]]:
+    """Return an `operation` of some part as steps of another program: ``yield from steps(kv.get)("a")``."""
+
+    def program(*arguments: Any, **options: Any) -> Program[Any]:
+        work = described(method)(*arguments, **options)
+        return (yield work) if isinstance(work, Call) else (yield from work)
+
+    return program
+
+
+def read_nothing(result: bytes) -> None:
+    """Read the result of a command that says no more than that it was carried out."""
