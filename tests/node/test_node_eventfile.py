@@ -179,15 +179,8 @@ def test_invalid_lines_are_skipped(make: Make) -> None:
 
 
 def test_full_disk_is_logged_once_until_it_has_space(make: Make, warnings: Warnings) -> None:
-    class Full(CrashFS):
-        full = True
-
-        def maybe_fail(self, what: str, name: str) -> None:
-            if self.full and what in ("create", "pwritev"):
-                raise OSError(errno.ENOSPC, "No space left on device", name)
-            super().maybe_fail(what, name)
-
-    fs = Full()
+    fs = CrashFS()
+    fs.full = True
     file = make(fs)
     for seq in (1, 2, 3):
         file.record(event(seq))
@@ -228,7 +221,7 @@ class Stalled(CrashFS):
         super().__init__()
         self.reached, self.go_on = threading.Event(), threading.Event()
 
-    def maybe_fail(self, what: str, name: str) -> None:
+    def may_fail(self, what: str, name: str) -> None:
         if what == "pwritev":
             self.reached.set()
             assert self.go_on.wait(PATIENCE_MS / 1_000)

@@ -7,8 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from tests.storage.crashfs import VARIANTS, CrashFS
+from tests.storage.crashfs import CrashFS
 from zraft.node.eventfile import Cursor, Ring
+from zraft.simulation.plan import POWER_FAULTS
 
 pytestmark = pytest.mark.long
 
@@ -67,7 +68,7 @@ class AgainstAList(RuleBasedStateMachine):
         self.ring.close()
         self.ring = ring(self.fs)
 
-    @rule(variant=st.sampled_from(VARIANTS))
+    @rule(variant=st.sampled_from(POWER_FAULTS))
     def lose_power_after_a_sync(self, variant: str) -> None:
         self.ring.sync()
         self.fs = self.fs.after_power_loss(variant)
@@ -107,7 +108,7 @@ class AgainstAList(RuleBasedStateMachine):
 TestAgainstAList = AgainstAList.TestCase
 
 
-@given(cut=st.integers(0, 40), variant=st.sampled_from(VARIANTS), seed=st.integers(0, 50))
+@given(cut=st.integers(0, 40), variant=st.sampled_from(POWER_FAULTS), seed=st.integers(0, 50))
 def test_power_loss_drops_only_unsynced_lines(cut: int, variant: str, seed: int) -> None:
     fs = CrashFS()
     before = ring(fs)

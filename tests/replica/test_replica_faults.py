@@ -20,7 +20,7 @@ pytestmark = pytest.mark.long
 
 HISTORY_MS = 15_000
 RETRY_MS = 400
-POWER = ("lose_all", "keep_all", "sectors", "torn", "zeros")
+POWER = ("lose_all", "keep_all", "keep_sectors", "torn", "zeros")
 
 
 class Writer:

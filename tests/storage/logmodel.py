@@ -6,9 +6,10 @@ from typing import Any
 
 import msgspec
 
-from tests.storage.crashfs import CrashFS, PowerLoss
+from tests.storage.crashfs import CrashFS
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, HardState, Membership, Snapshot
+from zraft.simulation.disk import Ended
 from zraft.storage import Storage
 from zraft.storage.records import Value, encode_batch
 from zraft.storage.segments import Header, encode_header, segment_name
@@ -74,7 +75,7 @@ def openings_cut_off(fresh: Callable[[], CrashFS], variant: str) -> Iterator[tup
         fs.crash_at = point
         try:
             open_log(fs)
-        except PowerLoss:
+        except Ended:
             yield point, fs.after_kill() if variant == "kill" else fs.after_power_loss(variant, point)
         else:
             return

@@ -41,7 +41,7 @@ class HeldLease(msgspec.Struct, frozen=True):
 class NodeLife:
     """A node's storage in use, what it has acknowledged, and the write under way.
 
-    Every method that writes may end in `PowerLoss`; `allowed` says what may be there afterwards.
+    Every method that writes may end in `Ended`; `allowed` says what may be there afterwards.
     """
 
     def __init__(self, fs: CrashFS) -> None:

@@ -10,10 +10,12 @@ from itertools import count
 
 import pytest
 
-from tests.storage.crashfs import AFTER_CRASHES, VARIANTS, CrashFS, PowerLoss
+from tests.storage.crashfs import AFTER_CRASHES, CrashFS
 from tests.storage.logmodel import State, entry, open_log, openings_cut_off, recovered_state, write
 from zraft.errors import StorageError
 from zraft.raft.types import EntryId, HardState
+from zraft.simulation.disk import Ended
+from zraft.simulation.plan import POWER_FAULTS
 from zraft.storage import Storage
 
 SOAK = bool(os.environ.get("ZRAFT_SOAK"))
@@ -32,7 +34,7 @@ class Run:
         """The state after the write under way."""
 
     def live(self) -> None:
-        """Open, write, begin segments, truncate, close, open again, and write more; `PowerLoss` may end it anywhere."""
+        """Open, write, begin segments, truncate, close, open again, and write more; `Ended` may end it anywhere."""
         storage = open_log(self.fs)
         self._write(storage, write(hard_state=HardState(1, "n1")))
         self._write(storage, write(entry(1), entry(2, data=bytes(1_300)), entry(3)))
@@ -81,7 +83,7 @@ def crashed_at(point: int) -> Run | None:
     run.fs.crash_at = point
     try:
         run.live()
-    except PowerLoss:
+    except Ended:
         return run
     return None
 
@@ -122,7 +124,7 @@ def test_crash_keeps_acknowledged_writes_and_adds_none(variant: str) -> None:
 @pytest.mark.parametrize("variant", AFTER_CRASHES)
 def test_crash_during_recovery_changes_nothing(variant: str) -> None:
     for number, run in enumerate(every_crash()[::5]):
-        first = VARIANTS[number % len(VARIANTS)]
+        first = POWER_FAULTS[number % len(POWER_FAULTS)]
         expected = recovered_state(open_log(run.fs.after_power_loss(first, number)))
         crashed = partial(run.fs.after_power_loss, first, number)
         for point, fs in openings_cut_off(crashed, variant):
@@ -136,7 +138,7 @@ def test_recovered_write_is_durable_after_restart() -> None:
         fs = run.fs.after_kill()
         given = recovered_state(open_log(fs))
         seen_unsynced = seen_unsynced or given == run.under_way
-        for seed, variant in enumerate(VARIANTS):
+        for seed, variant in enumerate(POWER_FAULTS):
             assert recovered_state(open_log(fs.after_power_loss(variant, seed))) == given
     assert seen_unsynced, "no crash left a write that was visible and not durable"
 
@@ -160,7 +162,7 @@ def test_torn_write_is_trimmed_and_counted() -> None:
     storage = open_log(fs)
     storage.write([write(entry(1))])
     fs.crash_at = fs.points + 2
-    with pytest.raises(PowerLoss):
+    with pytest.raises(Ended):
         storage.write([write(entry(2, data=b"x" * 3_000))])
     torn = fs.after_power_loss("keep_all")
     torn.visible["0000000000000001.wal"].visible[5_700] ^= 1

@@ -6,11 +6,13 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.storage.crashfs import SECTOR, VARIANTS, CrashFS, PowerLoss
+from tests.storage.crashfs import CrashFS
 from tests.storage.logmodel import SEGMENT_BYTES, State, entry, lay, open_log, recovered_state, write
 from zraft.errors import StorageError
 from zraft.raft.ready import Write
 from zraft.raft.types import HardState
+from zraft.simulation.disk import SECTOR, Ended
+from zraft.simulation.plan import POWER_FAULTS
 from zraft.storage import Truncate
 from zraft.storage.records import Value, read_batches
 from zraft.storage.segments import BLOCK_BYTES, SLOTS_END, segment_name, serial_of
@@ -243,13 +245,13 @@ def test_recycled_segment_ignores_old_records() -> None:
         assert storage_again.recovered.trimmed_bytes == 0, "old is not torn"
 
 
-@pytest.mark.parametrize("variant", VARIANTS)
+@pytest.mark.parametrize("variant", POWER_FAULTS)
 def test_torn_write_over_old_records_is_trimmed(variant: str) -> None:
     for seed in range(20):
         fs, storage, state = recycled_log()
         batch = write(entry(8, 2, bytes(2_000)))
         fs.crash_at = fs.points + 2
-        with pytest.raises(PowerLoss):
+        with pytest.raises(Ended):
             storage.write([batch])
         assert recovered_state(open_log(fs.after_power_loss(variant, seed))) in (state, state.after(batch))
 

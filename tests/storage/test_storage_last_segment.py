@@ -4,10 +4,11 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.storage.crashfs import SECTOR, CrashFS
+from tests.storage.crashfs import CrashFS
 from tests.storage.logmodel import SEGMENT_BYTES, State, entry, open_log, recovered_state, write
 from zraft.errors import NotFound, StorageError
 from zraft.raft.types import EntryId, HardState
+from zraft.simulation.disk import SECTOR
 from zraft.storage import Storage
 from zraft.storage.recovery import read_log
 from zraft.storage.segments import BLOCK_BYTES, SLOTS_END, segment_name, serial_of
@@ -139,6 +140,7 @@ def test_directory_with_lost_log_is_not_blank(left: str) -> None:
         assert verify(fs).damage
     else:
         fs.visible = {f"{left}/something": fs.visible[segment_name(1)]}
+        fs.mkdir(left)
         for read in (verify, read_log):
             with pytest.raises(StorageError, match="the log is lost: .* shows that there was one"):
                 read(fs)

@@ -15,16 +15,18 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 
-from tests.storage.crashfs import AFTER_CRASHES, VARIANTS, CrashFS, PowerLoss
+from tests.storage.crashfs import AFTER_CRASHES, CrashFS
 from tests.storage.logmodel import open_log, openings_cut_off
 from tests.storage.nodelife import NodeLife, found
 from zraft.raft.types import Entry
+from zraft.simulation.disk import Ended
+from zraft.simulation.plan import POWER_FAULTS
 
 pytestmark = pytest.mark.long
 
 SOAK = bool(os.environ.get("ZRAFT_SOAK"))
 """Whether to try more random histories."""
-AFTERWARDS = [*VARIANTS, "kill"]
+AFTERWARDS = [*POWER_FAULTS, "kill"]
 """What a crash leaves: see `CrashFS.after_power_loss`; ``kill`` ends only the process."""
 
 
@@ -87,7 +89,7 @@ def every_crash() -> list[NodeLife]:
         try:
             life = NodeLife(fs)
             live(life)
-        except PowerLoss:
+        except Ended:
             if life is not None:
                 lives.append(life)
         else:
@@ -97,7 +99,7 @@ def every_crash() -> list[NodeLife]:
 
 def tries(variant: str) -> int:
     """Return how often a variant is tried after each crash."""
-    return 2 if variant in ("sectors", "torn") else 1
+    return 2 if variant in ("keep_sectors", "torn") else 1
 
 
 def left(life: NodeLife, variant: str, seed: int) -> CrashFS:
@@ -107,7 +109,7 @@ def left(life: NodeLife, variant: str, seed: int) -> CrashFS:
 def test_script_covers_all_operations() -> None:
     whole = every_crash()[-1]
     done = {what for what, _ in whole.fs.log}
-    assert done == {"create", "pwritev", "datasync", "sync_directory", "truncate", "rename", "unlink"}
+    assert done == {"create", "mkdir", "pwritev", "datasync", "sync_directory", "truncate", "rename", "unlink"}
     assert any(what == "rename" and name.endswith(".wal") for what, name in whole.fs.log), "no segment was recycled"
     states = len(every_crash()) * sum(map(tries, AFTERWARDS))
     assert states > 5_000
@@ -130,7 +132,7 @@ def test_directory_is_valid_after_crash_at_any_point(variant: str) -> None:
 @pytest.mark.parametrize("variant", AFTER_CRASHES)
 def test_crash_while_opening_changes_nothing(variant: str) -> None:
     for number, life in enumerate(every_crash()[::18]):
-        first = VARIANTS[number % len(VARIANTS)]
+        first = POWER_FAULTS[number % len(POWER_FAULTS)]
         crashed = partial(left, life, first, number)
         expected, _ = found(open_log(crashed()))
         for point, fs in openings_cut_off(crashed, variant):
@@ -215,7 +217,7 @@ class ALife(RuleBasedStateMachine):
         """Continue until the power is lost a few operations later, or at once if there is too little to do."""
         fs = self.life.fs
         fs.crash_at = fs.points + within
-        with suppress(PowerLoss):
+        with suppress(Ended):
             for number in range(4):
                 self.life.append(bytes(700 * number), term=self.term)
                 self.life.step()

@@ -160,7 +160,7 @@ def test_closed_log_rejects_writes() -> None:
 def test_directory_in_use_is_refused_without_pid() -> None:
     fs = CrashFS()
     fs.locked_by_another = True
-    with pytest.raises(ConfigError, match=r"data directory /data/n1 is in use by another process \(pid 4711\); stop"):
+    with pytest.raises(ConfigError, match=r"data directory /data/n1 is in use by another process \(pid 1\); stop"):
         open_log(fs)
     fs.visible["lock"].visible.clear()
     with pytest.raises(ConfigError, match="in use by another process; stop that one"):

@@ -5,10 +5,11 @@ import zlib
 
 import pytest
 
-from tests.storage.crashfs import VARIANTS, CrashFS
+from tests.storage.crashfs import CrashFS
 from tests.storage.logmodel import State, entry, open_log, openings_cut_off, recovered_state, write
 from zraft.errors import StorageError
 from zraft.raft.types import EntryId, HardState
+from zraft.simulation.plan import POWER_FAULTS
 from zraft.storage import Storage
 from zraft.storage.records import read_batches
 from zraft.storage.segments import BLOCK_BYTES, segment_name, serial_of
@@ -49,7 +50,7 @@ def damaged(*writes, vanish: int = 1) -> tuple[CrashFS, Storage]:
     storage.close()
     fs = fs.after_kill()
     for inode in fs.visible.values():
-        inode.durable = bytes(inode.visible)
+        inode.durable = bytearray(inode.visible)
     return fs, storage
 
 
@@ -222,7 +223,7 @@ def test_log_with_unreadable_only_segment_is_refused() -> None:
         open_log(fs)
 
 
-@pytest.mark.parametrize("variant", [*VARIANTS, "kill"])
+@pytest.mark.parametrize("variant", [*POWER_FAULTS, "kill"])
 def test_crash_while_opening_damaged_log_forgets_nothing(variant: str) -> None:
     writes = [
         write(entry(1, 2), hard_state=VOTE),

@@ -12,12 +12,14 @@ from itertools import count
 import msgspec
 import pytest
 
-from tests.storage.crashfs import VARIANTS, CrashFile, CrashFS, PowerLoss
+from tests.storage.crashfs import CrashFile, CrashFS
 from tests.storage.logmodel import CLUSTER_ID, open_log
 from zraft.errors import StorageError
 from zraft.raft.messages import InstallSnapshot
 from zraft.raft.ready import Write
 from zraft.raft.types import EntryId, HardState, Membership, Snapshot
+from zraft.simulation.disk import Ended
+from zraft.simulation.plan import POWER_FAULTS
 from zraft.storage.datadirectory import start_from
 from zraft.storage.snapshots import ARRIVING, SAVING, SnapshotFiles, file_name
 from zraft.storage.writequeue import Damaged, DiskNews, Draft, Fetched, Saved, Stored, Unsaved
@@ -50,7 +52,7 @@ def cut(data: bytes) -> list[bytes]:
 
 
 class Run:
-    """A node takes a snapshot, receives another, and takes a third; `PowerLoss` may end it anywhere.
+    """A node takes a snapshot, receives another, and takes a third; `Ended` may end it anywhere.
 
     Its own are written in steps, or at once and then taken over as from a forked process.
     """
@@ -99,7 +101,7 @@ def every_crash(*, in_steps: bool) -> list[Run]:
         run.fs.crash_at = point
         try:
             run.live()
-        except PowerLoss:
+        except Ended:
             runs.append(run)
         else:
             return runs
@@ -116,7 +118,7 @@ def test_script_has_enough_crash_points() -> None:
     assert len(all_runs()) > 80
 
 
-@pytest.mark.parametrize("variant", VARIANTS)
+@pytest.mark.parametrize("variant", POWER_FAULTS)
 def test_reported_snapshot_survives_power_loss(variant: str) -> None:
     for number, run in enumerate(all_runs()):
         files = opened(run.fs.after_power_loss(variant, number))
@@ -124,7 +126,7 @@ def test_reported_snapshot_survives_power_loss(variant: str) -> None:
         assert {snapshot.last.index for snapshot in run.told} <= there, f"lost at crash point {number + 1}"
 
 
-@pytest.mark.parametrize("variant", VARIANTS)
+@pytest.mark.parametrize("variant", POWER_FAULTS)
 def test_named_snapshot_is_complete_after_power_loss(variant: str) -> None:
     for number, run in enumerate(all_runs()):
         files = opened(run.fs.after_power_loss(variant, number))
@@ -407,8 +409,8 @@ def test_start_removes_unfinished_snapshots_on_full_disk() -> None:
     class Filled(CrashFS):
         """A disk that is full until all unfinished files are removed."""
 
-        def maybe_fail(self, what: str, name: str) -> None:
-            super().maybe_fail(what, name)
+        def may_fail(self, what: str, name: str) -> None:
+            super().may_fail(what, name)
             if what in {"create", "pwritev", "truncate"} and any(each in self.visible for each in left):
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), name)
 
@@ -491,7 +493,7 @@ def test_snapshot_is_synced_every_mebibyte() -> None:
     opened(fs).write(drafted(3), iter([piece] * count_))
     unsynced, most, syncs = 0, 0, 0
     for what, name in fs.log:
-        assert name in (SAVING, "")
+        assert name in (SAVING, "snapshots", "")
         unsynced = 0 if what == "datasync" else unsynced + (what == "pwritev")
         most, syncs = max(most, unsynced), syncs + (what == "datasync")
     assert (most, syncs) == (4, 5 + 1), "pieces of a quarter of one each; and the head in the end"

@@ -8,12 +8,13 @@ import zlib
 import msgspec
 import pytest
 
-from tests.storage.crashfs import VARIANTS, CrashFS
+from tests.storage.crashfs import CrashFS
 from tests.storage.logmodel import CLUSTER_ID, DISK_ID, NODE, State, entry, lay, open_log, write
 from tests.storage.test_storage_crash import every_crash
 from tests.storage.test_storage_damage import GROWN, NAMES, outcome
 from zraft.errors import NotFound, StorageError
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, encode_membership
+from zraft.simulation.plan import POWER_FAULTS
 from zraft.storage.datadirectory import create_from_snapshot, describe_snapshot
 from zraft.storage.records import SnapshotMark, Truncate, encode_batch, read_batches
 from zraft.storage.segments import BLOCK_BYTES, SLOT_OFFSETS, Slot, segment_name, sequence
@@ -62,12 +63,12 @@ def test_missing_permission_is_not_damage(name: str) -> None:
     """The user would be told that the log is lost, and to replace the node."""
 
     class Private(CrashFS):
-        def maybe_fail(self, what: str, path: str) -> None:
+        def may_fail(self, what: str, path: str) -> None:
             if what == "open" and path.startswith(name):
                 raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), f"{self}/{path}")
 
     private, (fs, _) = Private(), with_snapshot()
-    private.visible, private.directories = fs.visible, fs.directories
+    private.visible = fs.visible
     with pytest.raises(StorageError, match=f"cannot read /data/n1/{name}.*: Permission denied"):
         verify(private)
 
@@ -80,7 +81,7 @@ def is_damaged(fs: CrashFS) -> bool:
         return True
 
 
-@pytest.mark.parametrize("variant", [*VARIANTS, "kill"])
+@pytest.mark.parametrize("variant", [*POWER_FAULTS, "kill"])
 def test_remains_of_crash_are_not_damage(variant: str) -> None:
     for point, run in enumerate(every_crash()):
         for seed in range(1 if variant in ("lose_all", "keep_all", "zeros", "kill") else 4 if SOAK else 2):
@@ -329,7 +330,7 @@ def test_log_older_than_its_snapshot_is_refused() -> None:
     storage = open_log(older)
     storage.write([write(entry(1, 3), hard_state=HardState(3))])
     storage.close()
-    older.directories = set(fs.directories)
+    older.mkdir("snapshots")
     older.visible[path] = fs.visible[path]
     older.visible["snapshots/arriving.part"] = fs.visible[path].copy()
     says = "is of term 4, but the log knows no term above 3: the end of the log is lost"
@@ -378,6 +379,7 @@ def test_only_needed_segments_are_reported_missing() -> None:
     for first in (3, 5, 6):
         fs, path = with_snapshot(2_560)
         fs.visible = {"snapshots/0000000000000400-4.snap": fs.visible[path]}
+        fs.mkdir("snapshots")
         lay(fs, 9, [HardState(4), mark, *([entry(5)] if first <= 5 else [])], first_index=first, previous_serial=8)
         assert (not told(verified(fs))) == isinstance(outcome(fs), State), first
 

@@ -136,8 +136,8 @@ class Disk:
         self.short_by = 0
         self.end_at = -1
         self.operations = 0
-        self._visible: dict[str, Inode] = {}
-        self._durable: dict[str, Inode] = {}
+        self.visible: dict[str, Inode] = {}
+        self.durable: dict[str, Inode] = {}
         self._unsynced: list[tuple[str, dict[str, Inode | None]]] = []
         """Changes of names that are not durable: the directory, and the new file of each name (None: removed)."""
 
@@ -149,13 +149,13 @@ class Disk:
     def open(self, path: str, *, create: bool = False) -> DiskFile:
         """Open an existing file, or create a new one."""
         if create:
-            if path in self._visible:
+            if path in self.visible:
                 raise self.error(errno.EEXIST, path)
             self.begin("create", path)
             if self.full:
                 raise self.error(errno.ENOSPC, path, "full")
             self._change_names(path, {path: Inode()})
-        inode = self._visible.get(path)
+        inode = self.visible.get(path)
         if inode is None or inode.is_directory:
             raise self.error(errno.EISDIR if inode else errno.ENOENT, path)
         return DiskFile(self, inode, path)
@@ -163,27 +163,27 @@ class Disk:
     def list(self, path: str = "") -> list[str]:
         """Return the names in a directory, sorted."""
         prefix = f"{path}/" if path else ""
-        found = (name[len(prefix) :] for name in self._visible if name.startswith(prefix))
+        found = (name[len(prefix) :] for name in self.visible if name.startswith(prefix))
         return sorted(name for name in found if "/" not in name)
 
     def exists(self, path: str) -> bool:
         """Return whether there is a file or directory of that name."""
-        return path in self._visible
+        return path in self.visible
 
     def mkdir(self, path: str) -> None:
         """Create a directory, unless it exists."""
-        if path and path not in self._visible:
+        if path and path not in self.visible:
             self.begin("mkdir", path)
             self._change_names(path, {path: Inode(is_directory=True)})
 
     def rename(self, source: str, target: str) -> None:
         """Rename a file; an existing `target` is replaced."""
         self.begin("rename", target)
-        self._change_names(target, {source: None, target: self._visible[source]})
+        self._change_names(target, {source: None, target: self.visible[source]})
 
     def unlink(self, path: str) -> None:
         """Remove a file."""
-        if path not in self._visible:
+        if path not in self.visible:
             raise self.error(errno.ENOENT, path)
         self.begin("unlink", path)
         self._change_names(path, {path: None})
@@ -193,12 +193,12 @@ class Disk:
         self.begin("sync_directory", path)
         for directory, change in self._unsynced:
             if directory == path:
-                _apply_names(self._durable, change)
+                _apply_names(self.durable, change)
         self._unsynced = [each for each in self._unsynced if each[0] != path]
 
     def lock(self, path: str) -> bool:
         """Take the lock. It is always free: only one process at a time uses a simulated disk."""
-        if path not in self._visible:
+        if path not in self.visible:
             self._change_names(path, {path: Inode(b"1")})
         return True
 
@@ -246,9 +246,9 @@ class Disk:
         if chance(random, 0.5):
             at = size - 1 - random.randrange(min(size, SECTOR))
         else:
-            path = random.choice([each for each in sorted(self._visible) if each.endswith(DAMAGED_SUFFIXES)])
-            at = random.randrange(len(self._visible[path].visible) or 1)
-        inode = self._visible[path]
+            path = random.choice([each for each in sorted(self.visible) if each.endswith(DAMAGED_SUFFIXES)])
+            at = random.randrange(len(self.visible[path].visible) or 1)
+        inode = self.visible[path]
         whole = range(len(inode.visible))
         at = next((each for each in (*whole[at:], *whole[:at]) if inode.visible[each]), -1)
         if at < 0:
@@ -264,47 +264,54 @@ class Disk:
         twins: dict[int, Inode] = {}
         for inode in self._inodes():
             twins.setdefault(id(inode), inode.copy())
-        disk = Disk(self.name, self.hits)
+        disk = self._blank()
         disk.full, disk.read_only = self.full, self.read_only
-        disk._visible = {path: twins[id(inode)] for path, inode in self._visible.items()}
-        disk._durable = {path: twins[id(inode)] for path, inode in self._durable.items()}
+        disk.visible = {path: twins[id(inode)] for path, inode in self.visible.items()}
+        disk.durable = {path: twins[id(inode)] for path, inode in self.durable.items()}
         disk._unsynced = [
             (directory, {path: inode and twins[id(inode)] for path, inode in change.items()})
             for directory, change in self._unsynced
         ]
         return disk
 
-    def after_power_loss(self, kind: str, random: Random) -> "Disk":
-        """Return the disk after a power loss of one of the kinds `plan.POWER_FAULTS`."""
-        names = dict(self._durable)
+    def after_power_loss(self, kind: str, random: Random, *, keeps_sizes: bool = False) -> "Disk":
+        """Return the disk after a power loss of one of the kinds `plan.POWER_FAULTS`.
+
+        With `keeps_sizes`, a file that has grown keeps its size, with zeros where data is lost.
+        """
+        names = dict(self.durable)
         count = len(self._unsynced)
         kept = {"lose_all": 0, "keep_all": count, "names_kept": count}.get(kind, random.randint(0, count))
         for _, change in self._unsynced[:kept]:
             _apply_names(names, change)
         contents: dict[int, Inode] = {}
-        disk = Disk(self.name, self.hits)
+        disk = self._blank()
         disk.full = self.full
         for path, inode in names.items():
             if "/" in path and path.rpartition("/")[0] not in names:
                 continue  # Its directory is lost.
             if id(inode) not in contents:
+                size = len(inode.visible)
+                content = remaining(inode.durable, size, inode.unsynced, kind, random)
                 contents[id(inode)] = Inode(
-                    remaining(inode.durable, len(inode.visible), inode.unsynced, kind, random),
-                    is_directory=inode.is_directory,
+                    content.ljust(size if keeps_sizes else 0, b"\0"), is_directory=inode.is_directory
                 )
-            disk._visible[path] = contents[id(inode)]
-        disk._durable = dict(disk._visible)
+            disk.visible[path] = contents[id(inode)]
+        disk.durable = dict(disk.visible)
         return disk
 
+    def _blank(self) -> "Disk":
+        return Disk(self.name, self.hits)
+
     def _inodes(self) -> Iterable[Inode]:
-        yield from self._visible.values()
-        yield from self._durable.values()
+        yield from self.visible.values()
+        yield from self.durable.values()
         for _, change in self._unsynced:
             yield from (inode for inode in change.values() if inode is not None)
 
     def _change_names(self, path: str, change: dict[str, Inode | None]) -> None:
         self._unsynced.append((path.rpartition("/")[0], change))
-        _apply_names(self._visible, change)
+        _apply_names(self.visible, change)
 
 
 def _apply_names(names: dict[str, Inode], change: dict[str, Inode | None]) -> None:
@@ -357,7 +364,9 @@ def remaining(durable: bytes | bytearray, size: int, changes: Changes, kind: str
             apply_change(content, *sector)
         if sectors and sectors[kept][1] is not None:
             offset, data = sectors[kept]
-            apply_change(content, offset, random.randbytes(len(data or b"")))
+            start, end = offset - offset % SECTOR, offset + len(data or b"")
+            end = max(end, min(start + SECTOR, len(content)))  # What else the sector holds is garbage too.
+            apply_change(content, start, random.randbytes(end - start))
         return bytes(content)
     for sector in sectors:
         if random.random() < 0.5:  # noqa: PLR2004 - each sector remains with this probability
