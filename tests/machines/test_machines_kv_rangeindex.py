@@ -26,3 +26,14 @@ def test_index_groups_keys_by_stem() -> None:
     index.remove(b"b", "z")
     found = {(tuple(places), *owners) for places, owners in index.groups([b"ab", b"b", b"a"])}
     assert found == {((0, 2), "x", "y"), ((0,), "y"), ((0, 1, 2), "z")}
+
+
+def test_order_of_groups_is_not_that_of_adding() -> None:
+    """Watchers are answered in this order, and a seed of the simulator must give the same run in every process."""
+    found = []
+    for stems in ([b"a", b"ab"], [b"ab", b"a"]):
+        index = RangeIndex()
+        for stem in stems:
+            index.add(stem, stem)
+        found.append([list(owners) for _, owners in index.groups([b"abc"])])
+    assert found[0] == found[1] == [[b"a"], [b"ab"]]

@@ -71,7 +71,7 @@ class RangeIndex(Generic[Owner]):
 
     def groups(self, keys: Sequence[bytes]) -> Iterator[tuple[list[int], Iterable[Owner]]]:
         """Yield the positions of the keys that begin with a stem, and the owners of that stem. No other range has these keys."""
-        for length in self._lengths:
+        for length in sorted(self._lengths):  # Stems are added in the order of a set, which differs in each process.
             stems = list(map(itemgetter(slice(length)), keys))
             if self._owners.keys().isdisjoint(stems):
                 continue
