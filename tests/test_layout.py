@@ -462,6 +462,12 @@ def test_rule(rule: Rule) -> None:
     assert not broken, "\n" + "\n".join(broken)
 
 
+def test_tests_share_code_through_modules_without_tests() -> None:
+    """Importing a module of tests couples the two, and lets pytest collect a test twice."""
+    reaching = re.compile(r"^\s*(?:from|import) [\w.]*\btest_\w+", re.MULTILINE)
+    assert not [str(path) for path in (ROOT / "tests").rglob("*.py") if reaching.search(path.read_text())]
+
+
 # -- the rules themselves ----------------------------------------------------------------------------------------------
 
 PLANTED: list[tuple[Rule, str, str]] = [

@@ -12,17 +12,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.manual import PAGES, ROOT, TEXT, blocks, environment
 from zraft.cli.help import show, topics
 
-ROOT = Path(__file__).parents[1]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "zraft" / "docs").glob("*.md"))]
-TEXT = "\n".join(page.read_text() for page in PAGES)
 ZRAFT = [sys.executable, "-m", "zraft"]
-
-
-def blocks(language: str) -> list[str]:
-    """Return all fenced blocks of `language`, those of the README first."""
-    return re.findall(rf"^```{language}\n(.*?)^```$", TEXT, re.DOTALL | re.MULTILINE)
 
 
 @pytest.fixture(scope="module")
@@ -39,12 +32,6 @@ def place() -> Iterator[Path]:
             yield here
         finally:
             run(here, *ZRAFT, "cluster", "down")
-
-
-def environment(place: Path) -> dict[str, str]:
-    """Return the variables of a terminal there."""
-    own = {name: value for name, value in os.environ.items() if not name.startswith("ZRAFT_")}
-    return own | {"PYTHONPATH": str(ROOT), "PATH": f"{place / 'bin'}:{os.environ['PATH']}"}
 
 
 def run(place: Path, *words: str) -> str:

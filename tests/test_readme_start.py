@@ -13,7 +13,7 @@ from urllib.request import urlopen
 import pytest
 
 from tests.awaiting import eventually
-from tests.test_readme import ROOT, TEXT, blocks, environment
+from tests.manual import ROOT, TEXT, blocks, environment
 from zraft import config
 
 PROVEN = (

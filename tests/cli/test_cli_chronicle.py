@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from tests.cluster.test_cluster_status import status
+from tests.cluster.statuses import status
 from zraft.monitor import chronicle as module
 from zraft.monitor.chronicle import Chronicle
 from zraft.wire.events import Event

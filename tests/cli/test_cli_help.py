@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import typer.main
 
-from tests.cli.test_cli_main import run
+from tests.cli.whole_command import run
 from zraft import cli
 from zraft.cli import commands
 from zraft.errors import ConfigError, ZraftError

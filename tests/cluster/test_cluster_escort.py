@@ -9,33 +9,14 @@ import signal
 import struct
 import subprocess
 import termios
-from typing import Any
 
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import ZRAFT, Clusters
+from tests.cluster.escort_commands import leader_of, newest, places, shown, table
 
 pytestmark = pytest.mark.processes
-
-
-def shown(shared: Clusters, line: str) -> Any:
-    """Return what ``zraft escort LINE --json`` prints."""
-    return json.loads(shared.run("escort", *line.split(), "--json").stdout)
-
-
-def places(shared: Clusters) -> dict[str, Any]:
-    return {each["node"]: each["position"] for each in shown(shared, "positions")}
-
-
-def leader_of(shared: Clusters) -> str:
-    (leader,) = (each["node"] for each in shown(shared, "positions") if each["role"] == "leader")
-    return leader
-
-
-def newest(shared: Clusters) -> int:
-    """Return the number of the newest step."""
-    return max((row["step"] for row in shown(shared, "history")), default=0)
 
 
 @pytest.mark.thorough
@@ -94,10 +75,6 @@ def test_march_continues_under_new_leader(shared: Clusters):
     rows = shown(shared, "history")[-60:]
     assert [row["leader_position"] for row in rows] == [[x + taken, y] for taken in range(1, 61)]
     assert {row["leader"] for row in rows} >= {new}
-
-
-def table(shared: Clusters) -> list[str]:
-    return shared.run("escort", "positions").stdout.splitlines()
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

@@ -10,25 +10,10 @@ from typing import Any
 import pytest
 
 from tests.cluster.cluster_rig import PATIENCE_S, ZRAFT, Clusters, eventually
+from tests.cluster.history_commands import NODES, shown, transfer
 from zraft.client.client import Client
 
 pytestmark = pytest.mark.processes
-
-NODES = ["n1", "n2", "n3"]
-
-
-def shown(clusters: Clusters, line: str) -> list[dict[str, Any]]:
-    """Return what ``zraft LINE --json`` prints."""
-    found = json.loads(clusters.run(*line.split(), "--json").stdout)
-    assert isinstance(found, list)
-    return found
-
-
-def transfer(clusters: Clusters) -> tuple[str, str]:
-    """Restart the leader, so that it transfers leadership; return the old and the new leader."""
-    old = clusters.leader()
-    clusters.say("restart", old)
-    return old, eventually("another leads", lambda: (new := clusters.leader()) != old and new)
 
 
 @pytest.fixture(scope="module")

@@ -6,15 +6,12 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.cluster.statuses import status
 from zraft.client.status import elected, leading
 from zraft.cluster.nodestate import Backoff, ManagedNode
 from zraft.cluster.status import describe, ready_line
 from zraft.raft.types import Endpoints
 from zraft.wire.requests import Status
-
-
-def status(node: str, role: str, term: int, leader: str | None, commit: int = 1) -> Status:
-    return Status(node, "ipc://x", role, term, leader, None, commit, commit, commit, 0, 500, True, 1.0, 1)
 
 
 def by_name(*statuses: Status) -> dict[str, Status]:

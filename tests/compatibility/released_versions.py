@@ -3,30 +3,37 @@
 import os
 import shutil
 import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from tests.cluster.cluster_rig import ROOT, Clusters, lent
+
 FIRST = "8131aa2"
 """Version 0.1.0; its data format is number 1."""
 SECOND = "11ccf7c"
 """Version 0.2.0; its data format is number 2."""
 THIRD = "235df60"
 """Version 0.3.0; its data format is number 3."""
+LATEST = "232baa3"
+"""Version 0.6.0."""
+NEW = {"PYTHONPATH": str(ROOT)}
+"""For commands of this checkout."""
 
 
-def unpack(commit: str, place: Path) -> Path:
-    """Put the package of a commit into `place`, with its scripts and its configuration; skip the test in a copy without history.
+def unpack(commit: str, place: Path, *more: str) -> Path:
+    """Put the package of a commit into `place`, with its scripts, its configuration and `more` paths.
 
-    Continuous integration sets ZRAFT_NEEDS_HISTORY, and fails instead.
+    Skip the test in a copy without history. Continuous integration sets ZRAFT_NEEDS_HISTORY, and fails instead.
     """
     if not _has(commit):
         reason = f"needs commit {commit}, which an archive and a shallow clone lack: git fetch --unshallow"
         assert not os.environ.get("ZRAFT_NEEDS_HISTORY"), reason
         pytest.skip(f"NOT RUN: {reason}")
     archive = subprocess.run(
-        ["git", "archive", commit, "zraft", "scripts", "config"], cwd=ROOT, capture_output=True, check=True
+        ["git", "archive", commit, "zraft", "scripts", "config", *more], cwd=ROOT, capture_output=True, check=True
     )
     place.mkdir(parents=True, exist_ok=True)
     subprocess.run(
@@ -39,3 +46,19 @@ def _has(commit: str) -> bool:
     if not (ROOT / ".git").exists() or shutil.which("git") is None:
         return False
     return not subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True, check=False).returncode
+
+
+@contextmanager
+def old_cluster(place: str, commit: str = FIRST, nodes: int = 3) -> Iterator[tuple[Clusters, Path]]:
+    """Start a cluster of a released version, whose leader script notes its node; give it with the directory of its code."""
+    with lent(place) as made:
+        code = unpack(commit, made.place / "code")
+        made.environment["PYTHONPATH"] = str(code)
+        # A guard that is late by more than this ends its node; the tests may share the machine with others.
+        made.environment["ZRAFT_HOOKS_KILL_MARGIN_MS"] = "5000"
+        script = made.place / "lead.sh"
+        script.write_text(f'#!/bin/sh\necho "$ZRAFT_NODE $ZRAFT_TERM" >> {made.place}/led\nexec sleep 1000\n')
+        script.chmod(0o755)
+        made.run("cluster", "up", "--nodes", str(nodes), "--detach", "--leader-script", str(script))
+        made.remember()
+        yield made, code

@@ -11,7 +11,7 @@ from tests.cluster.cluster_rig import Clusters, lent
 
 HERE = Path(__file__).parent
 RELEASED = sorted(HERE.glob("data-*.tar.xz"))
-"""Each holds the run directory of a stopped cluster of three nodes, and a snapshot file of it."""
+"""Each holds the run directory of a stopped cluster of three nodes, and a snapshot file of it. `record.py` makes them."""
 
 
 @pytest.fixture(params=RELEASED, ids=lambda path: path.name.removesuffix(".tar.xz"))

@@ -6,23 +6,19 @@ import shutil
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 import yaml
 
 from tests.awaiting import eventually
-from tests.cluster.cluster_rig import Clusters, lent
-from tests.compatibility.released_versions import FIRST, ROOT, SECOND, THIRD, unpack
+from tests.cluster.cluster_rig import Clusters
+from tests.compatibility.released_versions import FIRST, LATEST, NEW, ROOT, SECOND, THIRD, old_cluster
 from zraft import Client, config, errors
 from zraft.gateway import metrics
 from zraft.gateway.backend import Backend
 
 NODES = ("n1", "n2", "n3")
-NEW = {"PYTHONPATH": str(ROOT)}
-"""For commands of this checkout."""
 
 
 class Writer:
@@ -62,22 +58,6 @@ class Writer:
         assert self.acknowledged > 0 and not missing
 
 
-@contextmanager
-def old_cluster(place: str, commit: str = FIRST, nodes: int = 3) -> Iterator[tuple[Clusters, Path]]:
-    """Start a cluster of a released version, whose leader script notes its node; give it with the directory of its code."""
-    with lent(place) as made:
-        code = unpack(commit, made.place / "code")
-        made.environment["PYTHONPATH"] = str(code)
-        # A guard that is late by more than this ends its node; the tests may share the machine with others.
-        made.environment["ZRAFT_HOOKS_KILL_MARGIN_MS"] = "5000"
-        script = made.place / "lead.sh"
-        script.write_text(f'#!/bin/sh\necho "$ZRAFT_NODE $ZRAFT_TERM" >> {made.place}/led\nexec sleep 1000\n')
-        script.chmod(0o755)
-        made.run("cluster", "up", "--nodes", str(nodes), "--detach", "--leader-script", str(script))
-        made.remember()
-        yield made, code
-
-
 def led(cluster: Clusters) -> list[str]:
     """Return the nodes whose leader script was started, in order."""
     notes = cluster.place / "led"
@@ -92,8 +72,9 @@ def install_over(code: Path) -> None:
 
 @pytest.mark.processes
 @pytest.mark.timeout(400)
-def test_installing_over_a_running_version() -> None:
-    with old_cluster("zi") as (cluster, code):
+@pytest.mark.parametrize("commit", [FIRST, LATEST])
+def test_installing_over_a_running_version(commit: str) -> None:
+    with old_cluster("zi", commit) as (cluster, code):
         writer = Writer(cluster.directory / "cluster.yaml")
         writer.goes_on()
         eventually("the leader runs its script", lambda: led(cluster))

@@ -8,8 +8,8 @@ import json
 import pytest
 
 from tests.awaiting import eventually
+from tests.cluster.catalog_commands import applied, refused, registered, shown, sorted_parts
 from tests.cluster.cluster_rig import Clusters
-from tests.cluster.test_cluster_catalog import applied, refused, registered, shown, sorted_parts
 from zraft import Client
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough]

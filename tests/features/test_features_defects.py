@@ -12,7 +12,6 @@ from tests.raft.raft_rig import Packet, Rig
 from tests.replica import virtual_environment
 from tests.replica.replies import value_in
 from tests.replica.virtual_cluster import CLIENT, ELECTION_MS, HEARTBEAT_MS, VirtualCluster, VirtualNode
-from tests.test_layout import BANNED_EVERYWHERE
 from zraft.client.subscriptions import Feed
 from zraft.errors import ProtocolError
 from zraft.hooks.guardprocess import GuardProcess
@@ -240,7 +239,6 @@ def test_pickle_from_network_is_not_loaded(
     mark.rmdir()
     cluster.settled()
     assert not mark.exists()
-    assert "pickle" in BANNED_EVERYWHERE
 
 
 # -- scripts -----------------------------------------------------------------------------------------------------------

@@ -9,9 +9,9 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import ZRAFT, Clusters
-from tests.cluster.test_cluster_escort import leader_of, newest, places, shown, table
-from tests.cluster.test_cluster_history import NODES, transfer
-from tests.cluster.test_cluster_history import shown as listed
+from tests.cluster.escort_commands import leader_of, newest, places, shown, table
+from tests.cluster.history_commands import NODES, transfer
+from tests.cluster.history_commands import shown as listed
 
 pytestmark = [pytest.mark.processes, pytest.mark.thorough]
 

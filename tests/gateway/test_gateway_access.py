@@ -4,15 +4,13 @@ import asyncio
 import base64
 import json
 from pathlib import Path
-from typing import Any
 
 import pytest
-from starlette.responses import PlainTextResponse
 
+from tests.gateway.access_rig import basic, control
 from tests.gateway.asgi import ask, request
 from zraft.errors import ConfigError
 from zraft.gateway.access import (
-    AccessControl,
     Right,
     check_protection,
     common_name,
@@ -20,14 +18,6 @@ from zraft.gateway.access import (
     read_users,
 )
 from zraft.gateway.settings import Settings
-
-
-async def show_right(scope: Any, receive: Any, send: Any) -> None:
-    await PlainTextResponse(scope["state"]["right"].name)(scope, receive, send)
-
-
-def control(users: Path | None = None) -> AccessControl:
-    return AccessControl(show_right, Settings(users=users), {"localhost", "db.example"})
 
 
 @pytest.fixture(scope="module")
@@ -40,10 +30,6 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Path:
         f"ada administer {hash_password('x')}"
     )
     return path
-
-
-def basic(name: str, password: str) -> dict[str, str]:
-    return {"Authorization": "Basic " + base64.b64encode(f"{name}:{password}".encode()).decode()}
 
 
 # -- other sites -------------------------------------------------------------------------------------------------------

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from fastapi import FastAPI
 
+from tests.gateway.access_rig import basic, control, show_right
 from tests.gateway.asgi import ask, request
-from tests.gateway.test_gateway_access import basic, control, show_right
 from zraft.errors import ConfigError
 from zraft.gateway import access
 from zraft.gateway.access import AccessControl, Right, check_protection, hash_password, needs, own_names, read_users

@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
+from tests.machines.kv_cost_model import Model, clashes, random_transaction
 from tests.machines.kv_rig import KEYS, History, Log, random_range
-from tests.machines.test_machines_kv_costs import Model, clashes, random_transaction
 from zraft.machines import state, work
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv import history as kv_history

@@ -1,28 +1,24 @@
 """Many open pages and busy programs at one gateway do not disturb the cluster, and cost the gateway no more and more memory."""
 
 import asyncio
-import os
 import re
 import sys
 import time
 from collections import Counter
 from contextlib import suppress
-from pathlib import Path
 
 import pytest
 
 from tests.awaiting import PATIENCE_S
+from tests.promises.promises_memory import MIB, SECONDS, memory, unanswered
 from tests.promises.promises_rig import Cluster, Place, figures, size
-from zraft.client.eventlog import read_past
 
 pytestmark = pytest.mark.processes
 
 PAGES, PROGRAMS = size(20, 200), size(20, 200)
-SECONDS = size(5, 60)
 EVERY_S = 0.2
 """Each program sends five requests a second."""
 PATHS = ("/nodes", "/api/v1/raft/", "/leaders", "/get_broker/", "/health", "/metrics", "/nodes/position")
-MIB = 1 << 20
 
 
 class Load:
@@ -73,22 +69,6 @@ class Load:
                 await reader.readexactly(int(length[1]))
                 self.codes[head.split(b" ", 2)[1].decode()] += 1
                 self.slowest_s = max(self.slowest_s, time.monotonic() - began)
-
-
-def memory(pid: int) -> int:
-    """Return the resident memory of a process, in bytes."""
-    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-
-
-def unanswered(cluster: Cluster, since_ms: int, until_ms: int) -> list[tuple[str, int]]:
-    """Return the heartbeats that the leader has sent in that time and that were not received."""
-    ends = {node.id: node.client for node in cluster.config.nodes}
-    past = read_past(cluster.config.cluster_id, ends, kinds=["heartbeat"], since_ms=since_ms, timeout_s=PATIENCE_S)
-    events = [event for event in past.events() if event.wall_ms <= until_ms]
-    received = {(event.node, event.data["round"]) for event in past.events() if event.data["what"] == "received"}
-    sent = {(event.data["peer"], event.data["round"]) for event in events if event.data["what"] == "sent"}
-    assert len(sent) > 2 * SECONDS, "heartbeats are recorded"
-    return sorted(sent - received)
 
 
 @pytest.mark.timeout(120 + 2 * SECONDS)

@@ -7,8 +7,8 @@ from contextlib import ExitStack
 import pytest
 import zmq
 
+from tests.promises.promises_memory import MIB, memory, unanswered
 from tests.promises.promises_rig import Cluster, Place, Worker, figures, size
-from tests.promises.test_promises_gateway import MIB, memory, unanswered
 from zraft.client.watches import Watch
 from zraft.machines.kv import commands as kv
 from zraft.wire.codec import Codec, new_boot_id

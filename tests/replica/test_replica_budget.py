@@ -4,11 +4,10 @@ from itertools import count
 
 import pytest
 
-from tests.replica.test_replica_expiry import LEASE, grant
-from tests.replica.test_replica_featurelevel import levels
-from tests.replica.test_replica_snapshots import grow, state
-from tests.replica.test_replica_watches import ALL, cluster, news, watch
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_expiry import LEASE, grant
+from tests.replica.virtual_state import grow, levels, state
+from tests.replica.virtual_watches import ALL, cluster, news, watch
 from zraft.machines.kv import changes
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.commands import LEASE_TIMES, Grant, KeepAlive, Put, Range, Revoke, Transaction, Watch, Write

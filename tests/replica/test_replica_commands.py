@@ -7,6 +7,7 @@ import pytest
 
 from tests.replica.replies import journal, value_in
 from tests.replica.virtual_cluster import HEARTBEAT_MS, VirtualCluster, VirtualNode
+from tests.replica.virtual_state import standing
 from zraft.machines.kv.commands import Delete, Get, Put
 from zraft.raft.types import EntryKind, Role
 from zraft.wire.requests import (
@@ -206,12 +207,6 @@ def test_transferring_leader_refuses_and_names_successor(
     assert cluster.call(leader, TransferRequest(0, follower.id)).outcome == Outcome.DONE
     reply = cluster.answered(cluster.put(leader, session, b"k"))
     assert (reply.outcome, reply.leader) == (Outcome.REFUSED, follower.id)
-
-
-def standing(cluster: VirtualCluster, leader: VirtualNode, node: VirtualNode) -> None:
-    """Have a node stand for election, as the leader tells it to."""
-    assert cluster.call(leader, TransferRequest(0, node.id)).outcome == Outcome.DONE
-    cluster.until(lambda: node.role is Role.CANDIDATE)
 
 
 def test_candidate_delays_requests_until_election_ends(

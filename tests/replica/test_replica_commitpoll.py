@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.replica.test_replica_watches import ALL, cluster, news, shown, watch
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_watches import ALL, cluster, news, shown, watch
 from zraft.machines.kv.commands import Watch
 from zraft.raft.messages import Heartbeat, ReadIndex
 

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.replica.test_replica_featurelevel import levels
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_state import levels
 from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import CHANGES, LEASE_TIMES, Get, KeepAlive, Put, Watch, encode
 from zraft.machines.machine import Applied

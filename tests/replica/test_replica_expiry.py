@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.replica.test_replica_featurelevel import levels
-from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_cluster import VirtualCluster
+from tests.replica.virtual_expiry import LEASE, cluster, grant, keys, left_ms
 from zraft.machines.kv.commands import (
     LEASE_TIMES,
     Grant,
@@ -11,41 +11,11 @@ from zraft.machines.kv.commands import (
     Revoke,
     Transaction,
     Write,
-    decode_done,
     decode_times,
 )
 from zraft.wire.requests import Commands, From, Outcome, Queries, TransferRequest
 
-LEASE = 0x1234
-
-
-@pytest.fixture
-def cluster() -> VirtualCluster:
-    made = VirtualCluster().start()
-    made.until(lambda: levels(made) == [3, 3, 3], "all nodes have level 3")
-    return made
-
-
-def grant(cluster: VirtualCluster, seconds: int) -> float:
-    """Grant a lease with two keys; return the time before."""
-    leader = cluster.settled()
-    session, began = cluster.open_session(leader), cluster.now
-    writes = Transaction([], [Write(key, b"1", LEASE) for key in (b"a", b"b")], [])
-    reply = cluster.call(leader, Commands(0), cluster.batch(session, Grant(LEASE, seconds), writes))
-    assert decode_done(reply.result[0][1:]).seconds == seconds
-    cluster.settled()
-    return began
-
-
-def keys(node: VirtualNode) -> list[bytes]:
-    return [*node.machines.store.space.entries]
-
-
-def left_ms(cluster: VirtualCluster, *, renews: bool = True) -> int:
-    leader = cluster.settled()
-    reply = cluster.answered(cluster.read(leader, KeepAlive([LEASE], renews), machine=LEASE_TIMES))
-    (left,) = decode_times(reply.result[0][1:])
-    return left
+__all__ = ["cluster"]
 
 
 def test_keys_go_with_their_lease_in_one_revision(cluster: VirtualCluster) -> None:

@@ -5,10 +5,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.replica.test_replica_commands import standing
-from tests.replica.test_replica_expiry import LEASE, cluster, grant, keys, left_ms
-from tests.replica.test_replica_featurelevel import levels
 from tests.replica.virtual_cluster import ELECTION_MS, HEARTBEAT_MS, VirtualCluster, VirtualNode
+from tests.replica.virtual_expiry import LEASE, cluster, grant, keys, left_ms
+from tests.replica.virtual_state import levels, standing
 from zraft.machines.kv.commands import LEASE_TIMES, Grant, KeepAlive, Revoke, Transaction, Write, decode_times
 from zraft.replica import expiry
 from zraft.wire.requests import Answer, Commands, Outcome, TransferRequest

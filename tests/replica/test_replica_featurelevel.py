@@ -5,8 +5,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.replica.test_replica_members import at, found, listed
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_members import at, found, listed
+from tests.replica.virtual_state import levels
 from zraft.errors import ConfigError, StorageError
 from zraft.machines import featurelevel
 from zraft.machines.kv.commands import (
@@ -36,10 +37,6 @@ def pretend_older(node: VirtualNode, level: int = 0) -> None:
         return encode_message(message, batch)
 
     node.codec.encode = encode_older  # type: ignore[method-assign]
-
-
-def levels(cluster: VirtualCluster) -> list[int]:
-    return [node.machines.feature_level for node in cluster.running]
 
 
 def test_level_rises_once_all_members_know_it() -> None:

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_state import nothing_waits
 from zraft.machines.kv.commands import Delete, Get, Put
 from zraft.replica import pending
 from zraft.wire.requests import Commands, OpenSession, Outcome, Reply
@@ -10,12 +11,6 @@ from zraft.wire.requests import Commands, OpenSession, Outcome, Reply
 
 def refused(reply: Reply | None, why: str) -> bool:
     return reply is not None and reply.outcome == Outcome.REFUSED and why in reply.message and reply.leader is None
-
-
-def nothing_waits(node: VirtualNode) -> bool:
-    own = node.replica.pending
-    counts = (own.count, own._commands_waiting, own._queries_waiting, own._query_bytes_waiting)
-    return counts == (0, 0, 0, 0) and not own._batches_waiting and not own._newest
 
 
 def test_requests_are_limited(

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_members import at, found, listed, members_in
 from zraft.machines.kv.commands import Get
 from zraft.raft.types import Endpoints, Membership, Role
 from zraft.replica.members import Addresses
@@ -16,13 +17,8 @@ from zraft.wire.requests import (
     MembershipChange,
     MembersRequest,
     Outcome,
-    Reply,
     TransferRequest,
 )
-
-
-def at(name: str) -> Endpoints:
-    return Endpoints(*(f"ipc:///run/{name}.{role}" for role in ("peer", "client", "events")))
 
 
 def joining(name: str, replaces: str | None = None) -> Joining:
@@ -33,27 +29,14 @@ def change(**wish: Any) -> MembershipChange:
     return MembershipChange(0, **wish)
 
 
-def members_in(reply: Reply) -> Members:
-    assert reply.outcome == Outcome.DONE, reply
-    return msgspec.convert(reply.result, Members)
-
-
 def roles(members: Members) -> dict[str, str]:
     return {each.node: each.role for each in members.members}
-
-
-def found(members: Members, node: str) -> Member:
-    return next(each for each in members.members if each.node == node)
 
 
 @pytest.fixture
 def cluster() -> VirtualCluster:
     """Start three members and two nodes that wait to be added."""
     return VirtualCluster(spares=2).start()
-
-
-def listed(cluster: VirtualCluster) -> Members:
-    return members_in(cluster.call(cluster.led(), MembersRequest(0)))
 
 
 def until_voting(cluster: VirtualCluster, *nodes: str) -> Members:

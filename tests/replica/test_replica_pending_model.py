@@ -5,9 +5,8 @@ from random import Random
 
 import pytest
 
-from tests.replica.test_replica_commands import standing
-from tests.replica.test_replica_limits import nothing_waits
 from tests.replica.virtual_cluster import HEARTBEAT_MS, VirtualCluster, VirtualNode
+from tests.replica.virtual_state import nothing_waits, standing
 from zraft.machines.kv.commands import MACHINE, Get, Put, decode_entry, encode
 from zraft.raft.messages import AppendEntries
 from zraft.replica import pending

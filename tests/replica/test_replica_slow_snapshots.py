@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.replica.test_replica_snapshots import grow, state, unheard_snapshots
 from tests.replica.virtual_cluster import VirtualCluster
+from tests.replica.virtual_state import grow, state, unheard_snapshots
 from zraft.replica import compaction
 from zraft.storage.writequeue import DiskNews, Draft, State, Unsaved
 from zraft.wire.requests import Outcome

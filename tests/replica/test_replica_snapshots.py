@@ -1,11 +1,9 @@
 """Snapshots: taken as the log grows, used at the start of a node, and sent to followers that need them."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-
 import pytest
 
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_state import BYTES, grow, state, unheard_snapshots
 from zraft.errors import StorageError
 from zraft.raft.membership import Change
 from zraft.raft.messages import CHUNK_BYTES_MAX, InstallSnapshot
@@ -13,28 +11,14 @@ from zraft.raft.types import Snapshot
 from zraft.replica.compaction import RETRY_MS
 from zraft.storage import snapshots
 from zraft.storage.snapshots import DIRECTORY, file_name
-from zraft.storage.writequeue import DiskNews, Draft, Saved, State, Unsaved
+from zraft.storage.writequeue import Draft, State, Unsaved
 
 pytestmark = pytest.mark.long
-
-BYTES = 4_000
 
 
 @pytest.fixture
 def cluster() -> VirtualCluster:
     return VirtualCluster(snapshot_bytes=BYTES).start()
-
-
-def grow(cluster: VirtualCluster, count: int, tag: str = "k") -> None:
-    """Write `count` values of some 200 bytes each."""
-    leader = cluster.led()
-    session = cluster.open_session(leader)
-    for number in range(count):
-        cluster.answered(cluster.put(leader, session, f"{tag}{number}".encode(), bytes([number % 251]) * 200))
-
-
-def state(node: VirtualNode) -> bytes:
-    return b"".join(node.machines.snapshot())
 
 
 def files(node: VirtualNode) -> list[str]:
@@ -178,23 +162,6 @@ def with_one_snapshot_that_is_damaged(cluster: VirtualCluster) -> tuple[VirtualN
     leader.replica.raft.snapshots.lost(older)  # As behind one that was another leader's.
     spoil(leader, file_name(newest.last), 3_000)
     return leader, away, older
-
-
-@contextmanager
-def unheard_snapshots(node: VirtualNode, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[DiskNews]]:
-    """Let a node hear only after the block of the snapshots that are written in it; yield what there is to hear."""
-    news, late = node.disk.news, list[DiskNews]()
-
-    def without_saved() -> list[DiskNews]:
-        told = news()
-        late.extend(each for each in told if isinstance(each, Saved))
-        return [each for each in told if not isinstance(each, Saved)]
-
-    with monkeypatch.context() as patched:
-        patched.setattr(node.disk, "news", without_saved)
-        yield late
-    once = iter([late])
-    monkeypatch.setattr(node.disk, "news", lambda: next(once, []) or news())
 
 
 def test_follower_waits_for_snapshot_after_damage(cluster: VirtualCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,8 +5,8 @@ from itertools import pairwise
 
 import pytest
 
-from tests.replica.test_replica_snapshots import BYTES, grow
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_state import BYTES, grow
 
 
 def begun(cluster: VirtualCluster, log_bytes: int, key: Callable[[int], bytes]) -> dict[str, list[int]]:

@@ -5,47 +5,22 @@ from random import Random
 
 import pytest
 
-from tests.replica.test_replica_featurelevel import levels
-from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from tests.replica.virtual_cluster import VirtualCluster
+from tests.replica.virtual_watches import ALL, cluster, news, shown, watch
 from zraft.machines.kv.commands import (
     CHANGES,
     Compact,
     Delete,
-    News,
     Put,
     Remove,
     Transaction,
     Watch,
     Write,
-    decode_news,
     encode,
 )
 from zraft.wire.requests import Commands, From, MembershipChange, Outcome, Queries
 
-ALL = [(b"", b"")]
-
-
-@pytest.fixture
-def cluster() -> VirtualCluster:
-    made = VirtualCluster().start()
-    made.until(lambda: levels(made) == [3, 3, 3], "all nodes have level 3")
-    made.settled()
-    return made
-
-
-def watch(cluster: VirtualCluster, node: VirtualNode, query: Watch, client: bytes = b"watcher") -> int:
-    return cluster.ask(node, Queries(0, CHANGES, [encode(query)], From.STALE), client=client)
-
-
-def news(cluster: VirtualCluster, id: int) -> News:
-    reply = cluster.answered(id)
-    assert reply.outcome == Outcome.DONE, reply
-    found: News = decode_news(reply.result[0][1:])
-    return found
-
-
-def shown(found: News) -> list[tuple[bytes, bytes | None]]:
-    return [(each.entry.key, None if each.removed else each.entry.value) for each in found.changes]
+__all__ = ["cluster"]
 
 
 def test_answer_comes_with_the_change_and_not_before(cluster: VirtualCluster) -> None:

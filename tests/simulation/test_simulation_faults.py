@@ -1,6 +1,6 @@
 """A fault can come in any state of a simulation."""
 
-from tests.simulation.test_simulation_links import established
+from tests.simulation.established_cluster import established
 from zraft.simulation.faults import Nemesis
 from zraft.wire.scriptlease import SECRET_BYTES, Notice
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.simulation.test_simulation_links import established
+from tests.simulation.established_cluster import established
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.liveness import Liveness
 from zraft.simulation.network import between

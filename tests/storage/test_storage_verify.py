@@ -8,10 +8,10 @@ import zlib
 import msgspec
 import pytest
 
+from tests.storage.crashed_runs import every_crash
 from tests.storage.crashfs import CrashFS
+from tests.storage.grown_log import GROWN, NAMES, outcome
 from tests.storage.logmodel import CLUSTER_ID, DISK_ID, NODE, State, entry, lay, open_log, write
-from tests.storage.test_storage_crash import every_crash
-from tests.storage.test_storage_damage import GROWN, NAMES, outcome
 from zraft.errors import NotFound, StorageError
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, encode_membership
 from zraft.simulation.plan import POWER_FAULTS

@@ -1,0 +1,22 @@
+"""Hands over the leadership, and reads what the commands on the history print."""
+
+import json
+from typing import Any
+
+from tests.cluster.cluster_rig import Clusters, eventually
+
+NODES = ["n1", "n2", "n3"]
+
+
+def shown(clusters: Clusters, line: str) -> list[dict[str, Any]]:
+    """Return what ``zraft LINE --json`` prints."""
+    found = json.loads(clusters.run(*line.split(), "--json").stdout)
+    assert isinstance(found, list)
+    return found
+
+
+def transfer(clusters: Clusters) -> tuple[str, str]:
+    """Restart the leader, so that it transfers leadership; return the old and the new leader."""
+    old = clusters.leader()
+    clusters.say("restart", old)
+    return old, eventually("another leads", lambda: (new := clusters.leader()) != old and new)

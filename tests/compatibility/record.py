@@ -1,0 +1,63 @@
+"""Records the interface and the data of a release, which the tests here then hold every later version to.
+
+    python -m tests.compatibility.record            the code of this checkout
+    python -m tests.compatibility.record COMMIT     that of a commit
+
+The data is that of the newest archive, after the release has opened it, written to it and saved a snapshot. So each
+archive holds files of all versions before it, as the directories of an old cluster do.
+"""
+
+import argparse
+import lzma
+import subprocess
+import sys
+import tarfile
+from pathlib import Path
+
+from tests.cluster.cluster_rig import ROOT, Clusters, lent
+from tests.compatibility.released_versions import unpack
+
+HERE = Path(__file__).parent
+KEPT = ("cluster.yaml", "backup.snap", "data")
+
+
+def version_of(archive: Path) -> tuple[int, ...]:
+    return tuple(map(int, archive.name.removeprefix("data-").removesuffix(".tar.xz").split(".")))
+
+
+def record_data(cluster: Clusters, before: Path, archive: Path) -> None:
+    """Run the cluster of the archive `before`, and pack what it leaves."""
+    with tarfile.open(before) as files:
+        files.extractall(cluster.directory, filter="data")
+    cluster.run("cluster", "up", "--detach")
+    cluster.remember()
+    cluster.run("kv", "put", "last", archive.name)
+    (cluster.directory / "backup.snap").unlink()
+    cluster.run("snapshot", "save", str(cluster.directory / "backup.snap"))
+    cluster.end_whole(3)
+    with tarfile.open(archive, "x:xz", preset=9 | lzma.PRESET_EXTREME) as files:
+        for name in KEPT:
+            files.add(cluster.directory / name, name)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("commit", nargs="?")
+    commit = parser.parse_args().commit
+    with lent("zr") as cluster:
+        code = unpack(commit, cluster.place / "code", "tests/compatibility") if commit else ROOT
+        cluster.environment["PYTHONPATH"] = str(code)
+        version = cluster.run("--version").stdout.split()[-1]
+        interface, archive = HERE / f"interface-{version}.json", HERE / f"data-{version}.tar.xz"
+        if not interface.exists():  # What is recorded stays as it is.
+            command = [sys.executable, str(code / "tests" / "compatibility" / "interface.py")]
+            interface.write_bytes(subprocess.check_output(command, env=cluster.environment))
+            print(f"wrote {interface}")
+        if not archive.exists():
+            older = [each for each in HERE.glob("data-*.tar.xz") if version_of(each) < version_of(archive)]
+            record_data(cluster, max(older, key=version_of), archive)
+            print(f"wrote {archive}")
+
+
+if __name__ == "__main__":
+    main()
