@@ -32,6 +32,7 @@ import zmq
 
 from zraft import Client
 from zraft.wire import events
+from zraft.wire.sockets import SocketFactory
 
 HEARTBEAT_MS = 100
 UNDER_WAY = 2_000
@@ -107,15 +108,15 @@ class Heartbeats:
         self._thread.join()
 
     def _run(self) -> None:
-        context = zmq.Context()
-        socket = context.socket(zmq.SUB)
+        factory = SocketFactory()
+        socket = factory.open(zmq.SUB, self._endpoints[0], {})
         for number, endpoint in enumerate(self._endpoints, 1):
             socket.connect(endpoint)
             socket.subscribe(f"n{number}/heartbeat".encode())
         while not self._stop.is_set():
             if socket.poll(100):
                 self._heard(events.decode(socket.recv_multipart()))
-        context.destroy(0)
+        factory.close()
 
     def _heard(self, event: events.Event) -> None:
         key = (event.node, event.data["what"], event.data["peer"])

@@ -101,6 +101,7 @@ MAY_IMPORT = {
 """What a package may import besides itself and the modules at the root."""
 NO_SOCKETS = {"raft", "config", "storage", "machines", "replica", "simulation"}
 """These import neither `zmq` nor `wire.sockets`."""
+MAKES_SOCKETS = re.compile(r"zmq\.(\w+\.)*Context\b")
 GUARD = "hooks.guard"
 """Imports the standard library, `system` and itself."""
 LOADED_LATE = "hooks.guard.notices"
@@ -221,6 +222,27 @@ def sockets_stay_outside(modules: list[Module]) -> Iterator[str]:
         for name, line in imports(module):
             if module.name.split(".")[0] in NO_SOCKETS and (is_in(name, "zmq") or is_in(name, "zraft.wire.sockets")):
                 yield f"{module.shown}:{line}: {', '.join(sorted(NO_SOCKETS))} do without sockets, so without {name}"
+
+
+def only_wire_makes_sockets(modules: list[Module]) -> Iterator[str]:
+    """Keep what holds for all connections in one place."""
+    for module in modules:
+        if is_in(module.name, "wire"):
+            continue
+        found = [(name, line) for name, line in uses(module) if MAKES_SOCKETS.match(name)]
+        for node in nodes(module):
+            if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute):
+                is_of_context = node.func.attr == "socket" and is_socket_kind_or_context(node, aliases_of(module))
+                if is_of_context or node.func.attr == "get_monitor_socket":
+                    found.append((f"{node.func.attr}()", node.lineno))
+        for name, line in found:
+            yield f"{module.shown}:{line}: {name}; use SocketFactory or monitor of wire/sockets.py"
+
+
+def is_socket_kind_or_context(call: ast.Call, aliases: dict[str, str]) -> bool:
+    """Whether ``x.socket(y)`` is that of a ZeroMQ context: by the name of `x`, or since `y` comes from `zmq`."""
+    names = [dotted(argument, aliases) or "" for argument in call.args]
+    return "context" in ast.unparse(call.func).lower() or any(is_in(name, "zmq") for name in names)
 
 
 def guard_stands_alone(modules: list[Module]) -> Iterator[str]:
@@ -445,6 +467,7 @@ RULES: list[Rule] = [
     layers_and_table_agree,
     raft_order,
     sockets_stay_outside,
+    only_wire_makes_sockets,
     guard_stands_alone,
     banned_calls,
     forks,
@@ -492,7 +515,12 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (raft_order, "raft/core.py", "from zraft.wire.codec import Codec"),
     (raft_order, "raft/novelty.py", ""),
     (sockets_stay_outside, "replica/replica.py", "def late():\n  import zmq"),
-    (sockets_stay_outside, "simulation/network.py", "from zraft.wire.sockets import dealer"),
+    (sockets_stay_outside, "simulation/network.py", "from zraft.wire.sockets import SocketFactory"),
+    (only_wire_makes_sockets, "client/status.py", "import zmq\nzmq.Context.instance()"),
+    (only_wire_makes_sockets, "gateway/live.py", "from zmq.asyncio import Context\nContext()"),
+    (only_wire_makes_sockets, "node/connectionlimit.py", "socket.context.socket(kind)"),
+    (only_wire_makes_sockets, "hooks/guard/notices.py", "import zmq\nmaker.socket(zmq.DEALER)"),
+    (only_wire_makes_sockets, "client/leader.py", "socket.get_monitor_socket()"),
     (guard_stands_alone, "hooks/guard/guard.py", "import msgspec"),
     (guard_stands_alone, "hooks/guard/keeper.py", "from zraft.hooks.guard import notices"),
     (guard_stands_alone, "hooks/guard/run.py", "from zraft.hooks.programs import Program"),

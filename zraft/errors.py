@@ -134,6 +134,10 @@ class Unavailable(ZraftError):
     exit_code = 3
 
 
+class ClusterReplaced(Unavailable):
+    """The client's cluster is gone: it was restored from a backup, or replaced. Nothing was changed; open a new client."""
+
+
 class OutcomeUnknown(ZraftError):
     """The request was sent but not answered: it was carried out once or not at all."""
 

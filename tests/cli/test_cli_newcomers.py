@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +12,8 @@ import pytest
 from tests.cli.command_process import Process
 from tests.client.publishing_node import FakeNode, status
 from zraft.client.leader import Leader, Leadership, find_leader, transfer
-from zraft.client.status import ask_all, grown, newcomers, newest, read_members
+from zraft.client.status import ask_all, grown, newest
+from zraft.client.subscriptions import Subscriptions
 from zraft.config import Config, Node
 from zraft.errors import ConfigError
 from zraft.raft.types import Endpoints
@@ -115,8 +117,9 @@ def test_members_are_taken_from_most_current_node(whole: Config) -> None:
     assert grown(whole, [old]) is whole
 
 
-def test_unreadable_members_are_ignored(whole: Config) -> None:
-    for data in ({}, {"members": 1}, {"members": {"n9": ["ipc:///a"]}}, None, 7):
-        assert read_members(data) == {}
-    members = read_members(truth(whole, "n1", "n4", 5))
-    assert newcomers(members, ["n1", "n2", "n3"]) == [whole.node("n4")]
+def test_unreadable_members_are_ignored(watched: Config, whole: Config) -> None:
+    with closing(Subscriptions(watched, ["n1", "n2", "n3"], ())) as subscriptions:
+        subscriptions.meet([{}, {"members": 1}, {"members": {"n9": ["ipc:///a"]}}, None, 7])
+        assert subscriptions.config == watched
+        subscriptions.meet([truth(whole, "n1", "n4", 5)])
+        assert subscriptions.config.nodes[3:] == (whole.node("n4"),)

@@ -19,13 +19,13 @@ def page(*found: Any, more: bool = False, serial: int = 1, offset: int = 0) -> R
 
 def test_each_question_continues_after_the_previous_page() -> None:
     reading = Reading("n1", heartbeats=False, kinds=["role"], since_ms=7)
-    assert reading.question(1) == PastEvents(1, False, ("role",), 7, 0, 0)
+    assert reading.question() == PastEvents(0, False, ("role",), 7, 0, 0)
     assert reading.take(page(event("n1", 1), more=True, serial=3, offset=40)) == [event("n1", 1)]
     assert reading.more
-    assert reading.question(2) == PastEvents(2, False, ("role",), 7, 3, 40)
+    assert reading.question() == PastEvents(0, False, ("role",), 7, 3, 40)
     assert reading.take(page(serial=3, offset=90)) == []
     assert not reading.more
-    assert reading.question(3) == PastEvents(3, False, ("role",), 7, 3, 90)
+    assert reading.question() == PastEvents(0, False, ("role",), 7, 3, 90)
 
 
 def test_refusal_keeps_the_position() -> None:
@@ -33,7 +33,7 @@ def test_refusal_keeps_the_position() -> None:
     reading.take(page(event("n1", 1), more=True, serial=3, offset=40))
     assert reading.take(Reply(1, Outcome.REFUSED, message="busy")) == []
     assert (reading.more, reading.problem) == (True, "")
-    assert reading.question(2) == PastEvents(2, False, (), 0, 3, 40)
+    assert reading.question() == PastEvents(0, False, (), 0, 3, 40)
 
 
 @pytest.mark.parametrize("reply", [Reply(1, Outcome.INVALID, message="no file"), Reply(1, Outcome.DONE, {"events": 7})])

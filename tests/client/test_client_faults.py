@@ -239,7 +239,7 @@ def test_messages_of_another_cluster_are_ignored(cluster: FakeCluster, connect: 
     for node in cluster.nodes.values():
         stranger = Codec(7, node.name, 1)
         node.codec = Masked(node.codec, stranger)  # type: ignore[assignment]
-    with pytest.raises((Unavailable, OutcomeUnknown), match="message of cluster 0000000000000007"):
+    with pytest.raises((Unavailable, OutcomeUnknown), match="another cluster .0000000000000007"):
         connect(timeout_s=0.25).kv.put("a", b"1")
 
 

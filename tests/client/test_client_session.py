@@ -1,5 +1,7 @@
 """`ClientSession` and `Route` without sockets, threads or a clock: times and answers are arguments."""
 
+import itertools
+
 import msgspec
 import pytest
 
@@ -8,10 +10,9 @@ from zraft.client.session import BACKOFF_UPPER_S, Call, ClientSession, PendingRe
 from zraft.errors import OutcomeUnknown, SessionExpired, Unavailable
 from zraft.machines.kv.commands import LEASE_TIMES
 from zraft.wire import requests
-from zraft.wire.codec import REQUEST_KINDS, Codec
 from zraft.wire.requests import Answer, From, Outcome, Reply
 
-CODEC = Codec(1, "client", 1)
+IDS = itertools.count(1)
 PATIENCE_S = 1.0
 
 
@@ -32,8 +33,7 @@ class Talk:
     def send(self, node: str = "n1") -> tuple[int, PendingRequest]:
         """Send the only request that is due."""
         (request,) = self.session.due(self.now)
-        id = self.session.new_id()
-        request.frames(CODEC, id)
+        id = next(IDS)
         self.session.sent(request, id, node, self.now)
         return id, request
 
@@ -60,7 +60,7 @@ def talk() -> Talk:
 
 
 def batch_of(request: PendingRequest) -> requests.Batch:
-    return msgspec.msgpack.decode(request.frames(CODEC, 9)[2], type=requests.Batch)
+    return msgspec.msgpack.decode(request.batch, type=requests.Batch)
 
 
 def done(*values: bytes) -> list[bytes]:
@@ -276,7 +276,7 @@ class TestReadsThatAnyNodeMayAnswer:
         self.ask(talk, From.STALE)
         (request,) = talk.session.due(0.0)
         assert talk.session.order(request, 0.0) == ["n2", "n1"]
-        assert CODEC.decode(request.frames(CODEC, 9), REQUEST_KINDS).message.source == From.STALE
+        assert request.message.source == From.STALE
 
     def test_answer_does_not_identify_the_leader(self, talk: Talk) -> None:
         talk.session.route.served("n1")

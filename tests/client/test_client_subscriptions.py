@@ -127,7 +127,7 @@ def test_invalid_events_are_counted_and_dropped(watched, watch):
         publisher.send_multipart(events.encode(good))
         watcher.until(lambda: watcher.shown, "the one good event")
         assert watcher.messages() == ["good"]
-        assert watcher.sources.invalid_count == 5
+        assert watcher.sources.nodes["n1"].invalid_count == 5
     finally:
         context.destroy(linger=0)
 
@@ -137,7 +137,7 @@ def test_invalid_answers_are_counted_and_dropped(start, watch, lie):
     node = start("n1")
     node.lie = lie
     watcher = watch("n1")
-    watcher.until(lambda: watcher.sources.invalid_count == 1, "the lie")
+    watcher.until(lambda: watcher.sources.nodes["n1"].invalid_count, "the lie")
     node.lie = None
     say(node, "the truth")
     watcher.until(lambda: watcher.shown, "an event")
@@ -156,8 +156,7 @@ def test_answer_with_events_of_another_node_is_filtered(start, watch):
 
 
 def test_subscription_socket_options(watched, watch):
-    source = watch("n1").sources._sources[0]
-    sub = source.subscription
+    sub = watch("n1").sources.nodes["n1"].sockets[0]
     assert sub.getsockopt(zmq.TYPE) == zmq.SUB
     assert {
         "linger": sub.getsockopt(zmq.LINGER),

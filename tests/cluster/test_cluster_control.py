@@ -26,6 +26,7 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.system.descriptors import Bell
+from zraft.wire.sockets import SocketFactory
 
 GARBAGE = [
     [],
@@ -48,11 +49,11 @@ def endpoint(place: Path) -> str:
 
 @pytest.fixture
 def control(endpoint: str) -> Iterator[ControlServer]:
-    context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
-    served = ControlServer(context, endpoint)
+    factory = SocketFactory()
+    served = ControlServer(factory, endpoint)
     yield served
     served.close()
-    context.destroy(linger=0)
+    factory.close(0)
 
 
 def answer(control: ControlServer, exit_code: int = 0, message: str = "done") -> None:
@@ -231,10 +232,8 @@ def test_client_waits_for_starting_supervisor(control: ControlServer, endpoint: 
 
 
 def test_second_server_on_endpoint_is_refused(control: ControlServer, endpoint: str):
-    context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
-    with pytest.raises(ConfigError, match=r"c\.sock"):
-        ControlServer(context, endpoint)
-    context.destroy(linger=0)
+    with closing(SocketFactory()) as factory, pytest.raises(ConfigError, match=r"c\.sock"):
+        ControlServer(factory, endpoint)
     assert listens(endpoint)
 
 
@@ -296,9 +295,9 @@ def test_supervisor_obeys_only_its_own_cluster(tmp_path: Path) -> None:
         (tmp_path / file).write_text(f"cluster: {{name: {name}}}\nsupervisor: {{control: '{endpoint}'}}\n{nodes}\n")
         return config.load(tmp_path / file, env={})
 
-    with TemporaryDirectory(dir="/tmp") as place, zmq.Context() as context, ThreadPoolExecutor(1) as pool:
+    with TemporaryDirectory(dir="/tmp") as place, closing(SocketFactory()) as factory, ThreadPoolExecutor(1) as pool:
         endpoint = f"ipc://{place}/control"
-        server = ControlServer(context, endpoint, cluster("a.yaml", "a"))
+        server = ControlServer(factory, endpoint, cluster("a.yaml", "a"))
 
         def ask(settings: config.Config) -> str:
             with ControlClient.of(settings) as client:

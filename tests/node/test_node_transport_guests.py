@@ -5,9 +5,8 @@ from pathlib import Path
 import pytest
 import zmq
 
-from tests.wire.wires import CLUSTER_ID, Ends, Station, address, eventually, heartbeat, rounds
+from tests.wire.wires import CLUSTER_ID, PEER_OUT, Ends, Station, address, eventually, heartbeat, rounds
 from zraft.node.peers import GUEST_ROUNDS, GUESTS_MAX, routing_id
-from zraft.node.transport import PEER_OUT
 from zraft.wire.codec import Codec
 
 

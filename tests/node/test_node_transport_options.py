@@ -58,7 +58,9 @@ def test_sockets_have_type_and_options(ends: Ends, name: str, wire: str) -> None
     found = socket_of(station, name)
     kind, options = TABLE[name]
     assert found.type == kind
-    wanted = EVERY_SOCKET | options | (ON_TCP if wire == "tcp" else {zmq.RECONNECT_IVL_MAX: 250})
+    wanted = EVERY_SOCKET | options | (ON_TCP if wire == "tcp" else {})
+    if (name, wire) == ("peer_out", "ipc"):
+        wanted[zmq.RECONNECT_IVL_MAX] = 250
     assert {option: found.get(option) for option in wanted} == wanted
 
 
@@ -91,4 +93,4 @@ def test_publisher_sees_every_subscriber(ends: Ends) -> None:
 
 
 def test_context_has_one_io_thread(ends: Ends) -> None:
-    assert ends.one().transport._context.get(zmq.IO_THREADS) == 1
+    assert ends.one().transport.clients.context.get(zmq.IO_THREADS) == 1

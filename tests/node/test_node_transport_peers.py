@@ -8,11 +8,11 @@ import pytest
 import zmq
 
 from tests.wire.wires import Ends, address, eventually, heartbeat, rounds
-from zraft.node.transport import PEER_QUEUE_MAX
 from zraft.raft.messages import AppendEntries, Heartbeat, Message
 from zraft.raft.types import Entry, EntryId, EntryKind
 from zraft.wire.codec import Codec
 from zraft.wire.requests import BATCH_BYTES_MAX
+from zraft.wire.sockets import PEER_QUEUE_MAX
 
 CLUSTER_ID = 0xC0FFEE
 

@@ -10,7 +10,6 @@ import zmq
 from msgspec.msgpack import encode
 
 from tests.wire.wires import GREETING, Ends, Station, eventually, frame, heartbeat, hello, ready, rounds, seal
-from zraft.node import transport
 from zraft.wire import sockets
 
 SOCKETS = ("peer", "client", "events")
@@ -49,10 +48,10 @@ def station(ends: Ends) -> Station:
 @pytest.fixture
 def hasty(ends: Ends, monkeypatch: pytest.MonkeyPatch) -> Station:
     """Return a station whose timeouts for silent connections are a hundredth of the usual ones."""
-    for module, name in ((transport, "PEERS_IN"), (transport, "CLIENTS"), (transport, "EVENTS"), (sockets, "ON_TCP")):
-        options = getattr(module, name)
+    for name in ("BOUNDED", "ON_TCP"):
+        options = getattr(sockets, name)
         monkeypatch.setattr(
-            module, name, {key: max(10, value // 100) if key in LIMITS else value for key, value in options.items()}
+            sockets, name, {key: max(10, value // 100) if key in LIMITS else value for key, value in options.items()}
         )
     return ends.one("tcp")
 

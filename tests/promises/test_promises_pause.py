@@ -12,7 +12,7 @@ from zraft import Client
 from zraft.machines.kv import commands
 from zraft.wire.codec import REPLY_KINDS, Codec
 from zraft.wire.requests import Answer, Outcome, Queries
-from zraft.wire.sockets import Context, dealer
+from zraft.wire.sockets import SocketFactory
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
 
@@ -62,8 +62,9 @@ class Letters:
         config = cluster.config
         self._register = register
         self._codec = Codec(config.cluster_id, f"letters-{os.getpid()}", 1)
-        self._context: Context = zmq.Context()
-        self._socket = dealer(self._context, config.node(node).client, wait_for_connection=False, linger_ms=0)
+        self._factory = SocketFactory()
+        self._socket = self._factory.to_server(config.node(node).client, None, {})
+        self._socket.connect(config.node(node).client)
         self._floors: list[int] = []
         """The acknowledged value when each read was sent; the id of a read is its position."""
         self._answered = 0
@@ -95,7 +96,7 @@ class Letters:
 
     def close(self) -> None:
         """Close the connection."""
-        self._context.destroy(linger=0)
+        self._factory.close()
 
 
 def test_paused_leader_serves_no_stale_read(cluster: Cluster):

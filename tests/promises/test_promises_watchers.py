@@ -13,7 +13,7 @@ from zraft.client.watches import Watch
 from zraft.machines.kv import commands as kv
 from zraft.wire.codec import Codec, new_boot_id
 from zraft.wire.requests import From, Queries
-from zraft.wire.sockets import dealer, send
+from zraft.wire.sockets import SocketFactory, send
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone]
 
@@ -25,9 +25,10 @@ class Deaf:
     """A connection that asks again and again, and never reads an answer."""
 
     def __init__(self, cluster: Cluster) -> None:
-        self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+        self._factory = SocketFactory()
         endpoint = cluster.config.nodes[0].client
-        self._socket = dealer(self._context, endpoint, wait_for_connection=True, linger_ms=0)
+        self._socket = self._factory.to_server(endpoint, None, {zmq.IMMEDIATE: 1})
+        self._socket.connect(endpoint)
         self._socket.set(zmq.RCVHWM, 1)
         self._codec = Codec(cluster.config.cluster_id, "deaf", new_boot_id())
         self.count = 0
@@ -44,7 +45,7 @@ class Deaf:
 
     def close(self) -> None:
         """Close the connection."""
-        self._context.destroy(linger=0)
+        self._factory.close()
 
 
 def write(cluster: Cluster, prefixes: int) -> int:

@@ -1,14 +1,16 @@
-"""A `Link` that cannot be made leaves no socket open: that would block the end of its context."""
+"""A `Channel` that cannot be made leaves no socket open: that would block the end of its context."""
+
+from contextlib import closing
 
 import pytest
 import zmq
 
-from zraft.wire.link import Link
+from zraft.wire.link import Channel, Connector
 
 
 def test_refused_endpoint_leaves_no_socket() -> None:
-    with zmq.Context() as context:
+    with closing(Connector("test", 1)) as connector:
         with pytest.raises(zmq.ZMQError) as refused:  # Its traceback keeps the sockets from the garbage collector.
-            Link(context, "tcp://127.0.0.1")
+            Channel(connector, "tcp://127.0.0.1")
         assert refused.value.errno == zmq.EINVAL
-        assert all(socket.closed for socket in context._sockets)
+        assert all(socket.closed for socket in connector._context._sockets)

@@ -12,7 +12,7 @@ from tests.wire.struct_bytes import reseal
 from zraft.errors import ProtocolError
 from zraft.raft.messages import Heartbeat, Message, PreVote
 from zraft.raft.types import EntryId
-from zraft.wire.codec import PEER_KINDS, REPLY_KINDS, REQUEST_KINDS, Codec, cluster_of
+from zraft.wire.codec import PEER_KINDS, REPLY_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import Inquiry, Report
 from zraft.wire.counters import Counters, ProcessUse
 from zraft.wire.requests import (
@@ -45,14 +45,16 @@ def test_message_survives_encoding(message: Any, batch: bytes, source: str, boot
 
 
 @given(frames=frames())
-def test_cluster_of_reads_cluster_id(frames: list[bytes]) -> None:
-    assert cluster_of(frames) == CLUSTER_ID
+def test_codec_of_the_sender_has_its_cluster_id(frames: list[bytes]) -> None:
+    own = Codec(CLUSTER_ID, "n1", 1)
+    assert own.of_sender(frames) is own
+    assert Codec(CLUSTER_ID + 1, "n1", 1).of_sender(frames).cluster_id == CLUSTER_ID
 
 
-@given(junk=st.lists(st.binary(max_size=30), max_size=3))
-def test_cluster_of_accepts_short_header(junk: list[bytes]) -> None:
-    found = cluster_of(junk)
-    assert (found is None) == (not junk or len(junk[0]) < 20)
+@given(junk=st.lists(st.binary(max_size=19), max_size=3))
+def test_short_header_names_no_other_cluster(junk: list[bytes]) -> None:
+    own = Codec(CLUSTER_ID, "n1", 1)
+    assert own.of_sender(junk) is own
 
 
 def test_every_message_has_its_own_kind() -> None:

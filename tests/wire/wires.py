@@ -13,12 +13,13 @@ import zmq
 
 from tests.ports import free_port
 from zraft.config import Node
-from zraft.node.transport import PEER_OUT, Transport
+from zraft.node.transport import Transport
 from zraft.raft.messages import HeartbeatResponse, Message
 from zraft.wire.codec import Codec
 from zraft.wire.requests import Hello
-from zraft.wire.sockets import SocketOptions
+from zraft.wire.sockets import CONNECTING, PEER_QUEUE_MAX, SocketOptions
 
+PEER_OUT = CONNECTING | {zmq.IMMEDIATE: 1, zmq.LINGER: 0, zmq.SNDHWM: PEER_QUEUE_MAX, zmq.RCVHWM: 1}
 CLUSTER_ID = 0xC0FFEE
 PATIENCE_S = 15.0
 """How long a test waits for an event before it fails. It can be long, because a test waits only until the event."""

@@ -9,7 +9,6 @@ import zmq
 from zraft.cli.events import event_as_json, event_as_text, is_shown
 from zraft.cli.monitorscreen import clock
 from zraft.client.happenings import CLUSTER, KINDS, is_relevant
-from zraft.client.status import newcomers, read_members
 from zraft.client.subscriptions import Feed, Sources
 from zraft.cluster.processlog import ProcessLogReader
 from zraft.config import Config
@@ -126,22 +125,19 @@ def watch(config: Config, nodes: Sequence[NodeId], printer: EventPrinter, *, tai
                 due_ms = CHECK_EVERY_MS if sources.deadline is None else sources.deadline - _now_ms()
                 ready = sources.wait(int(due_ms) + 1)
                 signals.take()
-                _print_news(sources, ready, printer, adds_joined=len(nodes) == len(config.nodes))
+                _print_news(sources, ready, printer)
             return not signals.ended
     finally:
         sources.close()
 
 
-def _print_news(sources: Sources, ready: list[object], printer: EventPrinter, *, adds_joined: bool) -> None:
+def _print_news(sources: Sources, ready: list[object], printer: EventPrinter) -> None:
     news = sources.take(ready, _now_ms())
     for item in news:
         if item.delivery.lost:
             printer.show_lost(item.node, item.delivery.lost)
         for event in item.delivery.events[item.delivery.hidden :]:
             printer.show_event(event)
-        told = [event for event in item.delivery.events if event.kind == "status" and adds_joined]
-        for node in newcomers(read_members(told[-1].data), sources.nodes) if told else ():
-            sources.meet(node)
     printer.flush()
 
 

@@ -14,15 +14,11 @@ from collections import deque
 from concurrent.futures import Future
 from typing import Any
 
-import zmq
-
 from zraft.client.eventloop import Alarm, EventLoop, Interrupted
 from zraft.client.session import Call, ClientSession, Result
 from zraft.client.topology import Topology
 from zraft.errors import TooLarge, Unavailable, ZraftError
 from zraft.wire import requests
-from zraft.wire.link import LINGER_MS
-from zraft.wire.sockets import Context
 
 CLOSE_S = 0.2
 """How long `Connection.close` waits for the cluster to close the session."""
@@ -53,7 +49,6 @@ class Connection:
         self._targets = topology or seeds
         self._patience_s = patience_s
         self._session = ClientSession(patience_s)
-        self._context: Context = zmq.Context()
         self._loop: EventLoop | None = None
         self._alarm = Alarm()
         self._loop_lock = threading.Lock()
@@ -77,11 +72,7 @@ class Connection:
 
     def start(self) -> None:
         """Connect to the nodes and start the I/O thread."""
-        try:
-            self._loop = self._new_loop()
-        except zmq.ZMQError:
-            self._context.destroy(linger=0)
-            raise
+        self._loop = self._new_loop()
         self._io_thread.start()
 
     def submit(self, call: Call[Result]) -> Call[Result]:
@@ -184,7 +175,8 @@ class Connection:
         finally:
             self._has_ended = True
             self._session.close()
-            self._context.destroy(linger=LINGER_MS)
+            if self._loop is not None:
+                self._loop.close()
 
     def _run_while_busy(self) -> None:
         self._loop_thread = threading.get_ident()
@@ -218,12 +210,7 @@ class Connection:
     def _new_loop(self) -> EventLoop:
         targets = self.topology or self._targets
         return EventLoop(
-            self._context,
-            targets,
-            self._session,
-            self._alarm,
-            patience_s=self._patience_s,
-            on_topology=self._set_topology,
+            targets, self._session, self._alarm, patience_s=self._patience_s, on_topology=self._set_topology
         )
 
     def _set_topology(self, topology: Topology) -> None:

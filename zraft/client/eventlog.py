@@ -7,27 +7,25 @@ a node are in order. An event that a node could not write to its file is shown a
 
 import heapq
 import math
-import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
-from itertools import product
+from contextlib import closing
+from itertools import chain, product
 from typing import NamedTuple, Protocol
 
 import msgspec
-import zmq
 
-from zraft.client.subscriptions import RECONNECT_MS, receive_answer, subscription
-from zraft.config import Config, Node
+from zraft.client.subscriptions import Subscriptions
+from zraft.config import Config
 from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
 from zraft.wire import events, names
-from zraft.wire import sockets as frames
-from zraft.wire.addressing import Misdirected, receive_reply
-from zraft.wire.codec import Codec, new_boot_id
+from zraft.wire.addressing import Misdirected
 from zraft.wire.events import Event
+from zraft.wire.link import Channel, Connector
+from zraft.wire.poller import readable
 from zraft.wire.requests import EventsPage, Outcome, PastEvents, Reply
-from zraft.wire.sockets import Context, Socket, dealer
+from zraft.wire.subscription import Heard
 
 CONNECT_S = 0.8
 """`read_past` gives up a node that has not connected within this time."""
@@ -35,7 +33,6 @@ BUSY_S = 0.05
 """The pause before a node that was too busy to answer is asked again."""
 REPEAT_S = 2.0
 """`follow` repeats a question that is not answered within this time."""
-_MESSAGES_PER_TURN = 500
 Show = Callable[[list[Event]], None]
 
 
@@ -97,20 +94,21 @@ def read_past(
     timeout_s
         How long to wait for each answer of a connected node.
     """
-    context: Context = zmq.Context()
-    codec = Codec(cluster_id, f"events-{os.getpid()}", new_boot_id())
-    try:
-        names.wait_for_most(endpoints.values())
-        readers = [_PastReader(context, codec, name, endpoint, timeout_s) for name, endpoint in endpoints.items()]
-        for reader in readers:
-            reader.start(readings(reader.node, kinds, since_ms))
-        _read_all(readers)
-    finally:
-        context.destroy(linger=0)
+    names.wait_for_most(endpoints.values())
+    with closing(Connector("events", cluster_id)) as connector:
+        readers = [
+            _PastReader(Channel(connector, endpoint, node, queues=True), readings(node, kinds, since_ms), timeout_s)
+            for node, endpoint in endpoints.items()
+        ]
+        while waiting := [reader for reader in readers if not reader.is_done]:
+            sockets = [socket for reader in waiting for socket in (reader.channel.socket, reader.channel.monitor)]
+            readable(sockets, min(reader.deadline for reader in waiting) - time.monotonic())
+            for reader in waiting:
+                reader.advance(time.monotonic())
     return Past(
         [stream for reader in readers for stream in reader.streams if stream],
         [reading for reader in readers for reading in reader.readings],
-        silent := [reader.node for reader in readers if reader.is_silent],
+        silent := [node for node, reader in zip(endpoints, readers, strict=True) if reader.is_silent],
         tuple(silent),
     )
 
@@ -145,15 +143,20 @@ def follow(config: Config, readings: "Iterable[Reading]", show: Show) -> None:
     show
         Called with new events of one node, in order.
     """
-    context: Context = zmq.Context()
-    codec = Codec(config.cluster_id, f"follow-{os.getpid()}", new_boot_id())
-    by_node: dict[NodeId, list[Reading]] = {}
+    files: dict[NodeId, list[FollowedFile]] = {}
     for reading in readings:
-        by_node.setdefault(reading.node, []).append(reading)
-    try:
-        _follow_all([FollowedNode(context, codec, config.node(name), files) for name, files in by_node.items()], show)
-    finally:
-        context.destroy(linger=0)
+        files.setdefault(reading.node, []).append(FollowedFile(reading))
+    with closing(Subscriptions(config, files, ("status", *events.RECORDED))) as subscriptions:
+        while True:
+            due = min((file.deadline for each in files.values() for file in each), default=math.inf) - time.monotonic()
+            for heard in subscriptions.read(subscriptions.wait(min(due, names.AGAIN_S) * 1_000)):
+                for file in files.get(heard.node, ()):
+                    if found := file.take(heard, time.monotonic()):
+                        show(found)
+            for file in chain.from_iterable(files.values()):
+                if file.is_due(now := time.monotonic()):
+                    # Without a connection the question is dropped. The next connection or REPEAT_S causes another one.
+                    file.asked(subscriptions.nodes[file.reading.node].questions.send(file.reading.question()), now)
 
 
 def merged(streams: Iterable[Iterable[Event]]) -> list[Event]:
@@ -200,9 +203,9 @@ class Reading:
         self.problem = ""
         """Why no more events could be read; empty if there was no problem."""
 
-    def question(self, id: int) -> PastEvents:
+    def question(self) -> PastEvents:
         """Return the request for the next page."""
-        return PastEvents(id, self.heartbeats, self._kinds, self._since_ms, self._serial, self._offset)
+        return PastEvents(0, self.heartbeats, self._kinds, self._since_ms, self._serial, self._offset)
 
     def take(self, reply: Reply) -> list[Event]:
         """Process the answer: advance the position, and return the new events in order."""
@@ -262,92 +265,45 @@ def readings(node: NodeId, kinds: Sequence[str], since_ms: int) -> list[Reading]
 class _PastReader:
     """Reads the files of one node to the end, one question at a time."""
 
-    def __init__(self, context: Context, codec: Codec, node: NodeId, endpoint: str, timeout_s: float) -> None:
-        self.node = node
-        self._codec = codec
+    def __init__(self, channel: Channel, readings: list[Reading], timeout_s: float) -> None:
+        self.channel = channel
+        self.readings = readings
         self._timeout_s = timeout_s
-        self.socket = dealer(context, endpoint, wait_for_connection=False, linger_ms=0, addressee=node)
-        self.connections: Socket = self.socket.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED)
-        self.readings: list[Reading] = []
-        self.streams: list[list[Event]] = []
+        self.streams: list[list[Event]] = [[] for _ in readings]
         """The events found by each reading."""
         self._at = 0
         """Index of the reading under way; the number of readings when all are complete."""
-        self._id = 0
-        """Id of the question under way."""
+        self._id: int | None = None
+        """Id of the question under way; None if the node was too busy to answer, and the question is to be repeated."""
         self.deadline = 0.0
         """When to give up the node, or to repeat the question."""
-        self._is_busy = False
-        """Whether the node was too busy to answer, and the question is to be repeated."""
         self.is_silent = False
         """Whether the node was given up."""
+        self._ask(min(CONNECT_S, timeout_s))
 
     @property
     def is_done(self) -> bool:
         return self.is_silent or self._at == len(self.readings)
 
-    def start(self, readings: list[Reading]) -> None:
-        self.readings, self.streams = readings, [[] for _ in readings]
-        self._ask(min(CONNECT_S, self._timeout_s))
-
-    def connected(self, now: float) -> None:
-        """Extend the deadline, because the node is up."""
-        frames.receive(self.connections)
-        if not self._is_busy:  # The report of a connection may arrive after the first answer.
+    def advance(self, now: float) -> None:
+        """Process what has arrived and send the next question, or give up the node."""
+        handshakes = self.channel.handshakes
+        self.channel.take_reports()
+        if self.channel.handshakes > handshakes and self._id is not None:  # The node is up.
             self.deadline = now + self._timeout_s
-
-    def answered(self, now: float) -> None:
-        """Process an answer, and send the next question."""
-        try:
-            reply = receive_reply(self.socket, self._codec, self.node)
-        except Misdirected:
+        for reply in self.channel.replies():
+            if reply.id == self._id:
+                self.streams[self._at] += self.readings[self._at].take(reply)
+                self._at += not self.readings[self._at].more
+                self._id, self.deadline = None, now + (BUSY_S if reply.outcome == Outcome.REFUSED else 0)
+        if isinstance(self.channel.mistake, Misdirected) or (self._id is not None and now >= self.deadline):
             self.is_silent = True
-            return
-        except ProtocolError:
-            return  # Not a node of this cluster.
-        if reply.id != self._id or self.is_done:
-            return
-        reading = self.readings[self._at]
-        found = reading.take(reply)
-        self.streams[self._at] += found
-        self._is_busy = reading.more and not found and reply.result is None
-        if self._is_busy:
-            self.deadline = now + BUSY_S
-            return
-        self._at += not reading.more
-        if not self.is_done:
+        elif now >= self.deadline and not self.is_done:
             self._ask(self._timeout_s)
-
-    def expired(self) -> None:
-        """Repeat the question if the node was busy; otherwise give up the node."""
-        if self._is_busy:
-            self._ask(self._timeout_s)
-        else:
-            self.is_silent = True
 
     def _ask(self, within_s: float) -> None:
-        self._id += 1
-        self._is_busy = False
-        self.deadline = time.monotonic() + within_s
-        try:
-            frames.send(self.socket, self._codec.encode(self.readings[self._at].question(self._id)))
-        except zmq.Again:  # The name of its host cannot be looked up.
-            self.is_silent = True
-
-
-def _read_all(readers: list[_PastReader]) -> None:
-    poller = zmq.Poller()
-    owners = {socket: reader for reader in readers for socket in (reader.socket, reader.connections)}
-    for socket in owners:
-        poller.register(socket, zmq.POLLIN)
-    while waiting := [reader for reader in readers if not reader.is_done]:
-        left = min(reader.deadline for reader in waiting) - time.monotonic()
-        for socket, _ in poller.poll(max(0, math.ceil(left * 1_000))):
-            reader = owners[socket]
-            (reader.answered if socket is reader.socket else reader.connected)(time.monotonic())
-        for reader in waiting:
-            if not reader.is_done and time.monotonic() >= reader.deadline:
-                reader.expired()
+        self._id, self.deadline = self.channel.send(self.readings[self._at].question()), time.monotonic() + within_s
+        self.is_silent = self._id is None  # The name of its host cannot be looked up.
 
 
 # -- following new events ----------------------------------------------------------------------------------------------
@@ -375,18 +331,25 @@ class FollowedFile:
             self.unread[event.boot_id, event.seq] = event
             self._may_have_more = True
 
-    def check(self, *, again: bool = False) -> None:
-        """Ask for new events soon; with `again`, even if a question is under way, because it may be lost."""
-        self._may_have_more = True
-        if again:
+    def take(self, heard: Heard, now: float) -> list[Event]:
+        """Process what has arrived from the node; return the events to show."""
+        for event in heard.events:
+            self.published(event)
+        # A status comes every second. It limits the delay of events that the subscription has dropped.
+        self._may_have_more |= heard.has_connected or any(event.kind == "status" for event in heard.events)
+        found = [
+            event for reply in heard.replies if reply.id == self.question_id for event in self.answered(reply, now)
+        ]
+        if heard.has_connected:  # The question under way may be lost.
             self.question_id, self.deadline = None, math.inf
+        return found
 
     def is_due(self, now: float) -> bool:
         """Whether to send a question now."""
         return now >= self.deadline or (self._may_have_more and self.deadline == math.inf)
 
-    def asked(self, id: int, now: float) -> None:
-        """Record that a question was sent."""
+    def asked(self, id: int | None, now: float) -> None:
+        """Record that a question was sent, or with None that it could not be."""
         if self.question_id is None:
             self._unread_when_asked = list(self.unread)
         self.question_id, self._may_have_more, self.deadline = id, False, now + REPEAT_S
@@ -409,88 +372,3 @@ class FollowedFile:
         for event in found:
             self.reading.mark_read(event)
         return found
-
-
-class FollowedNode:
-    """The sockets and the followed files of one node."""
-
-    def __init__(self, context: Context, codec: Codec, node: Node, readings: list[Reading]) -> None:
-        self.files = [FollowedFile(reading) for reading in readings]
-        self._node = node.id
-        self._codec = codec
-        self._id = 0
-        topics = [f"{node.id}/{kind}".encode() for kind in ("status", *sorted(events.RECORDED))]
-        self._subscription = subscription(context, node.events, topics)
-        # Questions do not queue in this socket. Otherwise a node that was down would get thousands of them.
-        self._questions = dealer(
-            context, node.client, wait_for_connection=True, linger_ms=0, reconnect_ms=RECONNECT_MS, addressee=node.id
-        )
-        connections = [
-            each.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED) for each in (self._subscription, self._questions)
-        ]
-        self.sockets: tuple[Socket, ...] = (self._subscription, self._questions, *connections)
-        names.connect(self._subscription, node.events)
-
-    def take(self, socket: Socket) -> list[Event]:
-        """Read `socket`, which is one of this node's; return the events to show."""
-        if socket is self._questions:
-            return self._read_answers()
-        if socket is self._subscription:
-            self._read_published()
-            return []
-        frames.receive(socket)  # A new connection.
-        for file in self.files:
-            file.check(again=True)
-        return []
-
-    def ask(self, now: float) -> None:
-        """Send the questions that are due."""
-        names.renew(self._subscription)
-        names.renew(self._questions)
-        for file in self.files:
-            if file.is_due(now):
-                self._id += 1
-                file.asked(self._id, now)
-                # Without a connection the question is dropped. The next connection or REPEAT_S causes another one.
-                with suppress(zmq.Again):
-                    self._questions.send_multipart(self._codec.encode(file.reading.question(self._id)), zmq.NOBLOCK)
-
-    def _read_published(self) -> None:
-        for _ in range(_MESSAGES_PER_TURN):
-            try:
-                event = events.decode(self._subscription.recv_multipart(zmq.NOBLOCK))
-            except zmq.Again:
-                return
-            except ProtocolError:
-                continue  # From another version of zraft, or not from a node. The file has the events of the node.
-            for file in self.files:
-                file.published(event)
-                if event.kind == "status":
-                    file.check()  # Every second. It limits the delay of events that the subscription has dropped.
-
-    def _read_answers(self) -> list[Event]:
-        found: list[Event] = []
-        while self._questions.poll(0):
-            try:
-                reply = receive_answer(self._questions, self._codec, self._node, self._subscription)
-            except ProtocolError:
-                continue
-            for file in self.files:
-                if file.question_id == reply.id:
-                    found += file.answered(reply, time.monotonic())
-        return found
-
-
-def _follow_all(nodes: list[FollowedNode], show: Show) -> None:
-    poller = zmq.Poller()
-    owners = {socket: node for node in nodes for socket in node.sockets}
-    for socket in owners:
-        poller.register(socket, zmq.POLLIN)
-    while True:
-        due = min((file.deadline for node in nodes for file in node.files), default=math.inf) - time.monotonic()
-        for socket, _ in poller.poll(max(0, math.ceil(min(due, names.AGAIN_S) * 1_000))):
-            found = owners[socket].take(socket)
-            if found:
-                show(found)
-        for node in nodes:
-            node.ask(time.monotonic())

@@ -1,7 +1,5 @@
 """The sockets of a client, and the event loop that serves them for its `ClientSession`."""
 
-import math
-import os
 import time
 from collections.abc import Callable
 
@@ -9,23 +7,19 @@ import msgspec
 import zmq
 
 from zraft.client.session import ClientSession, PendingRequest
-from zraft.client.topology import Discovery, Topology, read_endpoints
+from zraft.client.topology import Topology, read_endpoints, read_topology
 from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
 from zraft.system.descriptors import Bell
 from zraft.wire import names, requests
-from zraft.wire import sockets as frames
-from zraft.wire.addressing import receive_outcome
-from zraft.wire.codec import Codec, new_boot_id
-from zraft.wire.link import Link
-from zraft.wire.sockets import Context, Socket
+from zraft.wire.link import Channel, Connector
+from zraft.wire.poller import IN, OUT, wait
+from zraft.wire.sockets import Socket
 
 LEARN_EVERY_S = 1.0
 """How often a busy client asks for the list of nodes. Over time, all nodes that it knew may leave the cluster."""
-_NODES_ID = 1
-"""The request id of every question for the list of nodes. `ClientSession` uses higher ids."""
-_IN, _OUT = int(zmq.POLLIN), int(zmq.POLLOUT)
-"""Plain numbers: combining the flags of an enumeration takes microseconds, for each node in each iteration."""
+LINGER_MS = 500
+"""How long ZeroMQ may still send messages after the loop is closed."""
 
 
 class Interrupted(BaseException):
@@ -49,8 +43,6 @@ class EventLoop:
 
     Parameters
     ----------
-    context
-        The ZeroMQ context of the sockets.
     targets
         The cluster, or endpoints to learn it from.
     session
@@ -70,7 +62,6 @@ class EventLoop:
 
     def __init__(
         self,
-        context: Context,
         targets: Topology | list[str],
         session: ClientSession,
         alarm: Alarm,
@@ -78,21 +69,20 @@ class EventLoop:
         patience_s: float,
         on_topology: Callable[[Topology], None],
     ) -> None:
-        self._context = context
+        self._connector = Connector("client", 0)
         self._session = session
         self._alarm = alarm
         self._on_topology = on_topology
-        self._source = f"client-{os.getpid()}-{os.urandom(4).hex()}"
-        self._boot_id = new_boot_id()
-        self._discovery = Discovery(self._source, self._boot_id, patience_s)
-        self._codec: Codec | None = None
-        """None until the cluster is known."""
+        self._patience_s = patience_s
+        self._hello_at: dict[str, float] = {}
+        """While the cluster is not known: when the next hello is due at each endpoint that has got one."""
         self._topology: Topology | None = None
+        """None until the cluster is known."""
         self._learn_at = time.monotonic() + LEARN_EVERY_S
         """When to ask for the list of nodes next. An answer that names an unknown leader triggers it earlier."""
-        self._asked_for_nodes: set[str] = set()
-        """Links with an unanswered question for the list of nodes."""
-        self._links: dict[str, Link] = {}
+        self._asked_for_nodes: dict[str, int] = {}
+        """Links with an unanswered question for the list of nodes, and its id."""
+        self._links: dict[str, Channel] = {}
         """By node, or by endpoint while the cluster is not known."""
         self._readable: set[str] = set()
         """Links to poll for messages. Polling links without a request would slow down every iteration."""
@@ -100,20 +90,23 @@ class EventLoop:
         """Links that refused a message, to poll until one of them accepts it."""
         self._sources: list[tuple[Socket | int, int]] = []
         """What the loop polls, with flags: the alarm and the links above."""
-        if isinstance(targets, Topology):
-            self._set_cluster(targets)
-        else:
-            self._replace_links(self._connect({endpoint: endpoint for endpoint in targets}))
+        try:
+            if isinstance(targets, Topology):
+                self._set_cluster(targets)
+            else:
+                self._replace_links(self._connect({endpoint: endpoint for endpoint in targets}))
+        except zmq.ZMQError:
+            self.close()
+            raise
 
     @property
     def knows_cluster(self) -> bool:
         """Whether the cluster is known."""
-        return self._codec is not None
+        return self._topology is not None
 
     def close(self) -> None:
         """Close every socket. ZeroMQ still sends pending messages, for LINGER_MS."""
-        for link in self._links.values():
-            link.close()
+        self._connector.close(LINGER_MS)
 
     def run_once(self, until: float | None = None) -> None:
         """Send what is due, sleep until something happens, process it, and fail calls whose deadline has passed.
@@ -129,11 +122,11 @@ class EventLoop:
             A signal handler raised an exception while the loop slept. The next call continues normally.
         """
         now = time.monotonic()
-        refused = self._send_hellos(now) if self._codec is None else self._send_due(self._codec, now)
+        refused = self._send_hellos(now) if self._topology is None else self._send_due(now)
         if refused != self._writable:
             self._writable = refused
             self._choose_sources()
-        ready = self._sleep(self._sleep_ms(now, until))
+        ready = self._sleep(self._sleep_s(now, until))
         if ready.pop(self._alarm.fileno(), None):
             self._alarm.clear()
         now = time.monotonic()
@@ -145,9 +138,9 @@ class EventLoop:
     def _is_transferring(self, node: NodeId) -> bool:
         return self._links[node].is_transferring()
 
-    def _sleep(self, ms: int) -> dict[Socket | int, int]:
+    def _sleep(self, timeout_s: float | None) -> dict[Socket | int, int]:
         try:
-            return dict(zmq.zmq_poll(self._sources, ms))
+            return wait(self._sources, timeout_s)
         except zmq.ZMQError:
             raise
         except BaseException as error:
@@ -155,15 +148,14 @@ class EventLoop:
         finally:
             self._alarm.is_needed = False
 
-    def _sleep_ms(self, now: float, until: float | None) -> int:
-        """Return how long to sleep at most, -1 for no limit; 0 if a call was submitted in the meantime."""
+    def _sleep_s(self, now: float, until: float | None) -> float | None:
+        """Return how long to sleep at most, None for no limit; 0 if a call was submitted in the meantime."""
         # Set this before reading the queues: a thread that appends after the read sees it, and rings.
         self._alarm.is_needed = True
-        if self._codec is not None and self._session.has_new:
+        if self._topology is not None and self._session.has_new:
             return 0
-        hello_at = self._discovery.wakes_at() if self._codec is None else None
-        times = [at for at in (until, self._session.wakes_at(), hello_at) if at is not None]
-        return max(0, math.ceil((min(times) - now) * 1_000)) if times else -1
+        times = [at for at in (until, self._session.wakes_at(), *self._hello_at.values()) if at is not None]
+        return min(times) - now if times else None
 
     # Sending
 
@@ -171,46 +163,36 @@ class EventLoop:
         """Send a hello to each endpoint where one is due; return the endpoints that are not connected."""
         refused = set()
         for endpoint, link in self._links.items():
-            if not self._discovery.is_due(endpoint, now):
+            if now < self._hello_at.get(endpoint, now):
                 continue
-            if self._send(link, self._discovery.frames()):
-                self._discovery.sent(endpoint, now)
+            if link.send(requests.Hello(0)):
+                self._hello_at[endpoint] = now + self._patience_s
                 self._session.route.silent(endpoint, now)  # Until it answers: the route is replaced then.
             else:
-                self._session.route.unreachable(endpoint, now, names.missing_address(link.socket))
+                self._session.route.unreachable(endpoint, now, link.missing_address)
+                self._hello_at.pop(endpoint, None)
                 refused.add(endpoint)
-                names.renew(link.socket)
         return refused
 
-    def _send_due(self, codec: Codec, now: float) -> set[str]:
+    def _send_due(self, now: float) -> set[str]:
         """Send the requests that are due; return the links to wait for: all of them if a request needs a connection."""
         for request in self._session.due(now):
-            if not self._attempt(request, codec, now):
+            if not self._attempt(request, now):
                 request.wait_for_connection(now)
         return set(self._links) if self._session.needs_connection else set()
 
-    def _attempt(self, request: PendingRequest, codec: Codec, now: float) -> bool:
+    def _attempt(self, request: PendingRequest, now: float) -> bool:
         """Send `request` to the best node that is connected; return False if none is."""
-        id = self._session.new_id()
-        parts = request.frames(codec, id)
         for node in self._session.order(request, now):
             self._poll_answers_of(node)
-            if self._send(self._links[node], parts):
+            if id := self._links[node].send(request.message, request.batch):
                 self._session.sent(request, id, node, now)
                 if now >= self._learn_at:
                     self._learn_at = now + LEARN_EVERY_S
                     self._ask_for_nodes(node)
                 return True
-            self._session.route.unreachable(node, now, names.missing_address(self._links[node].socket))
-            names.renew(self._links[node].socket)
+            self._session.route.unreachable(node, now, self._links[node].missing_address)
         return False
-
-    def _send(self, link: Link, parts: list[bytes]) -> bool:
-        try:
-            frames.send(link.socket, parts)
-        except zmq.Again:
-            return False
-        return True
 
     # Receiving
 
@@ -219,30 +201,32 @@ class EventLoop:
         for name in self._readable | self._writable:
             link = self._links[name]
             events = ready.get(link.socket, 0)
-            if events & _OUT:
+            if events & OUT:
                 self._session.connected(now)
-            if events & _IN and self._receive(name, link, now):
+            if events & IN and self._receive(name, link, now):
                 return
         for name in self._readable:
             link = self._links[name]
             if link.monitor in ready and link.take_reports():
-                self._asked_for_nodes.discard(name)
+                self._asked_for_nodes.pop(name, None)
                 self._session.disconnected(name, now)
 
-    def _receive(self, name: str, link: Link, now: float) -> bool:
+    def _receive(self, name: str, link: Channel, now: float) -> bool:
         """Process one message of a node; return True if it changed the links."""
-        try:
-            if self._codec is None:
-                self._set_cluster(self._discovery.read(name, frames.receive(link.socket)))
-                return True
-            reply = receive_outcome(link.socket, self._codec, link.addressee)
-        except (ProtocolError, zmq.ZMQError) as error:
-            self._session.route.answered_invalid(name, str(error))
+        reply = link.receive()
+        if reply is None:
+            self._session.route.answered_invalid(name, str(link.mistake))
+        elif self._topology is None:
+            try:
+                self._set_cluster(read_topology(link.cluster_id, name, reply))
+            except (ProtocolError, zmq.ZMQError) as error:
+                self._session.route.answered_invalid(name, str(error))
+            return self.knows_cluster
+        elif reply.id == self._asked_for_nodes.get(name):
+            del self._asked_for_nodes[name]
+            self._add_nodes(read_endpoints(reply), now)
+            return True
         else:
-            if reply.id == _NODES_ID:
-                self._asked_for_nodes.discard(name)
-                self._add_nodes(read_endpoints(reply), now)
-                return True
             self._session.received(name, reply, now)
             if reply.leader is not None and not self._reaches(reply.leader, now):
                 self._ask_for_nodes(name)  # The leader joined later, or has moved to another endpoint.
@@ -256,10 +240,8 @@ class EventLoop:
     def _ask_for_nodes(self, name: str) -> None:
         """Ask a node for the list of nodes, unless it was asked already or the client uses a single node."""
         is_fixed = self._topology is None or self._topology.single_node
-        if self._codec is None or is_fixed or name in self._asked_for_nodes:
-            return
-        if self._send(self._links[name], self._codec.encode(requests.Hello(_NODES_ID))):
-            self._asked_for_nodes.add(name)
+        if not is_fixed and name not in self._asked_for_nodes and (id := self._links[name].send(requests.Hello(0))):
+            self._asked_for_nodes[name] = id
 
     def _add_nodes(self, endpoints: dict[NodeId, str], now: float) -> None:
         """Connect to nodes that have joined, and to unreachable nodes that have moved to another endpoint."""
@@ -286,27 +268,28 @@ class EventLoop:
         for link in self._links.values():
             link.close()
         self._topology = topology
-        self._codec = Codec(topology.cluster_id, self._source, self._boot_id)
+        self._hello_at.clear()
+        self._connector.set_cluster(topology.cluster_id)
         self._replace_links(links)
         self._session.set_nodes(list(topology.endpoints), topology.name)
         self._on_topology(topology)
 
-    def _connect(self, endpoints: dict[str, str], addressee: NodeId | None = None) -> dict[str, Link]:
+    def _connect(self, endpoints: dict[str, str], addressee: NodeId | None = None) -> dict[str, Channel]:
         """Open a link to each endpoint. If one is invalid, close them all and raise `zmq.ZMQError`."""
-        links: dict[str, Link] = {}
+        links: dict[str, Channel] = {}
         names.prepare(endpoints.values())
         try:
             for name, endpoint in endpoints.items():
-                links[name] = Link(self._context, endpoint, addressee=addressee)
+                links[name] = Channel(self._connector, endpoint, addressee)
         except zmq.ZMQError:
             for link in links.values():
                 link.close()
             raise
         return links
 
-    def _replace_links(self, links: dict[str, Link]) -> None:
+    def _replace_links(self, links: dict[str, Channel]) -> None:
         self._links = links
-        self._readable = set(links) if self._codec is None else set()
+        self._readable = set(links) if self._topology is None else set()
         self._writable = set()
         self._choose_sources()
 
@@ -321,9 +304,9 @@ class EventLoop:
         self._choose_sources()
 
     def _choose_sources(self) -> None:
-        self._sources = [(self._alarm.fileno(), _IN)]
+        self._sources = [(self._alarm.fileno(), IN)]
         for name in self._readable | self._writable:
             link = self._links[name]
-            events = (_IN if name in self._readable else 0) | (_OUT if name in self._writable else 0)
+            events = (IN if name in self._readable else 0) | (OUT if name in self._writable else 0)
             self._sources.append((link.socket, events))
-        self._sources += [(self._links[name].monitor, _IN) for name in self._readable]
+        self._sources += [(self._links[name].monitor, IN) for name in self._readable]

@@ -5,25 +5,19 @@ term counts. A node that was paused or cut off may still name an older leader; t
 """
 
 import functools
-import os
 import time
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
 import msgspec
-import zmq
 
-from zraft.client.status import ask_all, elected, newcomers, survey
-from zraft.client.subscriptions import RECONNECT_MS, receive_answer, subscription
-from zraft.config import Config, Node
-from zraft.errors import ConfigError, ProtocolError, Unavailable, ZraftError
-from zraft.raft.types import Endpoints, NodeId
-from zraft.wire import events, names
-from zraft.wire import sockets as frames
-from zraft.wire.codec import Codec, new_boot_id
+from zraft.client.status import ask_all, elected, survey
+from zraft.client.subscriptions import Subscriptions
+from zraft.config import Config
+from zraft.errors import ConfigError, Unavailable, ZraftError
+from zraft.raft.types import NodeId
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
-from zraft.wire.sockets import Context, dealer
 
 ELECTION_S = 1.0
 """How long `find_leader` waits by default for an election to end."""
@@ -32,7 +26,6 @@ SETTLING_MS = 300
 SILENT_MS = 2_500
 """A node publishes its status every second. After this long without one, it is asked, and again as often."""
 _PAUSE_S = 0.02
-_MESSAGES_PER_TURN = 500
 
 
 class Leader(NamedTuple):
@@ -126,7 +119,7 @@ def _ask_all(config: Config) -> tuple[Config, Mapping[NodeId, Status | None]]:
     return config, answers
 
 
-class Leadership:
+class Leadership(Subscriptions):
     """Watches all nodes, and reports each new leader.
 
     Nodes may start and stop at any time. All sockets reconnect without limit. A node is asked for its status after each
@@ -141,149 +134,53 @@ class Leadership:
     """
 
     def __init__(self, config: Config, now_ms: float) -> None:
-        self._config = config
-        self._context: Context = zmq.Context()
-        self._codec = Codec(config.cluster_id, f"leader-{os.getpid()}", new_boot_id())
-        self._nodes: list[_WatchedNode] = []
-        self._owners: dict[Any, _WatchedNode] = {}
+        super().__init__(config, [node.id for node in config.nodes], ("role", "status"))
+        self.heard_at = now_ms
+        """When any node last reported something; initially, when this object was created."""
+        self._ask_at = dict.fromkeys(self.nodes, now_ms + SILENT_MS)
+        """When to ask each node if it stays silent."""
+        self._heard: set[NodeId] = set()
+        """The nodes that have reported their term."""
         self._settled_at = now_ms + SETTLING_MS
         """When to report a leader even if not all nodes have answered."""
         self._newest: tuple[int, NodeId] = (0, "")
         """The newest term that has a leader, and the leader."""
         self._reported_term = 0
-        self.poller = zmq.Poller()
-        """Polls all sockets. The user may register others."""
-        for node in config.nodes:
-            self._watch(node, now_ms)
-
-    def close(self) -> None:
-        """Close all sockets."""
-        self._context.destroy(linger=0)
-
-    @property
-    def heard_at(self) -> float:
-        """When any node last reported something; initially, when this object was created."""
-        return max(node.heard_at for node in self._nodes)
 
     def deadline(self, now_ms: float) -> float:
         """Return when to call `take` even if no socket is readable."""
-        times = [node.silent_at for node in self._nodes]
-        return min(times) if now_ms >= self._settled_at else min(*times, self._settled_at)
+        ask_at = min(self._ask_at.values())
+        return ask_at if now_ms >= self._settled_at else min(ask_at, self._settled_at)
 
     def take(self, ready: list[Any], now_ms: float) -> Leader | None:
         """Read the sockets in `ready` and ask silent nodes; return the leader if there is a new one."""
-        for socket in ready:
-            if socket in self._owners:
-                for term, leader in self._owners[socket].take(socket, now_ms):
-                    self._newest = max(self._newest, (term, leader), key=lambda known: known[0])
-        for node in list(self._nodes):
-            self._add_newcomers(node.members, now_ms)
-        for node in self._nodes:
-            node.ask(now_ms)
+        for node, has_connected, events, replies in self.read(ready):
+            self.meet(reply.result for reply in replies)
+            for data in [*(event.data for event in events), *(reply.result for reply in replies)]:
+                with suppress(msgspec.ValidationError):  # From another version of zraft.
+                    self._note(node, msgspec.convert(data, _Report), now_ms)
+            if has_connected:
+                self._ask_at[node] = now_ms
+        for node, subscription in self.nodes.items():
+            if now_ms >= self._ask_at.get(node, now_ms):
+                self._ask_at[node] = now_ms + SILENT_MS
+                subscription.questions.send(StatusRequest(0))  # If not connected, the next connection causes another.
         term, leader = self._newest
-        is_settled = now_ms >= self._settled_at or all(node.has_reported for node in self._nodes)
+        is_settled = now_ms >= self._settled_at or len(self._heard) == len(self.nodes)
         if term <= self._reported_term or not is_settled:
             return None
         self._reported_term = term
-        return Leader(leader, term, endpoint_of(self._config, leader))
+        return Leader(leader, term, endpoint_of(self.config, leader))
 
-    def _add_newcomers(self, members: Mapping[NodeId, Endpoints], now_ms: float) -> None:
-        """Watch the members that the configuration does not have."""
-        new = newcomers(members, [node.id for node in self._config.nodes])
-        self._config = msgspec.structs.replace(self._config, nodes=(*self._config.nodes, *new))
-        for node in new:
-            self._watch(node, now_ms)
-
-    def _watch(self, node: Node, now_ms: float) -> None:
-        watched = _WatchedNode(self._context, self._codec, node, now_ms)
-        self._nodes.append(watched)
-        for socket in watched.sockets:
-            self._owners[socket] = watched
-            self.poller.register(socket, zmq.POLLIN)
+    def _note(self, node: NodeId, report: "_Report", now_ms: float) -> None:
+        self._heard.add(node)
+        self.heard_at, self._ask_at[node] = now_ms, now_ms + SILENT_MS
+        if report.leader is not None and report.term > self._newest[0]:
+            self._newest = (report.term, report.leader)
 
 
-class _WatchedNode:
-    """The sockets for one node, and what it has reported."""
-
-    def __init__(self, context: Context, codec: Codec, node: Node, now_ms: float) -> None:
-        self.has_reported = False
-        """Whether the node has reported its term yet."""
-        self.members: Mapping[NodeId, Endpoints] = {}
-        """The members according to its newest report."""
-        self.silent_at = now_ms + SILENT_MS
-        """When to ask the node if it stays silent."""
-        self.heard_at = now_ms
-        """When the node last reported something; initially, when it was first watched."""
-        self._node = node.id
-        self._codec = codec
-        self._must_ask = False
-        self._request_id = 0
-        topics = [f"{node.id}/{kind}".encode() for kind in ("role", "status")]
-        self._subscription = subscription(context, node.events, topics)
-        # Questions do not queue in this socket. Otherwise a node that was down would get thousands of them.
-        self._questions = dealer(
-            context, node.client, wait_for_connection=True, linger_ms=0, reconnect_ms=RECONNECT_MS, addressee=node.id
-        )
-        connections = [
-            each.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED) for each in (self._subscription, self._questions)
-        ]
-        self.sockets = (self._subscription, self._questions, *connections)
-        names.connect(self._subscription, node.events)
-
-    def take(self, socket: Any, now_ms: float) -> list[tuple[int, NodeId]]:
-        """Read `socket`, which is one of this node's; return the leaders that it reports, each with its term."""
-        if socket is self._subscription:
-            found = self._read_published()
-        elif socket is self._questions:
-            found = self._read_answers()
-        else:
-            frames.receive(socket)  # A new connection.
-            self._must_ask = True
-            return []
-        if found:
-            self.has_reported, self.heard_at, self.silent_at = True, now_ms, now_ms + SILENT_MS
-        return [(term, leader) for term, leader in found if leader is not None]
-
-    def ask(self, now_ms: float) -> None:
-        """Ask the node for its status if that is due."""
-        names.renew(self._subscription)
-        names.renew(self._questions)
-        if not self._must_ask and now_ms < self.silent_at:
-            return
-        self._must_ask, self.silent_at = False, now_ms + SILENT_MS
-        self._request_id += 1
-        with suppress(zmq.Again):  # Not connected. The next connection causes another question.
-            self._questions.send_multipart(self._codec.encode(StatusRequest(self._request_id)), zmq.NOBLOCK)
-
-    def _read_published(self) -> list[tuple[int, NodeId | None]]:
-        found: list[tuple[int, NodeId | None]] = []
-        for _ in range(_MESSAGES_PER_TURN):
-            try:
-                event = events.decode(self._subscription.recv_multipart(zmq.NOBLOCK))
-                report = msgspec.convert(event.data, _ReportedLeader)
-            except zmq.Again:
-                break
-            except (ProtocolError, msgspec.ValidationError):
-                continue  # Not from a node, or from another version of zraft.
-            if event.node == self._node:
-                self.members = report.members or self.members
-                found.append((report.term, report.leader))
-        return found
-
-    def _read_answers(self) -> list[tuple[int, NodeId | None]]:
-        found: list[tuple[int, NodeId | None]] = []
-        while self._questions.poll(0):
-            with suppress(ProtocolError, msgspec.ValidationError):
-                reply = receive_answer(self._questions, self._codec, self._node, self._subscription)
-                status = msgspec.convert(reply.result, Status)
-                self.members = status.members
-                found.append((status.term, status.leader))
-        return found
-
-
-class _ReportedLeader(msgspec.Struct):
-    """The data that `role` and `status` events share. Only `status` events have the members."""
+class _Report(msgspec.Struct):
+    """The data that a status and a `role` event share."""
 
     term: int
     leader: NodeId | None
-    members: dict[NodeId, Endpoints] = {}

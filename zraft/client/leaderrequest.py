@@ -4,35 +4,30 @@ These requests are rare. So each one is sent to all nodes at once: every node bu
 leader is found even if no node has named it yet.
 """
 
-import math
-import os
 import time
 from collections.abc import Callable, Mapping
 from typing import TypeVar
 
 import msgspec
-import zmq
 
 from zraft.client.topology import Topology, read_endpoints
-from zraft.errors import OutcomeUnknown, ProtocolError, Unavailable
+from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.raft.types import NodeId
-from zraft.wire import names, requests
-from zraft.wire.addressing import receive_outcome
-from zraft.wire.codec import Codec, new_boot_id
-from zraft.wire.link import Link
+from zraft.wire import requests
+from zraft.wire.link import Channel, Connector
+from zraft.wire.poller import readable
 from zraft.wire.requests import Outcome, Reply
-from zraft.wire.sockets import Context
 
 Result = TypeVar("Result")
 PAUSE_S = 0.05
 """The pause before the next attempt with a node that refused or was not connected."""
 
 
-class _Link(Link):
+class _Link(Channel):
     """The connection to one node, and the requests sent over it."""
 
-    def __init__(self, context: Context, endpoint: str, addressee: NodeId | None) -> None:
-        super().__init__(context, endpoint, linger_ms=0, addressee=addressee)
+    def __init__(self, connector: Connector, endpoint: str, addressee: NodeId | None) -> None:
+        super().__init__(connector, endpoint, addressee)
         self.unresolved: set[int] = set()
         """Ids of requests that were handed to ZeroMQ and whose outcome is unknown."""
         self.due_at = 0.0
@@ -54,13 +49,10 @@ class LeaderClient:
 
     def __init__(self, topology: Topology, patience_s: float) -> None:
         self._patience_s = patience_s
-        self._codec = Codec(topology.cluster_id, f"inquiry-{os.getpid()}", new_boot_id())
-        self._context: Context = zmq.Context()
-        self._poller = zmq.Poller()
+        self._connector = Connector("inquiry", topology.cluster_id)
         self._links: dict[NodeId, _Link] = {}
-        self._hello_ids: set[int] = set()
+        self._hello_ids: set[int | None] = set()
         """Ids of unanswered questions for the list of nodes."""
-        self._next_id = 1
         self._addressee = topology.addressee
         self._answered: NodeId = ""
         """The link on which the last answer has arrived. It need not lead to the node of its name."""
@@ -68,18 +60,12 @@ class LeaderClient:
 
     def close(self) -> None:
         """Close all connections, and drop the messages that are still pending."""
-        for link in self._links.values():
-            link.close()
-        self._context.destroy(linger=0)
+        self._connector.close()
 
     def stay(self) -> None:
         """Close all connections but the one on which the last answer has arrived."""
-        kept = self._links[self._answered]
-        for link in self._links.values():
-            if link is not kept:
-                self._poller.unregister(link.socket)
-                link.close()
-        self._links = {self._answered: kept}
+        for name in self._links.keys() - {self._answered}:
+            self._links.pop(name).close()
 
     def ask(
         self,
@@ -117,7 +103,7 @@ class LeaderClient:
                 if link.due_at <= now:
                     self._send(link, make_request, now)
             wakes_at = min([until, *(link.due_at for link in self._links.values())])
-            ready = dict(self._poller.poll(max(1, math.ceil((wakes_at - now) * 1_000))))
+            ready = readable([link.socket for link in self._links.values()], wakes_at - now)
             for name in [name for name, link in self._links.items() if link.socket in ready]:
                 reply = self._receive(self._links[name])
                 if reply is not None:
@@ -128,18 +114,13 @@ class LeaderClient:
     def _connect(self, endpoints: Mapping[NodeId, str]) -> None:
         for node, endpoint in endpoints.items():
             if node not in self._links and self._addressee in (None, node):
-                self._links[node] = _Link(self._context, endpoint, self._addressee)
-                self._poller.register(self._links[node].socket, zmq.POLLIN)
+                self._links[node] = _Link(self._connector, endpoint, self._addressee)
 
     def _send(self, link: _Link, make_request: Callable[[int], requests.Request], now: float) -> None:
         if link.unresolved and link.is_transferring():  # A second answer would have to wait for the first.
             link.due_at = now + self._patience_s
             return
-        id = self._new_id()
-        try:
-            link.socket.send_multipart(self._codec.encode(make_request(id)), zmq.NOBLOCK)
-        except zmq.Again:
-            names.renew(link.socket)
+        if (id := link.send(make_request(0))) is None:
             link.due_at = now + PAUSE_S
             return
         link.unresolved.add(id)
@@ -148,10 +129,8 @@ class LeaderClient:
 
     def _receive(self, link: _Link) -> Reply | None:
         """Process one message; return it if it is the leader's answer."""
-        try:
-            reply = receive_outcome(link.socket, self._codec, link.addressee)
-        except ProtocolError as error:
-            link.reason = f"sent an invalid answer ({error})"
+        if (reply := link.receive()) is None:
+            link.reason = f"sent an invalid answer ({link.mistake})"
             return None
         if reply.id in self._hello_ids:
             self._hello_ids.remove(reply.id)
@@ -166,17 +145,8 @@ class LeaderClient:
         link.reason = reply.message or "refused"
         link.due_at = time.monotonic() + PAUSE_S
         if reply.leader is not None and reply.leader not in self._links:
-            self._ask_for_nodes(link)
+            self._hello_ids.add(link.send(requests.Hello(0)))
         return None
-
-    def _ask_for_nodes(self, link: _Link) -> None:
-        id = self._new_id()
-        self._hello_ids.add(id)
-        link.socket.send_multipart(self._codec.encode(requests.Hello(id)), zmq.NOBLOCK)
-
-    def _new_id(self) -> int:
-        self._next_id += 1
-        return self._next_id
 
     def _timeout_error(self, changes: bool, check_with: str) -> Unavailable | OutcomeUnknown:
         reasons = ", ".join(f"{node} {link.reason}" for node, link in sorted(self._links.items()))

@@ -29,7 +29,6 @@ from zraft.errors import Compacted, InvalidRequest, OutcomeUnknown, SessionExpir
 from zraft.machines.kv.commands import LEASE_TIMES, UNKNOWN_COMMAND, UNKNOWN_QUERY
 from zraft.raft.types import NodeId
 from zraft.wire import requests
-from zraft.wire.codec import Codec
 from zraft.wire.requests import REFUSALS, Answer, From, Header, Outcome
 
 BATCH_COUNT_MAX = 1_024
@@ -149,7 +148,7 @@ class PendingRequest:
     Parameters
     ----------
     message
-        The request. Its `id` is replaced for each attempt, so that each answer can be assigned to its attempt.
+        The request. Its `id` is 0: the sender numbers each attempt, so that each answer can be assigned to its attempt.
     batch
         For commands, the third frame: the same bytes in every attempt.
     calls
@@ -188,10 +187,6 @@ class PendingRequest:
         self._backoff_s = BACKOFF_LOWER_S
         self._hints = 0
         """Hints followed since the last pause."""
-
-    def frames(self, codec: Codec, id: int) -> list[bytes]:
-        """Return the frames of an attempt."""
-        return codec.encode(msgspec.structs.replace(self.message, id=id), self.batch)
 
     def sent(self, id: int, node: NodeId, silent_at: float) -> None:
         """Record that an attempt was handed to ZeroMQ."""
@@ -284,7 +279,6 @@ class ClientSession:
         """Calls that have left a queue and may not be in a request yet."""
         self._attempts: dict[int, PendingRequest] = {}
         """Every request id whose answer still counts."""
-        self._next_id = 1
 
     def set_nodes(self, nodes: list[NodeId], cluster: str = "") -> None:
         """Set the nodes of the cluster, and its name for error messages. Nothing can be sent before this."""
@@ -313,11 +307,6 @@ class ClientSession:
         for request in self._pending():
             if request.current is None and request.retry_at <= now:
                 yield request
-
-    def new_id(self) -> int:
-        """Return an unused request id."""
-        self._next_id += 1
-        return self._next_id
 
     def order(self, request: PendingRequest, now: float) -> list[NodeId]:
         """Return the nodes to send `request` to, best first."""

@@ -4,32 +4,27 @@
 """
 
 import functools
-import math
-import os
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import closing
 from typing import NamedTuple
 
 import msgspec
-import zmq
 
 from zraft.config import Config, Node
 from zraft.errors import ProtocolError
 from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.text import size_text
 from zraft.wire import names, requests
-from zraft.wire.addressing import Misdirected, receive_reply
-from zraft.wire.codec import Codec, new_boot_id
+from zraft.wire.addressing import Misdirected
 from zraft.wire.comparison import Difference
-from zraft.wire.link import FIRST_ANSWER_MAX_S, Link
+from zraft.wire.link import FIRST_ANSWER_MAX_S, Channel, Connector
+from zraft.wire.poller import readable
 from zraft.wire.requests import STORE_WARNED_FROM, Status, StatusRequest
-from zraft.wire.sockets import Context, Socket
 
 TIMEOUT_S = 0.5
 """How long to wait for a status. With the start of Python, ``zraft status`` then takes less than a second."""
-_REQUEST_ID = 1
-_Answer = requests.Reply | Misdirected | None
+_Answer = requests.Reply | ProtocolError | None
 
 
 def ask_statuses(config: Config, nodes: Iterable[NodeId], log: int = 0) -> dict[NodeId, Status | None]:
@@ -165,20 +160,6 @@ def newcomers(members: Mapping[NodeId, Endpoints], known: Collection[NodeId]) ->
     return [Node(name, at.peer, at.client, at.events, join=True) for name, at in members.items() if name not in known]
 
 
-def read_members(data: object) -> Mapping[NodeId, Endpoints]:
-    """Return the members that the data of a `status` event names; empty if it cannot be decoded."""
-    try:
-        return msgspec.convert(data, _StatusData).members
-    except msgspec.ValidationError:
-        return {}
-
-
-class _StatusData(msgspec.Struct):
-    """The part of a `status` event that `read_members` needs."""
-
-    members: dict[NodeId, Endpoints] = {}
-
-
 # -- one request to many nodes -----------------------------------------------------------------------------------------
 
 
@@ -230,52 +211,25 @@ def other_node_at(cluster_id: int, node: NodeId, endpoint: str) -> NodeId | None
 def _answers(
     cluster_id: int, endpoints: Mapping[NodeId, str], request: Callable[[int], requests.Request], timeout_s: float
 ) -> dict[NodeId, _Answer]:
+    """Return the answers that arrive in time, and then those of connections that are not silent."""
     names.wait_for_most(endpoints.values())
     deadline = time.monotonic() + timeout_s
-    codec = Codec(cluster_id, f"survey-{os.getpid()}", new_boot_id())
-    frames = codec.encode(request(_REQUEST_ID))
     answers: dict[NodeId, _Answer] = dict.fromkeys(endpoints)
-    context: Context = zmq.Context()
-    links: dict[NodeId, Link] = {}
-    try:
-        for name, endpoint in endpoints.items():
-            # The request may wait inside the socket for a connection. Closing the context discards it.
-            links[name] = Link(context, endpoint, wait_for_connection=False, linger_ms=0, addressee=name)
-            with suppress(zmq.Again):  # The name of its host cannot be looked up.
-                links[name].socket.send_multipart(frames, zmq.NOBLOCK)
-        answers.update(_replies(links, codec, deadline))
-    finally:
-        for link in links.values():
-            link.close()
-        context.destroy(linger=0)
+    with closing(Connector("survey", cluster_id)) as connector:
+        channels = {name: Channel(connector, endpoint, name, queues=True) for name, endpoint in endpoints.items()}
+        ids = {name: channel.send(request(0)) for name, channel in channels.items()}
+        waiting = dict(channels)
+        while waiting and (now := time.monotonic()) < deadline + FIRST_ANSWER_MAX_S:
+            left_s = deadline - now if now < deadline else max(each.until_silent_s() for each in waiting.values())
+            if not left_s:
+                break
+            readable([channel.socket for channel in waiting.values()], left_s)
+            for name, channel in list(waiting.items()):
+                reply = next((reply for reply in channel.replies() if reply.id == ids[name]), None)
+                if reply is not None or isinstance(channel.mistake, Misdirected):
+                    answers[name] = reply or channel.mistake
+                    del waiting[name]
     return answers
-
-
-def _replies(links: dict[NodeId, Link], codec: Codec, deadline: float) -> Iterator[tuple[NodeId, _Answer]]:
-    """Yield the replies that arrive until the deadline, and then those of connections that are not silent."""
-    waiting = {link.socket: name for name, link in links.items()}
-    poller = zmq.Poller()
-    for socket in waiting:
-        poller.register(socket, zmq.POLLIN)
-    while waiting and (now := time.monotonic()) < deadline + FIRST_ANSWER_MAX_S:
-        left_s = deadline - now if now < deadline else max(links[name].until_silent_s() for name in waiting.values())
-        if not left_s:
-            return
-        for socket, _ in poller.poll(math.ceil(left_s * 1_000)):
-            if (answer := _receive(socket, codec, waiting[socket])) is not None:
-                poller.unregister(socket)
-                yield waiting.pop(socket), answer
-
-
-def _receive(socket: Socket, codec: Codec, node: NodeId) -> _Answer:
-    """Read one message; return None if it does not answer the request, as from a node of another cluster."""
-    try:
-        reply = receive_reply(socket, codec, node)
-    except Misdirected as mistake:
-        return mistake
-    except ProtocolError:
-        return None
-    return reply if reply.id == _REQUEST_ID else None
 
 
 class StoreUse(NamedTuple):

@@ -1,40 +1,103 @@
-"""Subscribes to the events of nodes, for ``zraft monitor``: each event once, in order, and past ones first.
+"""Subscribes to the events of the nodes of a cluster, also of those that join later.
 
-Each node has two sockets here: a SUB socket for events as they happen, and a DEALER socket to ask for past ones. Both
-reconnect without limit. After each connection of the SUB socket, the node is asked for its recent events. These include
-the events published before the subscription was in place. `Feed` merges the two sources.
+`Sources`, for ``zraft monitor``, delivers each event once, in order, and past ones first. After each connection it asks the
+node for its recent events. These include the events published before the subscription was in place. `Feed` merges the two.
 """
 
-import os
-import struct
-from collections.abc import Callable, Iterable, Sequence
+import math
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from itertools import pairwise
 from typing import Any, NamedTuple
 
 import msgspec
 import zmq
 
+from zraft.client.status import newcomers
 from zraft.config import Config, Node
-from zraft.errors import ProtocolError
-from zraft.raft.types import NodeId
-from zraft.wire import events, names, requests
-from zraft.wire import sockets as frames
-from zraft.wire.addressing import Misdirected, receive_reply
-from zraft.wire.codec import Codec, new_boot_id
-from zraft.wire.events import Event
-from zraft.wire.sockets import BOUNDED, CONNECTING, Context, Socket, SocketOptions, address_options, dealer, put
+from zraft.raft.types import Endpoints, NodeId
+from zraft.wire import names
+from zraft.wire.addressing import Misdirected
+from zraft.wire.events import RECENT_MAX, Event
+from zraft.wire.link import Connector
+from zraft.wire.requests import RecentEvents
+from zraft.wire.subscription import Heard, Subscription
 
-RECONNECT_MS = (50, 200)
-"""The first and the longest pause between connection attempts: short, to show a restarted node at once."""
 PATIENCE_MS = 100
 """How long to hold back events while waiting for past ones: each event should be shown within 200 ms."""
 ASK_EVERY_MS = 1_000
 """The shortest time between questions about gaps, so that a slow subscriber does not put load on the node."""
-_QUEUE_MAX = 20_000
-"""How many events a SUB socket queues: some seconds of a busy cluster."""
-_MESSAGES_PER_TURN = 500
-_MONITOR_EVENT = struct.Struct("=Hi")
-"""What libzmq reports about a connection: the kind of the event, and its value."""
+
+
+class Subscriptions:
+    """The subscriptions to several nodes.
+
+    Parameters
+    ----------
+    config
+        The configuration with the nodes' endpoints.
+    nodes
+        The nodes to subscribe to. If they are all nodes of `config`, those that join later are added.
+    kinds
+        Only events of these kinds; empty for all. Nodes that join are named in `status` events.
+    """
+
+    def __init__(self, config: Config, nodes: Iterable[NodeId], kinds: Collection[str]) -> None:
+        self.config = config
+        """With the nodes that have joined."""
+        self._connector = Connector("subscriber", config.cluster_id)
+        self._kinds = set(kinds)
+        self.nodes: dict[NodeId, Subscription] = {}
+        self.poller = zmq.Poller()
+        """Polls all sockets. The user may register others."""
+        wanted = [config.node(name) for name in nodes]
+        self._adds_joined = len(wanted) == len(config.nodes)
+        names.prepare(node.events for node in wanted)
+        for node in wanted:
+            self._subscribe(node)
+
+    def close(self) -> None:
+        """Close all sockets."""
+        self._connector.close()
+
+    def wait(self, timeout_ms: float) -> list[Any]:
+        """Sleep until a socket is readable, for `timeout_ms` at most; return the readable sockets."""
+        return [socket for socket, _ in self.poller.poll(max(0, math.ceil(timeout_ms)))]
+
+    def read(self, ready: Collection[Any]) -> list[Heard]:
+        """Return what has arrived from the nodes that have a socket in `ready`."""
+        found = [each.take() for each in self.nodes.values() if any(socket in ready for socket in each.sockets)]
+        for each in self.nodes.values():
+            each.renew()
+        self.meet(event.data for heard in found for event in heard.events if event.kind == "status")
+        return found
+
+    def meet(self, statuses: Iterable[object]) -> None:
+        """Subscribe to the new members that these undecoded statuses name."""
+        for status in statuses if self._adds_joined else ():
+            with suppress(msgspec.ValidationError):  # From another version of zraft.
+                for node in newcomers(msgspec.convert(status, _Members).members, self.nodes):
+                    self.config = msgspec.structs.replace(self.config, nodes=(*self.config.nodes, node))
+                    self._subscribe(node)
+
+    def add_kind(self, kind: str) -> None:
+        """Receive events of one more kind from now on."""
+        if self._kinds and kind not in self._kinds:
+            self._kinds.add(kind)
+            for each in self.nodes.values():
+                each.subscribe(kind)
+
+    def _subscribe(self, node: Node) -> None:
+        self.nodes[node.id] = Subscription(self._connector, node.id, node.client, node.events, self._kinds)
+        for socket in self.nodes[node.id].sockets:
+            self.poller.register(socket, zmq.POLLIN)
+
+
+class _Members(msgspec.Struct):
+    """The part of a status that names the members."""
+
+    members: dict[NodeId, Endpoints] = {}
 
 
 class Delivery(NamedTuple):
@@ -55,196 +118,55 @@ class News(NamedTuple):
     delivery: Delivery
 
 
-class Sources:
-    """The subscriptions to several nodes.
-
-    Parameters
-    ----------
-    config
-        The configuration with the nodes' endpoints.
-    nodes
-        The names of the nodes to subscribe to.
-    feed
-        Makes the `Feed` of one node.
-    kinds
-        Only events of these kinds; empty for all. Nodes do not even make events that no subscriber wants.
-    """
+class Sources(Subscriptions):
+    """Subscriptions whose events are put in order; `feed` makes the `Feed` of one node."""
 
     def __init__(
-        self, config: Config, nodes: Iterable[NodeId], feed: "Callable[[], Feed]", kinds: Iterable[str] = ()
+        self, config: Config, nodes: Collection[NodeId], feed: "Callable[[], Feed]", kinds: Collection[str] = ()
     ) -> None:
-        self._context: Context = zmq.Context()
-        self._codec = Codec(config.cluster_id, f"monitor-{os.getpid()}", new_boot_id())
-        self._feed = feed
-        self._kinds = tuple(kinds)
-        self._sources: list[Source] = []
-        self._owners: dict[Any, Source] = {}
-        """The source of each socket."""
-        self.poller = zmq.Poller()
-        """Polls all sockets. The user may register others."""
-        wanted = [config.node(name) for name in nodes]
-        names.wait_for_most([node.events for node in wanted])
-        for node in wanted:
-            self.meet(node)
-
-    def close(self) -> None:
-        """Close all sockets."""
-        self._context.destroy(linger=0)
-
-    @property
-    def nodes(self) -> list[NodeId]:
-        """The nodes with a subscription."""
-        return [source.node for source in self._sources]
+        names.wait_for_most([config.node(name).events for name in nodes])
+        super().__init__(config, nodes, kinds)
+        self._feeds: dict[NodeId, Feed] = defaultdict(feed)
 
     @property
     def connected(self) -> set[NodeId]:
         """The nodes to which there is a connection now."""
-        return {source.node for source in self._sources if source.is_connected}
+        return {node for node, each in self.nodes.items() if each.is_connected}
 
     @property
     def misdirected(self) -> dict[NodeId, NodeId]:
         """For each node at whose address another one answers: that other one."""
-        return {source.node: source.reached for source in self._sources if source.reached}
-
-    def meet(self, node: Node) -> None:
-        """Subscribe to one more node."""
-        source = Source(self._context, self._codec, node, self._feed(), self._kinds)
-        self._sources.append(source)
-        for socket in (source.subscription, source.connections, source.questions):
-            self._owners[socket] = source
-            self.poller.register(socket, zmq.POLLIN)
-
-    def wait(self, timeout_ms: int) -> list[Any]:
-        """Sleep until a socket is readable, for `timeout_ms` at most; return the readable sockets, for `take`."""
-        return [socket for socket, _ in self.poller.poll(max(0, timeout_ms))]
-
-    def take(self, ready: list[Any], now_ms: float) -> list[News]:
-        """Read the sockets in `ready`, send questions that are due, and return what is to be shown now."""
-        news = [
-            News(self._owners[socket].node, delivery)
-            for socket in ready
-            if socket in self._owners
-            for delivery in self._owners[socket].take(socket, now_ms)
-        ]
-        for source in self._sources:
-            news.extend(News(source.node, delivery) for delivery in source.feed.expire(now_ms))
-            source.ask()
-        return news
-
-    def add_kind(self, kind: str) -> None:
-        """Receive events of one more kind from now on."""
-        if self._kinds and kind not in self._kinds:
-            self._kinds = (*self._kinds, kind)
-            for source in self._sources:
-                source.subscription.setsockopt(zmq.SUBSCRIBE, f"{source.node}/{kind}".encode())
+        mistakes = {node: each.questions.mistake for node, each in self.nodes.items()}
+        return {node: each.reached for node, each in mistakes.items() if isinstance(each, Misdirected)}
 
     @property
     def deadline(self) -> float | None:
         """When to call `take` even if no socket is readable; None for never."""
-        return min((source.feed.deadline for source in self._sources if source.feed.deadline is not None), default=None)
+        return min((feed.deadline for feed in self._feeds.values() if feed.deadline is not None), default=None)
 
-    @property
-    def invalid_count(self) -> int:
-        """How many messages were dropped because they were not events of these nodes."""
-        return sum(source.invalid_count for source in self._sources)
+    def take(self, ready: list[Any], now_ms: float) -> list[News]:
+        """Read the sockets in `ready`, send questions that are due, and return what is to be shown now."""
+        news = [News(heard.node, each) for heard in self.read(ready) for each in self._deliveries(heard, now_ms)]
+        for node, feed in self._feeds.items():
+            news.extend(News(node, delivery) for delivery in feed.expire(now_ms))
+            if feed.wants_recent and self.nodes[node].questions.send(RecentEvents(0, RECENT_MAX)):
+                feed.wants_recent = False
+        return news
 
-
-class Source:
-    """The sockets for one node.
-
-    Parameters
-    ----------
-    context, codec
-        Shared by all sources.
-    node
-        The node and its endpoints.
-    feed
-        Puts its events in order.
-    kinds
-        Only events of these kinds; empty for all.
-    """
-
-    def __init__(self, context: Context, codec: Codec, node: Node, feed: "Feed", kinds: Iterable[str] = ()) -> None:
-        self.node = node.id
-        self.feed = feed
-        self.invalid_count = 0
-        """How many messages were dropped because they were not events of this node."""
-        self._codec = codec
-        self._request_id = 0
-        self.is_connected = False
-        """Whether `subscription` has a connection."""
-        self.reached: NodeId = ""
-        """The other node that has answered last at the address of this one; empty if there is none."""
-        self.subscription = subscription(
-            context, node.events, [f"{node.id}/{kind}".encode() for kind in kinds] or [b""]
-        )
-        self.connections = self.subscription.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED)
-        """Reports each new connection of `subscription`, and the end of each."""
-        self.questions = dealer(
-            context, node.client, wait_for_connection=False, linger_ms=0, reconnect_ms=RECONNECT_MS, addressee=node.id
-        )
-        names.connect(self.subscription, node.events)
-
-    def take(self, socket: Any, now_ms: float) -> list[Delivery]:
-        """Read a limited number of messages from `socket`, which is one of this source."""
-        if socket is self.subscription:
-            return self._read_live(now_ms)
-        if socket is self.questions:
-            return self._read_answers()
-        while self.connections.poll(0):
-            kind, _ = _MONITOR_EVENT.unpack(frames.receive(self.connections)[0])
-            self.is_connected = kind == zmq.EVENT_HANDSHAKE_SUCCEEDED
-            if self.is_connected:
-                self.feed.connected(now_ms)
-        return []
-
-    def ask(self) -> None:
-        """Ask for the recent events, if the feed wants them. ZeroMQ keeps the question until the node is connected."""
-        names.renew(self.subscription)
-        names.renew(self.questions)
-        if not self.feed.wants_recent:
-            return
-        self.feed.wants_recent = False
-        self._request_id += 1
-        question = requests.RecentEvents(self._request_id, events.RECENT_MAX)
-        try:
-            self.questions.send_multipart(self._codec.encode(question), zmq.NOBLOCK)
-        except zmq.Again:
-            self.invalid_count += 1  # The socket's queue is full of such questions: another one would change nothing.
-
-    def _read_live(self, now_ms: float) -> list[Delivery]:
-        deliveries: list[Delivery] = []
-        for _ in range(_MESSAGES_PER_TURN):
+    def _deliveries(self, heard: Heard, now_ms: float) -> Iterator[Delivery]:
+        feed, subscription = self._feeds[heard.node], self.nodes[heard.node]
+        if heard.has_connected and subscription.is_connected:
+            feed.connected(now_ms)
+        for event in heard.events:
+            yield from feed.live(event, now_ms)
+        for reply in heard.replies:
             try:
-                parts = self.subscription.recv_multipart(zmq.NOBLOCK)
-            except zmq.Again:
-                break
-            try:
-                event = events.decode(parts)
-            except ProtocolError:
-                self.invalid_count += 1
+                recent = [each for each in msgspec.convert(reply.result or [], list[Event]) if each.node == heard.node]
+            except msgspec.ValidationError:
+                subscription.invalid_count += 1
                 continue
-            if event.node == self.node:
-                deliveries += self.feed.live(event, now_ms)
-            else:
-                self.invalid_count += 1
-        return deliveries
-
-    def _read_answers(self) -> list[Delivery]:
-        deliveries: list[Delivery] = []
-        while self.questions.poll(0):
-            try:
-                reply = receive_answer(self.questions, self._codec, self.node, self.subscription)
-                recent = msgspec.convert(reply.result or [], list[Event])
-            except Misdirected as mistake:
-                self.reached = mistake.reached
-                continue
-            except (ProtocolError, msgspec.ValidationError):
-                self.invalid_count += 1
-                continue
-            self.reached = ""
-            deliveries += self.feed.recent(event for event in recent if event.node == self.node)
-        return deliveries
+            self.meet(event.data for event in recent if event.kind == "status")
+            yield from feed.recent(recent)
 
 
 class Feed:
@@ -384,27 +306,3 @@ class Feed:
 def _overlap(one: tuple[int, int], other: tuple[int, int]) -> int:
     """Return how many numbers lie in both ranges, ends included."""
     return max(0, min(one[1], other[1]) - max(one[0], other[0]) + 1)
-
-
-def subscription(context: Context, endpoint: str, topics: Iterable[bytes]) -> Socket:
-    """Return a SUB socket with all options set for `endpoint`. The caller connects it."""
-    socket: Socket = context.socket(zmq.SUB)
-    chosen: SocketOptions = {
-        zmq.LINGER: 0,
-        zmq.RCVHWM: _QUEUE_MAX,
-        zmq.RECONNECT_IVL: RECONNECT_MS[0],
-        zmq.RECONNECT_IVL_MAX: RECONNECT_MS[1],
-    }
-    put(socket, BOUNDED | CONNECTING | address_options(endpoint) | chosen)
-    for topic in topics:
-        socket.setsockopt(zmq.SUBSCRIBE, topic)
-    return socket
-
-
-def receive_answer(questions: Socket, codec: Codec, node: NodeId, subscribed: Socket) -> requests.Reply:
-    """Do the same as `receive_reply`. If another node answers, the subscription has reached it too, and is made again."""
-    try:
-        return receive_reply(questions, codec, node)
-    except Misdirected:
-        names.connect_again(subscribed)
-        raise

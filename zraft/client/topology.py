@@ -1,7 +1,5 @@
 """The nodes, endpoints and limits of a cluster, and how a client that knows only some endpoints learns them."""
 
-import os
-
 import msgspec
 
 from zraft.client.status import ask
@@ -9,7 +7,6 @@ from zraft.config import Config, Limits
 from zraft.errors import ConfigError, ProtocolError
 from zraft.raft.types import NodeId
 from zraft.wire import requests
-from zraft.wire.codec import REPLY_KINDS, Codec, cluster_of
 
 _ASK_S = 0.8
 """How long to wait for nodes to list the others."""
@@ -69,61 +66,19 @@ class _Hello(msgspec.Struct, frozen=True):
     limits: dict[str, int] = {}
 
 
-class Discovery:
-    """Learns the topology: sends a `requests.Hello` to each known endpoint until one answers.
+def read_topology(cluster_id: int, endpoint: str, reply: requests.Reply) -> Topology:
+    """Return the topology that the answer to a hello holds; raise `ProtocolError` if it is none.
 
-    Parameters
-    ----------
-    source, boot_id
-        How the client identifies itself in messages.
-    patience_s
-        How long an endpoint may stay silent before the next hello.
+    For the node that answered, `endpoint` replaces its own entry: it works from here, which the node cannot know.
     """
-
-    def __init__(self, source: str, boot_id: int, patience_s: float) -> None:
-        self._source = source
-        self._boot_id = boot_id
-        self._patience_s = patience_s
-        self._id = int.from_bytes(os.urandom(4))
-        self._sent_at: dict[str, float] = {}
-
-    def frames(self) -> list[bytes]:
-        """Return the hello message. Its cluster id is 0, because the real one is not known yet."""
-        return Codec(0, self._source, self._boot_id).encode(requests.Hello(self._id))
-
-    def is_due(self, endpoint: str, now: float) -> bool:
-        """Whether to send a hello to this endpoint now."""
-        sent_at = self._sent_at.get(endpoint)
-        return sent_at is None or sent_at + self._patience_s <= now
-
-    def sent(self, endpoint: str, now: float) -> None:
-        """Record that a hello was sent."""
-        self._sent_at[endpoint] = now
-
-    def wakes_at(self) -> float | None:
-        """Return when the next hello is due; None while the first ones wait for a connection."""
-        return min(self._sent_at.values()) + self._patience_s if self._sent_at else None
-
-    def read(self, endpoint: str, frames: list[bytes]) -> Topology:
-        """Return the topology that an answer from `endpoint` holds.
-
-        For the node that answered, `endpoint` replaces its own entry: it works from here, which the node cannot know.
-
-        Raises
-        ------
-        ProtocolError
-            The message is not an answer to the hello.
-        """
-        codec = Codec(cluster_of(frames) or 0, self._source, self._boot_id)
-        reply = codec.decode(frames, REPLY_KINDS).message
-        if reply.id != self._id or reply.outcome != requests.Outcome.DONE:
-            raise ProtocolError(f"not an answer to a hello: outcome {reply.outcome}")
-        try:
-            hello = msgspec.convert(reply.result, _Hello)
-            limits = msgspec.convert(hello.limits, Limits)
-        except msgspec.ValidationError as error:
-            raise ProtocolError(f"not an answer to a hello: {error}") from error
-        return Topology(codec.cluster_id, hello.nodes | {hello.node: endpoint}, limits)
+    if reply.outcome != requests.Outcome.DONE:
+        raise ProtocolError(f"not an answer to a hello: outcome {reply.outcome}")
+    try:
+        hello = msgspec.convert(reply.result, _Hello)
+        limits = msgspec.convert(hello.limits, Limits)
+    except msgspec.ValidationError as error:
+        raise ProtocolError(f"not an answer to a hello: {error}") from error
+    return Topology(cluster_id, hello.nodes | {hello.node: endpoint}, limits)
 
 
 def read_endpoints(reply: requests.Reply) -> dict[NodeId, str]:

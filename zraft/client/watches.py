@@ -22,7 +22,6 @@ from types import TracebackType
 from typing import Any, Protocol, Self
 
 import msgspec
-import zmq
 
 from zraft.client.connection import Connection
 from zraft.client.future import Wakeup
@@ -33,9 +32,10 @@ from zraft.errors import Compacted, ProtocolError, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, MACHINE, Change, KeyValue, News, Range
 from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
-from zraft.system.descriptors import Bell, is_readable
+from zraft.system.descriptors import Bell
+from zraft.wire.link import Connector
+from zraft.wire.poller import readable
 from zraft.wire.requests import From, Outcome, Queries, Reply
-from zraft.wire.sockets import Context
 
 SILENCE_S = 7.0
 """A node answers within 5 s, also if there is nothing new. One that is silent for longer is left."""
@@ -477,7 +477,7 @@ class Watcher:
     # -- the thread ------------------------------------------------------------------------------------------------------
 
     def _run(self) -> None:
-        context: Context = zmq.Context()
+        connector = Connector("watch", 0)
         link: WatchLink | None = None
         turn = first_turn = first_node()
         while not self._is_closed:
@@ -488,16 +488,15 @@ class Watcher:
                 continue
             if link is None:
                 endpoints = [*topology.endpoints.values()]
-                link = WatchLink(context, endpoints[turn % len(endpoints)], topology.cluster_id, self._bell)
+                connector.set_cluster(topology.cluster_id)
+                link = WatchLink(connector, endpoints[turn % len(endpoints)], self._bell)
             if not self._ask(link, request):
                 link.close()
                 self._queries.disconnected()
                 link, turn, self._answer_by = None, turn + 1, inf
                 if not (turn - first_turn) % len(topology.endpoints):
                     self._sleep(AGAIN_S)
-        if link is not None:
-            link.close()
-        context.destroy(linger=0)
+        connector.close()
 
     def _next_request(self) -> Queries | None:
         queries = self._queries
@@ -512,10 +511,10 @@ class Watcher:
         """Ask for the next changes, and wait for them or for the bell; return False if another node should be asked."""
         queries = self._queries
         try:
-            link.send(request)
+            link.ask(request)
             while queries.is_waiting and (reply := self._receive(link)) is not None:
                 if (rest := queries.received(reply)) is not None:
-                    link.send(rest)
+                    link.ask(rest)
                 while self._catching_up:
                     self._catching_up.popleft().ring()
         except (Unavailable, ProtocolError):
@@ -526,13 +525,13 @@ class Watcher:
         now = time.monotonic()
         self._answer_by = min(self._answer_by, now + ANSWER_S) if self._queries.awaits_replaced else inf
         silence_s = max(0.0, min(SILENCE_S, self._answer_by - now))
-        reply = link.receive(silence_s, hears_bell=self._queries.may_be_replaced and silence_s > 0)
+        reply = link.answer(silence_s, hears_bell=self._queries.may_be_replaced and silence_s > 0)
         if reply is not None:
             self._answer_by = inf
         return reply
 
     def _sleep(self, timeout_s: float | None) -> None:
-        if is_readable(self._bell.fileno(), timeout_s):
+        if readable([self._bell.fileno()], timeout_s):
             hear(self._bell)
 
 

@@ -1,6 +1,5 @@
 """The control socket of the supervisor: a command sends one JSON frame and gets one back."""
 
-import math
 import os
 import socket as sockets
 import time
@@ -12,7 +11,9 @@ import zmq
 from zraft.config import Config
 from zraft.errors import InvalidRequest, NotFound, OutcomeUnknown, ProtocolError, StorageError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
-from zraft.wire.sockets import Context, Socket, bind, dealer, receive_addressed
+from zraft.wire import names
+from zraft.wire.poller import readable
+from zraft.wire.sockets import SocketFactory, SocketOptions, bind, receive_addressed
 
 REQUEST_BYTES_MAX = 1 << 16
 MESSAGES_MAX = 256
@@ -21,7 +22,13 @@ GRACE_S = 1.0
 """How much longer the client waits for an answer than the supervisor has to carry out the command."""
 STARTING_GRACE_S = 20.0
 """The same for a supervisor that is still starting: its time begins when it has read the request."""
-_RECONNECT_MS = (20, 100)
+_SERVER: SocketOptions = {
+    zmq.ROUTER_MANDATORY: 1,
+    zmq.LINGER: 1_000,
+    zmq.SNDHWM: MESSAGES_MAX,
+    zmq.RCVHWM: MESSAGES_MAX,
+    zmq.MAXMSGSIZE: REQUEST_BYTES_MAX,
+}
 _CHECK_MS = 500
 """How often a waiting client checks that the supervisor is still listening."""
 _ERRORS: dict[int, type[ZraftError]] = {
@@ -77,7 +84,7 @@ class ControlServer:
 
     Parameters
     ----------
-    context
+    factory
         That of the supervisor's loop.
     endpoint
         Where to listen.
@@ -90,17 +97,12 @@ class ControlServer:
         The endpoint is in use or cannot be bound.
     """
 
-    def __init__(self, context: Context, endpoint: str, config: Config | None = None) -> None:
+    def __init__(self, factory: SocketFactory, endpoint: str, config: Config | None = None) -> None:
         self._endpoint = endpoint
         self._config = config
         self.rejected = 0
         """Number of invalid messages received."""
-        self.socket: Socket = context.socket(zmq.ROUTER)
-        self.socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
-        self.socket.setsockopt(zmq.LINGER, 1_000)
-        self.socket.setsockopt(zmq.SNDHWM, MESSAGES_MAX)
-        self.socket.setsockopt(zmq.RCVHWM, MESSAGES_MAX)
-        self.socket.setsockopt(zmq.MAXMSGSIZE, REQUEST_BYTES_MAX)
+        self.socket = factory.open(zmq.ROUTER, endpoint, _SERVER)
         self._lock = bind(self.socket, endpoint, "control socket")
 
     def receive(self) -> ReceivedRequest | None:
@@ -167,15 +169,9 @@ class ControlClient:
 
     def __init__(self, endpoint: str, addressee: str | None = None) -> None:
         self._endpoint = endpoint
-        self._context: Context = zmq.Context()
-        self._socket = dealer(
-            self._context,
-            endpoint,
-            wait_for_connection=False,
-            linger_ms=0,
-            reconnect_ms=_RECONNECT_MS,
-            addressee=addressee,
-        )
+        self._factory = SocketFactory()
+        self._socket = self._factory.to_server(endpoint, addressee, {})
+        names.connect(self._socket, endpoint, names.ANSWER_S)
         self._next_id = 0
 
     @classmethod
@@ -187,7 +183,7 @@ class ControlClient:
         return self
 
     def __exit__(self, *exc_info: object) -> None:
-        self._context.destroy(linger=0)
+        self._factory.close()
 
     def ask(self, verb: str, node: NodeId | None = None, *, timeout_s: float, starting: int | None = None) -> Reply:
         """Send a request and wait until it is carried out.
@@ -223,13 +219,9 @@ class ControlClient:
         return reply
 
     def _await(self, request: Request, deadline: float, starting: int | None) -> Reply:
-        poller = zmq.Poller()
-        poller.register(self._socket, zmq.POLLIN)
-        if starting is not None:
-            poller.register(starting, zmq.POLLIN)
         stopped = False
         while (left_s := deadline - time.monotonic()) > 0:
-            ready = dict(poller.poll(math.ceil(min(left_s * 1_000, _CHECK_MS))))
+            ready = readable([self._socket, *([] if starting is None else [starting])], min(left_s, _CHECK_MS / 1_000))
             if self._socket in ready:
                 reply = _decode_reply(self._socket.recv())
                 if reply.id == request.id:

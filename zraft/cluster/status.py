@@ -1,27 +1,19 @@
 """Polls the nodes for their status in the loop of the supervisor, and derives who leads and what is wrong."""
 
-import os
 from collections.abc import Iterable, Iterator, Mapping
 
-import msgspec
 import zmq
 
-from zraft.client.status import Elected, elected, is_removed, leading
+from zraft.client.status import Elected, elected, is_removed, leading, read_status
 from zraft.cluster.nodestate import ManagedNode, State
 from zraft.config import Config, listening
 from zraft.config.endpoints import on_this_machine
-from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
-from zraft.wire import names
-from zraft.wire.addressing import receive_reply
-from zraft.wire.codec import Codec, new_boot_id
+from zraft.wire.link import Channel, Connector
 from zraft.wire.requests import Outcome, Status, StatusRequest
-from zraft.wire.sockets import Context, Socket, dealer
 
 STALE_MS = 3_000
 """An older answer says nothing about the present."""
-_RECONNECT_MS = (20, 200)
-"""Shorter than for clients, so that the supervisor notices at once that a node accepts connections."""
 _RESEND_MS = 1_000
 """After so long a request counts as lost. So few requests pile up at a suspended node, and none at a restarted one."""
 
@@ -29,11 +21,11 @@ Nodes = Mapping[NodeId, ManagedNode]
 
 
 class StatusPoller:
-    """Sends status requests to all running nodes, over one DEALER socket per process.
+    """Sends status requests to all running nodes, over one channel per process.
 
     Parameters
     ----------
-    context, poller
+    connector, poller
         Those of the supervisor's loop.
     config
         The endpoints of the nodes.
@@ -42,14 +34,13 @@ class StatusPoller:
     """
 
     def __init__(
-        self, context: Context, poller: zmq.Poller, config: Config, environment: Mapping[str, str] | None = None
+        self, connector: Connector, poller: zmq.Poller, config: Config, environment: Mapping[str, str] | None = None
     ) -> None:
-        self._context = context
+        self._connector = connector
         self._poller = poller
         self._environment = environment or {}
         self.config = config
         """The endpoints of the nodes; replaced when nodes are added or removed."""
-        self._codec = Codec(config.cluster_id, f"supervisor-{os.getpid()}", new_boot_id())
         self._connections: dict[NodeId, _Connection] = {}
 
     def deadline_ms(self, node_ids: Iterable[NodeId]) -> float:
@@ -61,24 +52,15 @@ class StatusPoller:
         """Connect to a process that has just been started."""
         self.disconnect(node_id)
         endpoint = on_this_machine(listening(self.config, node_id, env=self._environment).client)
-        socket = dealer(
-            self._context,
-            endpoint,
-            wait_for_connection=True,
-            linger_ms=0,
-            reconnect_ms=_RECONNECT_MS,
-            addressee=node_id,
-        )
-        self._poller.register(socket, zmq.POLLIN)
-        connection = self._connections[node_id] = _Connection(socket)
-        connection.due_ms = now_ms
+        connection = self._connections[node_id] = _Connection(Channel(self._connector, endpoint, node_id), now_ms)
+        self._poller.register(connection.channel.socket, zmq.POLLIN)
 
     def disconnect(self, node_id: NodeId) -> None:
         """Disconnect from a process that has exited; drops unread answers."""
         connection = self._connections.pop(node_id, None)
         if connection is not None:
-            self._poller.unregister(connection.socket)
-            connection.socket.close(linger=0)
+            self._poller.unregister(connection.channel.socket)
+            connection.channel.close()
 
     def poll_now(self, now_ms: float) -> None:
         """Make the next request to every node due now."""
@@ -91,14 +73,9 @@ class StatusPoller:
         if connection is None or now_ms < connection.next_ms:
             return
         connection.due_ms = now_ms + interval_ms
-        connection.sent_ms = None
-        connection.request_id += 1
-        try:
-            connection.socket.send_multipart(self._codec.encode(StatusRequest(connection.request_id)), zmq.NOBLOCK)
-        except zmq.Again:
-            names.renew(connection.socket)
-            return  # Not connected yet: the next request is due after the interval.
-        connection.sent_ms = now_ms
+        connection.channel.take_reports()  # They would pile up.
+        connection.request_id = connection.channel.send(StatusRequest(0))
+        connection.sent_ms = None if connection.request_id is None else now_ms
 
     def answered_since(self, node_id: NodeId, since_ms: float) -> bool:
         """Return whether the node has answered a request that was sent at `since_ms` or later."""
@@ -108,37 +85,26 @@ class StatusPoller:
     def read(self) -> Iterator[tuple[NodeId, Status]]:
         """Yield all answers that have arrived."""
         for node_id, connection in list(self._connections.items()):
-            while (status := self._receive(node_id, connection)) is not None:
-                yield node_id, status
-
-    def _receive(self, node_id: NodeId, connection: "_Connection") -> Status | None:
-        """Return the next answer; None when there is none."""
-        while True:
-            try:
-                reply = receive_reply(connection.socket, self._codec, node_id)
-                status = msgspec.convert(reply.result, Status)
-            except zmq.Again:
-                return None
-            except (ProtocolError, msgspec.ValidationError):
-                continue  # From another node, cluster or version: counts as no answer.
-            if reply.outcome == Outcome.DONE:
+            for reply in connection.channel.replies():
+                if reply.outcome != Outcome.DONE or (status := read_status(reply.result)) is None:
+                    continue  # From another version: counts as no answer.
                 if reply.id == connection.request_id and connection.sent_ms is not None:
                     connection.answered_ms, connection.sent_ms = connection.sent_ms, None
-                return status
+                yield node_id, status
 
 
 class _Connection:
-    """The socket to one process, and the request that is open on it."""
+    """The channel to one process, and the request that is open on it."""
 
-    def __init__(self, socket: Socket) -> None:
-        self.socket = socket
-        self.request_id = 0
-        """Of the newest request."""
+    def __init__(self, channel: Channel, due_ms: float) -> None:
+        self.channel = channel
+        self.request_id: int | None = None
+        """Of the newest request; None if there was no connection for it."""
         self.sent_ms: float | None = None
         """When the newest request was sent; None once it is answered."""
         self.answered_ms = float("-inf")
         """When the newest answered request was sent; the answer is not older than that."""
-        self.due_ms = 0.0
+        self.due_ms = due_ms
         """When to send the next request, unless one is open."""
 
     @property

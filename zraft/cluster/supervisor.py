@@ -29,8 +29,8 @@ from zraft.raft.types import NodeId
 from zraft.signals import Wakeup
 from zraft.system import family
 from zraft.system.clock import boot_ms
+from zraft.wire.link import Connector
 from zraft.wire.requests import Status
-from zraft.wire.sockets import Context
 
 FAST_MS, SLOW_MS = 25, 2_000
 """Time between two status requests to a node: until it answers and the cluster is ready, and at most afterwards."""
@@ -95,8 +95,8 @@ class Supervisor:
         """Time of the current turn."""
         self._born_ms = self._now_ms if process_start_ms is None else process_start_ms
         self._poller = zmq.Poller()
-        self._context: Context = zmq.Context()
-        self._status_poller = StatusPoller(self._context, self._poller, config, environment)
+        self._connector = Connector("supervisor", config.cluster_id)
+        self._status_poller = StatusPoller(self._connector, self._poller, config, environment)
         self._streams: dict[int, Stream] = {}
         """Open output pipes by descriptor, also those of processes that have exited."""
         self._tasks: list[Task] = []
@@ -125,7 +125,7 @@ class Supervisor:
         with Wakeup((*_STOP_SIGNALS, signal.SIGCHLD)) as wakeup:
             self._poller.register(wakeup.fd, zmq.POLLIN)
             try:
-                self._control = ControlServer(self._context, self.config.supervisor.control, self.config)
+                self._control = ControlServer(self._connector, self.config.supervisor.control, self.config)
                 self._poller.register(self._control.socket, zmq.POLLIN)
                 for node in self.nodes.values():
                     node.start(self._now_ms)
@@ -133,7 +133,7 @@ class Supervisor:
                     self._turn(wakeup)
                 self._control.close()
             finally:
-                self._context.destroy()
+                self._connector.close()
         return ZraftError.exit_code if self.survivors else self._exit_code
 
     # -- for commands: implements `commands.SupervisedCluster` ---------------------------------------------------------

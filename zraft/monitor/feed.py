@@ -13,7 +13,6 @@ import zmq
 
 from zraft.client.eventlog import completed, read_past
 from zraft.client.happenings import KINDS, is_relevant
-from zraft.client.status import newcomers, read_members
 from zraft.client.subscriptions import Feed, Sources
 from zraft.cluster.control import listens
 from zraft.cluster.localrecords import LocalRecords
@@ -150,10 +149,6 @@ class LiveFeed:
             found += [event for event in self._processes.new() if event.wall_ms >= wall_ms - PAST_MS]
             past = self._take_past()
             self.is_outdated = self._file.is_replaced()
-        for event in found:
-            if event.kind == "status":
-                for node in newcomers(read_members(event.data), self._sources.nodes):
-                    self._sources.meet(node)
         return [Arrival(now_ms, wall_ms, event) for event in found] + [
             Arrival(now_ms, wall_ms, event, True) for event in past
         ]

@@ -3,9 +3,7 @@
 Without a free file, ZeroMQ aborts the process when the next client connects, and the log cannot begin another segment.
 """
 
-import itertools
 import socket as sockets
-import struct
 import threading
 import time
 from collections.abc import Callable
@@ -14,16 +12,13 @@ from typing import Any
 
 import zmq
 
-from zraft.wire import sockets as receives
+from zraft.wire.sockets import monitor, reports
 
 RESERVE = 1_024
 """Files that are kept free for the node itself and for a burst of connections, but at most half of all."""
 CLOSE_AFTER_S = 1.0
 """How long a connection beyond the limit stays open. Clients connect again at once, which takes processor time."""
 WARN_EVERY_S = 60.0
-_EVENT = struct.Struct("=Hi")
-_numbers = itertools.count()
-"""ZeroMQ needs a moment to free an address, so each one is used once."""
 
 
 class RareWarning:
@@ -66,10 +61,7 @@ class ConnectionLimit:
         """How many are open."""
         self._excess: dict[int, float] = {}
         """When to close which descriptors, the earliest first."""
-        address = f"inproc://accepted-{next(_numbers)}"
-        socket.monitor(address, zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED | zmq.EVENT_MONITOR_STOPPED)
-        self._events = socket.context.socket(zmq.PAIR)
-        self._events.connect(address)
+        self._events = monitor(socket, zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED | zmq.EVENT_MONITOR_STOPPED)
         self._thread = threading.Thread(target=self._run, name="connections", daemon=True)
         self._thread.start()
 
@@ -87,8 +79,7 @@ class ConnectionLimit:
 
     def _take_events(self) -> bool:
         """Process all new and ended connections; return False when the watch has ended."""
-        while receives.waits(self._events):  # Without a pause: ZeroMQ accepts connections quickly.
-            event, descriptor = _EVENT.unpack(receives.receive(self._events)[0])
+        for event, descriptor in reports(self._events):  # Without a pause: ZeroMQ accepts connections quickly.
             if event == zmq.EVENT_MONITOR_STOPPED:
                 return False
             if event == zmq.EVENT_DISCONNECTED:

@@ -44,12 +44,8 @@ from zraft.wire.link import ConnectionWatch
 from zraft.wire.poller import Poller
 from zraft.wire.requests import LinkFaults, Outcome, Reply
 from zraft.wire.scriptlease import PeerMessage
-from zraft.wire.sockets import BOUNDED, CONNECTING, SocketOptions, address_options, addressed_to, bind, bind_held, put
+from zraft.wire.sockets import PEER_QUEUE_MAX, Socket, SocketFactory, SocketOptions, bind, bind_held
 
-Socket = zmq.Socket[bytes]
-
-PEER_QUEUE_MAX = 1_000
-"""Messages that may wait for one peer. At this limit the DEALER refuses more, and the Raft core probes again."""
 CLIENT_QUEUE_MAX = 20_000
 """Replies that may wait for one client."""
 EVENT_QUEUE_MAX = 10_000
@@ -67,34 +63,19 @@ _UNBIND_MS_MAX = 1_000
 
 _HEARTBEATS_END = f":{HEARTBEATS}".encode()
 
-ON_IPC: SocketOptions = {zmq.RECONNECT_IVL_MAX: 250}
-"""Additional options on ipc endpoints. Reconnecting costs nothing there, and a node that returns is reached at once."""
-PEERS_IN: SocketOptions = BOUNDED | {
+PEERS_IN: SocketOptions = {
     zmq.ROUTER_MANDATORY: 1,
     zmq.ROUTER_HANDOVER: 1,  # A peer that reconnects must not wait until its old connection times out.
-    zmq.LINGER: 0,
     zmq.RCVHWM: PEER_QUEUE_MAX,
     zmq.SNDHWM: 1,
 }
-PEER_OUT: SocketOptions = (
-    BOUNDED
-    | CONNECTING
-    | {
-        zmq.IMMEDIATE: 1,
-        zmq.LINGER: 0,
-        zmq.SNDHWM: PEER_QUEUE_MAX,
-        zmq.RCVHWM: 1,
-        zmq.RECONNECT_IVL: 50,
-        zmq.RECONNECT_IVL_MAX: 1_000,
-    }
-)
-CLIENTS: SocketOptions = BOUNDED | {
+CLIENTS: SocketOptions = {
     zmq.ROUTER_MANDATORY: 1,
     zmq.LINGER: 500,
     zmq.RCVHWM: 1_000,
     zmq.SNDHWM: CLIENT_QUEUE_MAX,
 }
-EVENTS: SocketOptions = BOUNDED | {
+EVENTS: SocketOptions = {
     zmq.XPUB_VERBOSE: 1,
     zmq.MAXMSGSIZE: _SUBSCRIPTION_BYTES_MAX,
     zmq.LINGER: 500,
@@ -155,7 +136,7 @@ class Transport:
         """Messages to these peers are dropped: an injected fault."""
         self.deaf_to: frozenset[NodeId] = frozenset()
         """Messages from these peers are dropped: an injected fault."""
-        self._context = zmq.Context(io_threads=1)
+        self._factory = SocketFactory()
         self._locks: list[Lock] = []
         self._limits: list[ConnectionLimit] = []
         self._warn_of_connections = RareWarning(logger.warning)
@@ -185,7 +166,7 @@ class Transport:
         """Close all sockets; replies and events get their linger time."""
         for limit in self._limits:
             limit.close()
-        self._context.destroy()
+        self._factory.close()
         for lock in self._locks:
             lock.release()
 
@@ -343,15 +324,16 @@ class Transport:
         # The I/O thread closes the old endpoint asynchronously. On tcp, binding before that would fail. On ipc it would
         # succeed, and closing the old socket would then remove the path of the new one.
         self._limits.pop().close()
-        closing = self.events.get_monitor_socket(zmq.EVENT_CLOSED)
+        closing = sockets.monitor(self.events, zmq.EVENT_CLOSED)
         self.events.unbind(self.events.get_string(zmq.LAST_ENDPOINT))
         closing.poll(_UNBIND_MS_MAX)
         self.events.disable_monitor()
+        closing.close()
         self.poller.unregister(self.events)
         self.events.close(0)
         self._topics.clear()
         self._wanted.clear()
-        self.events = self._socket(zmq.XPUB, EVENTS, self._me.events)
+        self.events = self._factory.open(zmq.XPUB, self._me.events, EVENTS)
         self._limit(self.events)
         bind_held(self.events, self._me.events, f"event socket of {self._me.id}")
         self.poller.register(self.events)
@@ -373,7 +355,7 @@ class Transport:
                 received = self._codec.decode(found, kinds)
             except ProtocolError as error:
                 self._rejected(name, str(error))
-                if addressee is not None and codec.cluster_of(found) != self._codec.cluster_id:
+                if addressee is not None and self._codec.of_sender(found) is not self._codec:
                     self._send_back(socket, connection, 0)
                 continue
             if self._addressee.accepts(addressee, received.source, is_client=socket is not self.peers_in):
@@ -389,15 +371,10 @@ class Transport:
         with suppress(zmq.ZMQError):  # The sender has gone, or has not read the last refusal yet.
             sockets.send(socket, [connection, *self._codec.encode(refusal)])
 
-    def _socket(self, kind: int, options: SocketOptions, endpoint: str) -> Socket:
-        socket = self._context.socket(kind)
-        put(socket, options | address_options(endpoint, ON_IPC))
-        return socket
-
     def _bound(
         self, kind: int, options: SocketOptions, endpoint: str, purpose: str, *, is_limited: bool = False
     ) -> Socket:
-        socket = self._socket(kind, options, endpoint)
+        socket = self._factory.open(kind, endpoint, options)
         if is_limited:
             self._limit(socket)
         lock = bind(socket, endpoint, f"{purpose} of {self._me.id}")
@@ -418,8 +395,7 @@ class Transport:
         self._peer_codecs[peer] = Codec(self._codec.cluster_id, self._me.id, boot_id)
 
         def dealer(purpose: str) -> Socket:
-            named: SocketOptions = {zmq.ROUTING_ID: routing_id(self._me.id, boot_id, purpose)}
-            return self._socket(zmq.DEALER, PEER_OUT | named | addressed_to(peer), endpoint)
+            return self._factory.to_peer(endpoint, peer, routing_id(self._me.id, boot_id, purpose))
 
         with ExitStack() as on_error:
             socket, lane = dealer(self._advertised), None

@@ -5,6 +5,7 @@ session. This one shows that the product's client keeps its word: ``Unavailable`
 twice, also when connections break, sessions expire and answers are lost.
 """
 
+import itertools
 from collections.abc import Callable
 from typing import Any, Protocol
 
@@ -86,6 +87,7 @@ class SessionClient:
         self._incarnation += 1
         name = f"s{self._number}.{self._incarnation}"
         self.name = name.encode()
+        self._ids = itertools.count(2)
         self._codec = Codec(self.context.cluster_id, name, self._incarnation)
         self._session = ClientSession(self.context.plan.client_timeout_ms / 1_000, self._random)
         self._session.set_nodes(list(self.context.ids))
@@ -203,8 +205,8 @@ class SessionClient:
                 call.operation.session, call.operation.sequence = batch.session, batch.sequence
 
     def _attempt(self, request: PendingRequest, now: float) -> bool:
-        id = self._session.new_id()
-        frames = request.frames(self._codec, id)
+        id = next(self._ids)
+        frames = self._codec.encode(msgspec.structs.replace(request.message, id=id), request.batch)
         for node in self._session.order(request, now):
             if self.context.network.send(self.name, node, frames):
                 self._asked[id] = node

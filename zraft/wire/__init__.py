@@ -11,10 +11,10 @@ Reading order:
 4. `events`: what a node publishes, and the data of each kind of event.
 5. `scriptlease`: the log entries of the script lease, and the notices that prove its end. `comparison`: how nodes
    compare their states.
-6. `sockets`: options of ZeroMQ sockets, binding, connecting, and sending without blocking.
+6. `sockets`: the only place where sockets are made; their options, binding, and sending without blocking.
 7. `poller`: waits for several sockets at once.
-8. `names` and `link`: the addresses of a host, and what moves on a connection.
-9. `addressing`: whether a connection has reached the node that it is meant for.
+8. `names` and `addressing`: the addresses of a host, and whether a connection has reached the node that it is meant for.
+9. `link` and `subscription`: how a client asks one node, and how it receives its events.
 
 Field names and the order of fields are part of the protocol. Nodes, clients and guards of different versions can talk
 to each other, so new fields are only appended, with defaults.

@@ -11,62 +11,32 @@ import zlib
 from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
 from zraft.wire import names, sockets
-from zraft.wire.codec import REPLY_KINDS, Codec
-from zraft.wire.requests import Outcome, Reply
 from zraft.wire.sockets import Socket
 
-_reached: dict[NodeId, NodeId] = {}
+misled: dict[NodeId, NodeId] = {}
 """For each node at whose address another one has ever answered this process: that other one."""
 
 
 class Misdirected(ProtocolError):
-    """The node `reached` has sent `reply` from the address of another one."""
+    """The node `reached` has answered at the address of another one."""
 
-    def __init__(self, reached: NodeId, reply: Reply) -> None:
+    def __init__(self, reached: NodeId) -> None:
         super().__init__(f"has an address that leads to {reached}")
         self.reached = reached
-        self.reply = reply
 
 
-def receive_reply(socket: Socket, codec: Codec, node: NodeId | None) -> Reply:
-    """Return the next reply, which must come from `node` unless that is None.
+class OtherCluster(ProtocolError):
+    """A node of another cluster has answered."""
 
-    Raises
-    ------
-    zmq.Again
-        There is none.
-    Misdirected
-        It comes from another node.
-    ProtocolError
-        It is no reply of this cluster.
-    """
-    received = codec.decode(sockets.receive(socket), REPLY_KINDS)
-    reply: Reply = received.message
-    if node is None or node == received.source:
-        return reply
-    _reached[node] = received.source
-    names.connect_again(socket)
-    raise Misdirected(received.source, reply)
-
-
-def receive_outcome(socket: Socket, codec: Codec, node: NodeId | None) -> Reply:
-    """Do the same as `receive_reply`, for a caller that repeats its request: the refusal of another node counts as one.
-
-    So the caller knows that nothing has happened.
-    """
-    try:
-        return receive_reply(socket, codec, node)
-    except Misdirected as mistake:
-        if mistake.reply.outcome != Outcome.REFUSED:
-            raise
-        return Reply(mistake.reply.id, Outcome.REFUSED, message=str(mistake))
+    def __init__(self, cluster_id: int) -> None:
+        super().__init__(f"belongs to another cluster ({cluster_id:016x})")
 
 
 def failures() -> list[str]:
     """Return a note for each node at whose address this process has met another one."""
     return [
         f"note: the address of {node} has led to {reached}; check the configuration and the name server"
-        for node, reached in sorted(_reached.items())
+        for node, reached in sorted(misled.items())
     ]
 
 

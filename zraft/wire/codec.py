@@ -94,16 +94,6 @@ class Received(NamedTuple):
     """The third frame; only for commands."""
 
 
-def cluster_of(frames: Sequence[bytes]) -> int | None:
-    """Return the cluster id in a message's header, or None if the header is too short. Nothing else is checked.
-
-    A client that knows only addresses learns the id of the cluster from the answer to its `Hello`.
-    """
-    if not frames or len(frames[0]) < _PREFIX.size:
-        return None
-    return int(_PREFIX.unpack_from(frames[0])[3])
-
-
 class _Header(NamedTuple):
     """The content of a valid header."""
 
@@ -142,6 +132,13 @@ class Codec:
         """For each kind, the beginning of the header and the checksum of the header."""
         self._headers: dict[tuple[bytes, bytes], _Header] = {}
         """Valid headers, without their checksums. A sender always uses the same ones."""
+
+    def of_sender(self, frames: Sequence[bytes]) -> "Codec":
+        """Return a codec that decodes `frames` whichever cluster they belong to: this one, or that of the other cluster."""
+        if not frames or len(frames[0]) < _PREFIX.size:
+            return self
+        cluster_id = _PREFIX.unpack_from(frames[0])[3]
+        return self if cluster_id == self.cluster_id else Codec(cluster_id, self._source.decode(), 0)
 
     def encode(self, message: msgspec.Struct, batch: bytes | None = None) -> list[bytes]:
         """Return the frames of `message`; `batch` is the encoded third frame of `Commands`."""

@@ -1,31 +1,31 @@
-"""Tells a broken connection, a silent node and a slow network apart.
+"""The `Channel` on which a client asks a node, and the `Connector` that its channels share.
 
-ZeroMQ says nothing of a message until all of it has arrived, which takes many seconds on a slow network. The kernel counts
-the bytes, so a `ConnectionWatch` asks it.
+A channel also tells a broken connection, a silent node and a slow network apart. ZeroMQ says nothing of a message until all
+of it has arrived, which takes many seconds on a slow network. The kernel counts the bytes, so a `ConnectionWatch` asks it.
 """
 
 import itertools
-from contextlib import ExitStack
-from struct import Struct
-from typing import NamedTuple
+import os
+from collections.abc import Iterator
+from typing import NamedTuple, cast
 
+import msgspec
 import zmq
 
-from zraft.wire import sockets as frames
-from zraft.wire.codec import REPLY_BYTES_MAX
-from zraft.wire.sockets import Context, Socket, dealer
+from zraft.errors import ProtocolError
+from zraft.raft.types import NodeId
+from zraft.wire import names, sockets
+from zraft.wire.addressing import Misdirected, OtherCluster, misled
+from zraft.wire.codec import REPLY_BYTES_MAX, REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.requests import Outcome, Reply, Request
+from zraft.wire.sockets import Socket, SocketFactory
 
-LINGER_MS = 500
-"""How long ZeroMQ may still send messages after the socket is closed."""
 ROUND_TRIP_MAX_S = 0.5
 """A connection on which nothing has arrived for so long counts as silent."""
 FIRST_ANSWER_MAX_S = 5 * ROUND_TRIP_MAX_S
 """The handshakes of TCP and ZeroMQ, and then the first request, take up to five round trips."""
 _LONG_BYTES = 2_048
 """More than the handshake and the heartbeats of ZeroMQ, which go on while a node hangs."""
-_REPORT = Struct("=Hi")
-"""The first frame of an event of a socket: its kind, and the descriptor (zmq_socket_monitor(3))."""
-_numbers = itertools.count()
 
 
 class Traffic(NamedTuple):
@@ -49,22 +49,23 @@ class ConnectionWatch:
 
     def __init__(self, socket: Socket, endpoint: str) -> None:
         self.socket = socket
+        self.handshakes = 0
+        """How many connections have been made, as of the last `take_reports`."""
         self._descriptor: int | None = None
         """Of the present TCP connection; it belongs to ZeroMQ."""
         self._before = Traffic()
         self._was_sending = False
-        self.monitor: Socket = socket.context.socket(zmq.PAIR)
+        on_tcp = zmq.EVENT_CONNECTED if sockets.is_tcp(endpoint) else 0
+        self.monitor = sockets.monitor(socket, zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | on_tcp)
         """Readable when `take_reports` has something to do."""
-        self.monitor.set(zmq.RCVHWM, 0)  # An idle client reads no reports, and a full queue would stop ZeroMQ's thread.
-        address = f"inproc://link-{next(_numbers)}"
-        socket.monitor(address, zmq.EVENT_DISCONNECTED | (zmq.EVENT_CONNECTED if frames.is_tcp(endpoint) else 0))
-        self.monitor.connect(address)
 
     def take_reports(self) -> bool:
         """Return whether a connection has broken since the last call: answers to earlier requests will not arrive then."""
         has_broken = False
-        while frames.waits(self.monitor):
-            kind, descriptor = _REPORT.unpack(frames.receive(self.monitor)[0])
+        for kind, descriptor in sockets.reports(self.monitor):
+            if kind == zmq.EVENT_HANDSHAKE_SUCCEEDED:
+                self.handshakes += 1
+                continue
             has_broken |= kind == zmq.EVENT_DISCONNECTED
             self._descriptor = descriptor if kind == zmq.EVENT_CONNECTED else None
             self._before = Traffic()
@@ -102,37 +103,102 @@ class ConnectionWatch:
         self.monitor.close(linger=0)
 
 
-class Link(ConnectionWatch):
-    """A socket for the requests to one node, with its watch; the parameters are those of `dealer`."""
+class Connector(SocketFactory):
+    """What the channels of one client or command share: context, cluster id, codec and request ids.
+
+    `role` names the sender in its messages. With the cluster id 0 it can only send a `Hello`, and any cluster may answer.
+    """
+
+    def __init__(self, role: str, cluster_id: int) -> None:
+        super().__init__()
+        self._source = f"{role}-{os.getpid()}"
+        self.ids = itertools.count(1)
+        self.set_cluster(cluster_id)
+
+    def set_cluster(self, cluster_id: int) -> None:
+        """Talk to this cluster from now on."""
+        self.codec = Codec(cluster_id, self._source, new_boot_id())
+
+
+class Channel(ConnectionWatch):
+    """Sends requests to one node and receives its replies, without waiting. It tries to connect as long as it is open.
+
+    Parameters
+    ----------
+    connector
+        Makes the socket, and knows the cluster.
+    endpoint
+        A node's address for clients, ``tcp://host:port`` or ``ipc://path``. An invalid one raises `zmq.ZMQError`.
+    addressee
+        The node that must get the requests; None if any node of the cluster may.
+    queues
+        Whether requests wait in the socket for a connection. Otherwise nothing piles up for a stopped node, and after a
+        failed `send` it is certain that nothing was sent.
+    """
 
     def __init__(
-        self,
-        context: Context,
-        endpoint: str,
-        *,
-        wait_for_connection: bool = True,
-        linger_ms: int = LINGER_MS,
-        addressee: str | None = None,
+        self, connector: Connector, endpoint: str, addressee: NodeId | None = None, *, queues: bool = False
     ) -> None:
-        self.addressee = addressee
-        with ExitStack() as on_error:
+        options: sockets.SocketOptions = {zmq.IMMEDIATE: int(not queues), zmq.MAXMSGSIZE: REPLY_BYTES_MAX}
+        super().__init__(connector.to_server(endpoint, addressee, options), endpoint)
+        self._connector = connector
+        self._addressee = addressee
+        self.cluster_id = 0
+        """That of the last reply."""
+        self.mistake: ProtocolError | None = None
+        """What was wrong with the last message: `Misdirected`, `OtherCluster`, or that it was no reply."""
+        try:
+            # A message that waits in the socket needs a connection, at least one that is being made.
+            names.connect(self.socket, endpoint, names.ANSWER_S if queues else names.FIRST_WAIT_S)
+        except zmq.ZMQError:
+            self.close()
+            raise
 
-            def watch(socket: Socket) -> None:
-                socket.set(zmq.MAXMSGSIZE, REPLY_BYTES_MAX)
-                ConnectionWatch.__init__(self, socket, endpoint)
-                on_error.callback(self.monitor.close, 0)
+    def send(self, request: Request, batch: bytes | None = None) -> int | None:
+        """Send a request and return its id, a new one in place of 0; return None if there is no connection."""
+        if not request.id:
+            request = msgspec.structs.replace(request, id=next(self._connector.ids))
+        try:
+            sockets.send(self.socket, self._connector.codec.encode(request, batch))
+        except zmq.Again:
+            names.renew(self.socket)
+            return None
+        return request.id
 
-            dealer(
-                context,
-                endpoint,
-                wait_for_connection=wait_for_connection,
-                linger_ms=linger_ms,
-                prepare=watch,
-                addressee=addressee,
-            )
-            on_error.pop_all()
+    @property
+    def missing_address(self) -> str:
+        """Why there is no address to connect to; empty if there is one."""
+        return names.missing_address(self.socket)
+
+    def receive(self) -> Reply | None:
+        """Read the message that waits, and return it unless it has a `mistake`.
+
+        The refusal of a wrong node is returned all the same, so that the caller knows that nothing has happened.
+        """
+        frames, own = sockets.receive(self.socket), self._connector.codec
+        codec = own.of_sender(frames)
+        try:
+            source, _, reply, _ = codec.decode(frames, REPLY_KINDS)
+        except ProtocolError as error:
+            self.mistake = error
+            return None
+        self.cluster_id, self.mistake = codec.cluster_id, None
+        if own.cluster_id not in (0, codec.cluster_id):
+            self.mistake = OtherCluster(codec.cluster_id)
+        elif self._addressee is not None and source != self._addressee:
+            self.mistake, misled[self._addressee] = Misdirected(source), source
+        else:
+            return cast("Reply", reply)
+        names.connect_again(self.socket)
+        return Reply(reply.id, Outcome.REFUSED, message=str(self.mistake)) if reply.outcome == Outcome.REFUSED else None
+
+    def replies(self) -> Iterator[Reply]:
+        """Read all messages that wait, and yield those without a mistake."""
+        while sockets.waits(self.socket):
+            if (reply := self.receive()) is not None and self.mistake is None:
+                yield reply
 
     def close(self) -> None:
-        """Close the sockets."""
+        """Close the sockets; unsent requests are dropped."""
         super().close()
         self.socket.close()

@@ -17,6 +17,8 @@ import zmq
 
 FIRST_WAIT_S = 0.05
 """How long `connect` waits for a name that was never looked up. Most answers come from a file, or from near by."""
+ANSWER_S = 0.3
+"""How long a command waits for a name server before it asks a node."""
 SLOW_ANSWER_S = 6.0
 """How long `wait_for_most` waits. The resolver asks the second name server after 5 s (resolv.conf(5))."""
 LAST_ANSWERS_S = 0.3

@@ -1,10 +1,12 @@
-"""ZeroMQ sockets: their options, binding and connecting, and sending without blocking."""
+"""ZeroMQ sockets: making them, their options, binding, and sending without blocking."""
 
 import errno
+import itertools
 import os
 import stat
-from collections.abc import Callable, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
+from struct import Struct
 from typing import TYPE_CHECKING
 
 import zmq
@@ -18,16 +20,19 @@ if TYPE_CHECKING:
     from zraft.files import Lock
 
 Socket = zmq.Socket[bytes]
-Context = zmq.Context[Socket]
 SocketOptions = dict[int, int | bytes]
 
 BOUNDED: SocketOptions = {
     zmq.MAXMSGSIZE: FRAME_BYTES_MAX,
     zmq.HANDSHAKE_IVL: 3_000,
+    zmq.LINGER: 0,
 }
-"""For all sockets: limits against unknown senders."""
-CONNECTING: SocketOptions = {zmq.CONNECT_TIMEOUT: 2_000}
-"""Also for sockets that connect: give up an attempt without an answer, and start the next one."""
+"""For all sockets: limits against unknown senders, and no wait for unsent messages at the end."""
+CONNECTING: SocketOptions = {zmq.CONNECT_TIMEOUT: 2_000, zmq.RECONNECT_IVL: 50, zmq.RECONNECT_IVL_MAX: 100}
+"""Also for sockets that connect: give up an attempt without an answer, and start the next one.
+
+The pauses are short, because the next leader may have started a moment ago, and writers wait until the next attempt.
+"""
 ON_TCP: SocketOptions = {
     zmq.HEARTBEAT_IVL: 1_000,
     zmq.HEARTBEAT_TIMEOUT: 60_000,
@@ -45,13 +50,51 @@ own timeout must be long: it runs while a long message arrives, which can take a
 """
 MESSAGES_MAX = 4_096
 """High-water mark in both directions. A client needs much less: it has two batches and a few reads in progress."""
-RECONNECT_LOWER_MS, RECONNECT_UPPER_MS = 50, 100
-"""Short, because the next leader may have started a moment ago, and writers wait until the next attempt to connect."""
-
-ANSWER_S = 0.3
-"""How long a command waits for a name server before it asks a node."""
+PEER_QUEUE_MAX = 1_000
+"""Messages that may wait for one peer. At this limit the DEALER refuses more, and the Raft core probes again."""
 _ADDRESSEE = "X-To"
 """The property of a connection that names its addressee. ZeroMQ sends it in the handshake (zmq_setsockopt(3), ZMQ_METADATA)."""
+
+
+_REPORT = Struct("=Hi")
+"""The first frame of an event of a socket: its kind, and the descriptor (zmq_socket_monitor(3))."""
+_monitors = itertools.count()
+"""ZeroMQ needs a moment to free an address, so each one is used once."""
+
+
+class SocketFactory:
+    """Makes the sockets of a node, a client or a command. Every socket that talks to another process comes from `open`."""
+
+    def __init__(self) -> None:
+        self._context: zmq.Context[Socket] = zmq.Context()
+
+    def open(self, kind: int, endpoint: str, options: SocketOptions) -> Socket:
+        """Return a socket with all its options. The caller binds or connects it to `endpoint`."""
+        socket = self._context.socket(kind)
+        on_tcp = ON_TCP | {zmq.IPV6: int(endpoint.startswith("tcp://["))} if is_tcp(endpoint) else {}
+        for option, value in (BOUNDED | on_tcp | options).items():
+            socket.set(option, value)
+        return socket
+
+    def to_server(self, endpoint: str, addressee: str | None, options: SocketOptions) -> Socket:
+        """Return a DEALER for requests to a node or a supervisor; only `addressee` accepts them, unless that is None."""
+        queues: SocketOptions = {zmq.SNDHWM: MESSAGES_MAX, zmq.RCVHWM: MESSAGES_MAX}
+        return self.open(zmq.DEALER, endpoint, CONNECTING | queues | addressed_to(addressee) | options)
+
+    def to_peer(self, endpoint: str, peer: str, routing_id: bytes) -> Socket:
+        """Return a DEALER on which a node or its guard sends to a peer. Nothing is queued while it is not connected."""
+        options: SocketOptions = {
+            zmq.ROUTING_ID: routing_id,
+            zmq.IMMEDIATE: 1,
+            zmq.SNDHWM: PEER_QUEUE_MAX,
+            zmq.RCVHWM: 1,
+            zmq.RECONNECT_IVL_MAX: 1_000 if is_tcp(endpoint) else 250,  # On ipc an attempt costs nothing.
+        }
+        return self.to_server(endpoint, peer, options)
+
+    def close(self, linger_ms: int | None = None) -> None:
+        """Close all sockets, and wait `linger_ms` at most for unsent messages; by default as long as each socket says."""
+        self._context.destroy(linger_ms)
 
 
 def addressed_to(addressee: str | None) -> SocketOptions:
@@ -59,74 +102,25 @@ def addressed_to(addressee: str | None) -> SocketOptions:
     return {} if addressee is None else {zmq.METADATA: f"{_ADDRESSEE}:{addressee}".encode()}
 
 
-def address_options(endpoint: str, on_ipc: SocketOptions | None = None) -> SocketOptions:
-    """Return the options that depend on the kind of address: `ON_TCP`, with IPv6 for ``tcp://[...]``, or `on_ipc`."""
-    if not is_tcp(endpoint):
-        return on_ipc or {}
-    return ON_TCP | ({zmq.IPV6: 1} if endpoint.startswith("tcp://[") else {})
-
-
 def is_tcp(endpoint: str) -> bool:
     """Return whether the endpoint needs the options `ON_TCP`."""
     return endpoint.startswith("tcp://")
 
 
-def put(socket: zmq.Socket[bytes], options: SocketOptions) -> None:
-    """Set options on a socket that is neither bound nor connected yet; most options have no effect later."""
-    for option, value in options.items():
-        socket.set(option, value)
+def monitor(socket: Socket, events: int) -> Socket:
+    """Return a socket that has `reports` of these events of `socket`. Call `socket.disable_monitor` before it is closed."""
+    address = f"inproc://monitor-{next(_monitors)}"
+    socket.monitor(address, events)
+    made: Socket = socket.context.socket(zmq.PAIR)
+    made.set(zmq.RCVHWM, 0)  # An idle client reads no reports, and a full queue would stop ZeroMQ's thread.
+    made.connect(address)
+    return made
 
 
-def dealer(
-    context: Context,
-    endpoint: str,
-    *,
-    wait_for_connection: bool,
-    linger_ms: int,
-    reconnect_ms: tuple[int, int] = (RECONNECT_LOWER_MS, RECONNECT_UPPER_MS),
-    prepare: Callable[[Socket], None] = lambda socket: None,
-    addressee: str | None = None,
-) -> Socket:
-    """Open a DEALER socket for requests to a node; it tries to connect as long as it is open.
-
-    Parameters
-    ----------
-    context
-        The ZeroMQ context.
-    endpoint
-        A node's address for clients, ``tcp://host:port`` or ``ipc://path``.
-    wait_for_connection
-        True: sending fails with `zmq.Again` while there is no connection. So nothing is queued for a stopped node, and
-        after the error it is certain that nothing was sent. False: messages wait in the socket until it is connected or
-        closed.
-    linger_ms
-        How long messages are still delivered after the socket is closed.
-    reconnect_ms
-        The first and the longest pause between two attempts to connect.
-    prepare
-        Called with the socket before it connects.
-    addressee
-        The node that must get the requests; None if any node of the cluster may.
-    """
-    socket: Socket = context.socket(zmq.DEALER)
-    options = BOUNDED | CONNECTING | address_options(endpoint) | addressed_to(addressee)
-    chosen: SocketOptions = {
-        zmq.IMMEDIATE: int(wait_for_connection),
-        zmq.LINGER: linger_ms,
-        zmq.SNDHWM: MESSAGES_MAX,
-        zmq.RCVHWM: MESSAGES_MAX,
-        zmq.RECONNECT_IVL: reconnect_ms[0],
-        zmq.RECONNECT_IVL_MAX: reconnect_ms[1],
-    }
-    put(socket, options | chosen)
-    try:
-        prepare(socket)
-        # A message that waits in the socket needs a connection, at least one that is being made.
-        names.connect(socket, endpoint, names.FIRST_WAIT_S if wait_for_connection else ANSWER_S)
-    except zmq.ZMQError:
-        socket.close(linger=0)
-        raise
-    return socket
+def reports(monitor: Socket) -> Iterator[tuple[int, int]]:
+    """Yield the kind and the descriptor of each event that waits at a `monitor`."""
+    while waits(monitor):
+        yield _REPORT.unpack(receive(monitor)[0])
 
 
 # -- binding -----------------------------------------------------------------------------------------------------------

@@ -5,6 +5,7 @@ reached. Each notice is sent several times, since it may be lost, and receiving 
 """
 
 from collections.abc import Iterable
+from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 import zmq
@@ -13,26 +14,11 @@ from zraft.wire import sockets
 from zraft.wire.addressing import boot_id_towards, was_sent_back
 from zraft.wire.codec import SOURCE_BYTES_MAX, Codec
 from zraft.wire.scriptlease import Notice
-from zraft.wire.sockets import BOUNDED, CONNECTING, SocketOptions, address_options, addressed_to, put
 
 REPEATS_MS = (0.0, 20.0, 50.0, 100.0, 200.0, 400.0, 800.0, 1_600.0)
 """When a notice is sent, counted from the end of the lease."""
 PATIENCE_MS = 1_000.0
 """Longest delay of the guard's exit for notices that have not been accepted or sent."""
-_OUT: SocketOptions = (
-    BOUNDED
-    | CONNECTING
-    | {
-        zmq.IMMEDIATE: 1,
-        zmq.LINGER: int(PATIENCE_MS),
-        zmq.SNDHWM: 1_000,
-        zmq.RCVHWM: 1,
-        zmq.RECONNECT_IVL: 50,
-        zmq.RECONNECT_IVL_MAX: 1_000,
-    }
-)
-"""Options as for a node's own sockets to its peers, except for the linger."""
-_ON_IPC: SocketOptions = {zmq.RECONNECT_IVL_MAX: 250}
 
 
 class _Announcement:
@@ -62,7 +48,7 @@ class Notices:
     """Sends notices over one socket per peer."""
 
     def __init__(self) -> None:
-        self._context = zmq.Context(io_threads=1)
+        self._factory = sockets.SocketFactory()
         self._sender: tuple[int, str, int] | None = None
         """Cluster id, name and boot id of the node."""
         self._peers: dict[str, _Peer] = {}
@@ -125,9 +111,7 @@ class Notices:
 
     def close(self) -> None:
         """Close the connections, waiting up to `PATIENCE_MS` for messages to leave."""
-        for peer in self._peers.values():
-            peer.socket.close()
-        self._context.term()
+        self._factory.close(int(PATIENCE_MS))
 
     def _send(self, announcement: _Announcement) -> None:
         for peer, (endpoint, socket, codec) in list(self._peers.items()):
@@ -146,13 +130,13 @@ class Notices:
         cluster_id, node, boot_id = self._sender
         boot_id = boot_id_towards(peer, boot_id)
         # It starts like the routing id of the node, but differs from it.
-        named: SocketOptions = {zmq.ROUTING_ID: f"{node}:{boot_id:016x}:guard".encode()}
-        socket = self._context.socket(zmq.DEALER)
+        routing_id = f"{node}:{boot_id:016x}:guard".encode()
         try:
-            put(socket, _OUT | named | addressed_to(peer) | address_options(endpoint, _ON_IPC))
-            socket.connect(endpoint)
+            with ExitStack() as on_error:
+                socket = on_error.enter_context(self._factory.to_peer(endpoint, peer, routing_id))
+                socket.connect(endpoint)
+                on_error.pop_all()
         except zmq.ZMQError:
-            socket.close(0)
             return False
         self._peers[peer] = _Peer(endpoint, socket, Codec(cluster_id, node, boot_id))
         return True

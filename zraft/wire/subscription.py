@@ -1,0 +1,94 @@
+"""The events of one node as they happen, and a channel to ask it for what a subscriber has missed."""
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+import zmq
+
+from zraft.errors import ProtocolError
+from zraft.raft.types import NodeId
+from zraft.wire import events, names, sockets
+from zraft.wire.addressing import Misdirected
+from zraft.wire.events import Event
+from zraft.wire.link import Channel, Connector
+from zraft.wire.requests import Reply
+
+_OPTIONS = sockets.CONNECTING | {zmq.RECONNECT_IVL_MAX: 200, zmq.RCVHWM: 20_000}
+"""The queue holds the events of some seconds of a busy cluster."""
+_MESSAGES_PER_TURN = 500
+
+
+class Heard(NamedTuple):
+    """What has arrived from a node."""
+
+    node: NodeId
+    has_connected: bool
+    """Whether there is a new connection. Events and questions from before it may be lost."""
+    events: list[Event]
+    replies: list[Reply]
+
+
+class Subscription:
+    """The sockets for one node. They reconnect without limit.
+
+    Parameters
+    ----------
+    connector
+        Makes the sockets.
+    node, client, events
+        The node and its endpoints.
+    kinds
+        Only events of these kinds; empty for all. Nodes do not even make events that no subscriber wants.
+    """
+
+    def __init__(self, connector: Connector, node: NodeId, client: str, events: str, kinds: Collection[str]) -> None:
+        self._node = node
+        self.is_connected = False
+        """Whether events can arrive."""
+        self.invalid_count = 0
+        """How many messages were dropped because they were not events of this node."""
+        self.questions = Channel(connector, client, node)
+        self._socket = connector.open(zmq.SUB, events, _OPTIONS)
+        self._monitor = sockets.monitor(self._socket, zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED)
+        self.sockets = (self._socket, self._monitor, self.questions.socket, self.questions.monitor)
+        """Call `take` when one of these is readable."""
+        for kind in kinds or [""]:
+            self.subscribe(kind)
+        names.connect(self._socket, events)
+
+    def subscribe(self, kind: str) -> None:
+        """Receive events of one more kind; for an empty one, all."""
+        self._socket.subscribe(kind and f"{self._node}/{kind}")
+
+    def renew(self) -> None:
+        """Connect to the present address of the node. To be called often."""
+        names.renew(self._socket)
+        names.renew(self.questions.socket)
+
+    def take(self) -> Heard:
+        """Read the sockets; of events a limited number."""
+        handshakes, mistake = self.questions.handshakes, self.questions.mistake
+        self.questions.take_reports()
+        has_connected = self.questions.handshakes > handshakes
+        for kind, _ in sockets.reports(self._monitor):
+            self.is_connected = kind == zmq.EVENT_HANDSHAKE_SUCCEEDED
+            has_connected |= self.is_connected
+        replies = list(self.questions.replies())
+        if isinstance(self.questions.mistake, Misdirected) and self.questions.mistake is not mistake:
+            names.connect_again(self._socket)  # It has reached that other node too.
+        return Heard(self._node, has_connected, self._published(), replies)
+
+    def _published(self) -> list[Event]:
+        found: list[Event] = []
+        for _ in range(_MESSAGES_PER_TURN):
+            try:
+                event = events.decode(sockets.receive(self._socket))
+            except zmq.Again:
+                break
+            except ProtocolError:  # From another version of zraft, or not from a node.
+                event = None
+            if event is not None and event.node == self._node:
+                found.append(event)
+            else:
+                self.invalid_count += 1
+        return found
