@@ -2,8 +2,8 @@
 #
 # Precedence: command-line flag, environment variable, this file, default. Option `key` in section `section` has the
 # variable ZRAFT_SECTION_KEY, for example ZRAFT_LOG_LEVEL or ZRAFT_ELECTION_TIMEOUT_LOWER_MS. An empty variable counts
-# as not set; `null` removes a script or an id. Some options also accept the variables of older systems; these are
-# listed after "Also:". zraft reports all mistakes at once, each with its line and key.
+# as not set; `null` removes a script or an id. Some variables have aliases, which are listed after "Also:".
+# zraft reports all mistakes at once, each with its line and key.
 #
 # Paths and ipc:// sockets are relative to the directory of this file. In a variable or a flag they are relative to the
 # current directory. If the path of a socket is longer than 100 bytes, zraft puts the socket into a private directory

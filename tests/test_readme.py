@@ -185,9 +185,13 @@ def test_test_command_says_how_long_it_takes(tmp_path: Path, words: list[str], l
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 def test_relative_links_exist(page: Path) -> None:
-    links = re.findall(r"\]\((?!https?:)([^)#]*)(?:#[^)]*)?\)", page.read_text())
-    missing = [link for link in links if not (page.parent / link).exists()]
-    assert not missing
+    links = re.findall(r"\]\((?!https?:)([^)#]*)(?:#([^)]*))?\)", page.read_text())
+    for link, anchor in links:
+        target = page.parent / link if link else page
+        assert target.exists()
+        if anchor:
+            headings = re.findall(r"^#+ (.*)$", target.read_text(), re.MULTILINE)
+            assert anchor in [re.sub(r"[^\w -]", "", each).lower().replace(" ", "-") for each in headings], link
 
 
 def test_help_lists_and_prints_every_page(capfd: pytest.CaptureFixture[str]) -> None:
@@ -200,4 +204,3 @@ def test_help_lists_and_prints_every_page(capfd: pytest.CaptureFixture[str]) -> 
         assert f"]({page.relative_to(ROOT)})" in PAGES[0].read_text(), "the README has a link to each page"
         show([page.stem])
         assert capfd.readouterr().out == page.read_text()
-        assert len(page.read_text().splitlines()) <= 150

@@ -15,10 +15,12 @@ To understand the code, read the packages in this order. Each has a docstring wi
 8. `client`: `Client`, `DistDict`, and everything else that talks to nodes.
 9. `cluster`: runs all nodes of a cluster on one machine.
 10. `simulation`: runs whole clusters in virtual time, with injected faults.
-11. `cli`: the command ``zraft``.
+11. `monitor`: what a person who watches a cluster sees, as a function of its events.
+12. `gateway`: HTTP for a cluster: page, API, metrics and probes.
+13. `cli`: the command ``zraft``.
 
-`config` has all options and their defaults. The modules next to this one (`errors`, `text`, `files`, `signals`)
-are small tools for all packages. Only `system` knows the operating system.
+`config` has all options and their defaults. The modules next to this one (`errors`, `text`, `files`, `logwriter`,
+`signals`) are small tools for all packages. Only `system` knows the operating system.
 """
 
 import importlib

@@ -22,7 +22,7 @@ def test_requests_of_the_page_are_answered(gateway: Gateway) -> None:
     leaders = {term: each["_name"] for term, each in answers[2]["data"].items()}
     assert leaders and leaders.get("1") == answers[3]["data"]["leader"], "the first election may have had no winner"
     (topic,) = answers[5]["TopicRecord"]["records"]
-    assert topic == {"name": "Topic Name -1", "topicUUID": answers[4]}
+    assert topic == {"name": "orders", "topicUUID": answers[4]}
 
 
 def test_limits_of_the_page_are_those_of_the_code() -> None:
