@@ -91,6 +91,18 @@ def test_each_mistake_is_a_line(tmp_path):
     assert (done.returncode, done.stderr) == (2, "zraft: one\nzraft: two\n")
 
 
+@pytest.mark.parametrize(
+    "line", ["raise zraft.errors.ConfigError({})", "print('zraft: ' + {}, file=sys.stderr)"], ids=["raised", "printed"]
+)
+def test_escape_codes_in_a_message_are_text(tmp_path, line):
+    done = command_that(line.format(repr("a\x1b[2J\rb\x9b")), tmp_path)
+    assert done.stderr == "zraft: a\\x1b[2J\\x0db\\x9b\n"
+
+
+def test_progress_bar_keeps_its_escape_codes(tmp_path):
+    assert command_that(r"sys.stderr.write('\x1b[?25l')", tmp_path).stderr == "\x1b[?25l"
+
+
 def test_unexpected_error_is_one_line_with_its_place(tmp_path):
     done = command_that("{}['x']", tmp_path)
     assert done.returncode == 1

@@ -12,7 +12,7 @@ from typing import Any
 from zraft.client.watches import Watch
 from zraft.errors import ConfigError
 from zraft.hooks.runner import Runner
-from zraft.machines.kv.commands import Change, printable
+from zraft.machines.kv.commands import Change, printable, printable_word
 
 
 def follow(watch: Watch, command: Sequence[str], shown: Callable[[Change], dict[str, Any]] | None) -> None:
@@ -38,8 +38,8 @@ def line_of(change: Change) -> str:
     """Return a change as a line of text: revision, what happened, key and value."""
     entry = change.entry
     if change.removed:
-        return f"{entry.mod_revision} delete {printable(entry.key)}"
-    return f"{entry.mod_revision} put {printable(entry.key)} {printable(entry.value)}"
+        return f"{entry.mod_revision} delete {printable_word(entry.key)}"
+    return f"{entry.mod_revision} put {printable_word(entry.key)} {printable(entry.value)}"
 
 
 def _unwind_at_signals(stack: ExitStack) -> None:

@@ -7,6 +7,8 @@ import sys
 from contextlib import suppress
 from typing import Any
 
+from zraft.text import several_lines
+
 reader_wait_s: float | None = None
 """How long `say` waits for the reader of standard error; None for no limit."""
 
@@ -31,6 +33,15 @@ class WholeOutput(io.FileIO):
         return len(whole)
 
 
+class Messages(io.TextIOWrapper):
+    """Standard error. A message may quote arguments, keys and files, so control characters in it are escaped."""
+
+    def write(self, text: str) -> int:
+        """Write `text`. Only a message begins with the name of the program; a progress bar needs its escape codes."""
+        super().write(several_lines(text) if text.startswith("zraft: ") else text)
+        return len(text)
+
+
 def prepare() -> WholeOutput:
     """Set up the standard streams; return what is below standard output."""
     for number in range(3):
@@ -48,14 +59,17 @@ def prepare() -> WholeOutput:
             line_buffering=output.isatty(),
             write_through=is_unbuffered,
         )
-    sys.stderr = sys.stderr or open(2, "w", errors="backslashreplace", closefd=False)  # noqa: SIM115 - stays open
+    if sys.stderr is sys.__stderr__:
+        encoding = getattr(sys.stderr, "encoding", None)
+        below = open(2, "wb", closefd=False)  # noqa: SIM115 - stays open
+        sys.stderr = Messages(below, encoding, errors="backslashreplace", line_buffering=True)
     return output
 
 
 def say(text: str) -> None:
     """Print the lines of a message to standard error."""
     with suppress(OSError):  # If standard error cannot be written, the exit code still tells what happened.
-        for line in text.splitlines():
+        for line in filter(None, text.split("\n")):
             if reader_wait_s is not None and not select.select([], [2], [], reader_wait_s)[1]:
                 return
             print(f"zraft: {line}", file=sys.stderr)

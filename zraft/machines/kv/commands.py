@@ -553,9 +553,23 @@ def _describe_operation(operation: Operation) -> str:
 
 
 def printable(key: bytes) -> str:
-    """Return a key as one line of printable text, with other characters escaped."""
-    text = key.decode("utf-8", "backslashreplace")
-    return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in text)
+    r"""Return a key or value as one line of printable text, from which its bytes can be told.
+
+    A backslash is doubled. ``\xff`` is one byte, and ``\u00a0`` a character in UTF-8.
+    """
+    text = key.decode("utf-8", "surrogateescape").replace("\\", "\\\\")
+    return text if text.isprintable() else "".join(char if char.isprintable() else _escaped(char) for char in text)
+
+
+def printable_word(key: bytes) -> str:
+    """Return the same without blanks, for a key that more text follows on its line."""
+    return printable(key).replace(" ", "\\x20")
+
+
+def _escaped(char: str) -> str:
+    if "\udc80" <= char <= "\udcff":  # A byte that is not UTF-8.
+        return f"\\x{char.encode('utf-8', 'surrogateescape').hex()}"
+    return f"\\u{ord(char):04x}" if "\x80" <= char <= "\xff" else char.encode("unicode_escape").decode()
 
 
 def _condition(expected: bytes | int | None) -> str:
