@@ -1,11 +1,15 @@
 """The operations of `zraft kv txn` as people type them. Values are stored as etcdctl 3.4 stores them."""
 
+import io
+import operator
+import os
+
 import pytest
 
 from zraft.cli import txntext
 from zraft.client.transactions import Delete, Put
-from zraft.errors import ConfigError
-from zraft.machines.kv.commands import Field, Range
+from zraft.errors import ConfigError, TooLarge, TooManyOperations
+from zraft.machines.kv.commands import OPERATIONS_MAX, Field, Range
 
 
 @pytest.mark.parametrize(
@@ -29,6 +33,9 @@ from zraft.machines.kv.commands import Field, Range
         ('get "" --prefix', Range(b"\0", b"")),
         ("get a c --rev=3 --limit 1 --keys-only", Range(b"a", b"c", 3, 1, keys_only=True)),
         ("get a --from-key --sort-by=CREATE --order=DESCEND", Range(b"a", b"", order=Field.CREATED, descending=True)),
+        ("get a --consistency=s --print-value-only --limit=-1 --rev -1", Range(b"a")),
+        ("put j 1 --prev-kv=1 --lease=0000000000000000", Put(b"j", b"1", previous=True)),
+        ("del x --prefix=T --prefix=0", Delete(b"x")),
         # etcdctl refuses the first, and treats single quotes otherwise. Version 0.2.0 stored both as they are here.
         (r'put j "\9"', Put(b"j", rb"\9")),
         (r"""put j 'a\n "b"'""", Put(b"j", rb'a\n "b"')),
@@ -43,6 +50,8 @@ def test_operation(line: str, wanted: object) -> None:
     ["put a", "put a b c", 'put a "b', 'put a "b"c', r'put a "\Uffffffff"', "del a b --prefix", "del a --prefix=no"]
     + [
         "get a --rev",
+        "get a --consistency=x",
+        "del a --prefix=",
         "get a --sort-by=size",
         "get a --lease=1",
         "put a b --lease",
@@ -57,5 +66,69 @@ def test_mistake(line: str) -> None:
         txntext.step(line)
 
 
-def test_file_of_a_windows_editor() -> None:
-    assert txntext.parts(["\ufeff\r\n", "get a\r\n"]) == [[], ["get a"], []]
+@pytest.mark.parametrize(("relation", "holds"), [(">", True), ("!=", True), ("<", False), ("=", False)])
+def test_condition_with_a_negative_number(relation: str, holds: bool) -> None:
+    found = txntext.condition(f'mod("t") {relation} "-1"')
+    compare = {"<": operator.lt, ">": operator.gt}[found.relation]
+    assert found.operand >= 0 and {compare(number, found.operand) for number in (0, 1, 1 << 40)} == {holds}
+
+
+@pytest.mark.parametrize(
+    ("text", "wanted"),
+    [
+        (b"\xef\xbb\xbf\r\nget a\r\n", [[], ["get a"], []]),
+        (b"c\n\n", [["c"], [], []]),
+        (b"c\n\n\nget \xff\n", [["c"], [], ["get \udcff"]]),
+        (b"c\n\na\n\nb\n\n \r\n\n", [["c"], ["a"], ["b"]]),
+        (b"\n" + b"a\n" * OPERATIONS_MAX + b"  ", [[], ["a"] * OPERATIONS_MAX, []]),
+    ],
+    ids=lambda each: ascii(each)[:30],
+)
+def test_parts(text: bytes, wanted: list[list[str]]) -> None:
+    assert txntext.parts(io.BytesIO(text)) == wanted
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        (b'version("t") > "0"\n\ndel t\nput u par', "put u par: the input may be cut off"),
+        (b'version("t") > "0"\n', "ends before the empty line"),
+        (b"", "ends before the empty line"),
+        (b'version("o") = "0"\n\n\nput o second\n\n\nget o\n', "get o: text after the third part"),
+        (b"\nput a 1\n\nput b 2\n\nput c 3", "put c 3: text after the third part"),
+        ("\nget a\n".encode("utf-16"), "UTF-16"),
+    ],
+)
+def test_input_that_is_cut_off_or_goes_on_is_refused(text: bytes, why: str) -> None:
+    with pytest.raises(ConfigError, match=why):
+        txntext.parts(io.BytesIO(text))
+
+
+@pytest.mark.parametrize("text", [b"x" * 9_000, b"\n" * 9_000, b"x\n" * 4_500, (b"x" * 99 + b"\n") * 90], ids=range(4))
+def test_reading_stops_at_the_limit(text: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(txntext, "TEXT_BYTES_MAX", 1_000)
+    file = io.BytesIO(text)
+    with pytest.raises((TooLarge, TooManyOperations)):
+        txntext.parts(file)
+    assert file.tell() <= 1_001
+
+
+def test_part_with_one_line_too_many_is_refused() -> None:
+    with pytest.raises(TooManyOperations):
+        txntext.parts(io.BytesIO(b"\n" + b"get a\n" * (OPERATIONS_MAX + 1)))
+
+
+def test_terminal_needs_no_end_of_input_and_pasted_rest_is_refused() -> None:
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", buffering=0) as typed, open(terminal, "rb") as file:
+        typed.write(b"\nget a\n\n\n")
+        assert txntext.parts(file) == [[], ["get a"], []]
+        typed.write(b"c\n\n\nput o second\n\n\nget o\n")
+        with pytest.raises(ConfigError, match="text after the third part"):
+            txntext.parts(file)
+
+
+def test_long_line_is_refused_in_a_short_message() -> None:
+    with pytest.raises(ConfigError, match="too many words") as raised:
+        txntext.step("put " + "a " * 100_000)
+    assert len(str(raised.value)) < 500

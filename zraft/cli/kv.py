@@ -1,6 +1,5 @@
 """``zraft kv``: the key-value store from the command line."""
 
-import base64
 import json
 import sys
 from collections.abc import Iterator
@@ -11,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from zraft.cli import txntext
-from zraft.cli.kvwatch import follow
+from zraft.cli.kvformats import Format, field, shown
 from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout, standard_input
 from zraft.cli.target import find_config
 from zraft.client.client import Client
@@ -32,6 +31,10 @@ from zraft.machines.kv.commands import (
 app = typer.Typer(help="Read and write the key-value store.", add_completion=False, no_args_is_help=True)
 
 Key = Annotated[str, typer.Argument(metavar="KEY")]
+Prefix = Annotated[str, typer.Argument(metavar="[PREFIX]")]
+Revision = Annotated[
+    int | None, typer.Option("--revision", min=1, max=NUMBER_MAX, metavar="N", help="As they were at revision N.")
+]
 IfValue = Annotated[str | None, typer.Option("--if-value", metavar="OLD", help="Only if OLD is its value.")]
 FromFollower = Annotated[bool, typer.Option("--from-follower", help="Let any node answer; linearizable too.")]
 Stale = Annotated[bool, typer.Option("--stale", help="Let any node answer from its own state, however old.")]
@@ -72,7 +75,7 @@ def put(
             revision = _compare_and_set(client, key, expected, raw)
         else:
             revision = client.kv.put(_raw(key), raw, lease=number)
-    print(json.dumps({**_field("key", _raw(key)), "revision": revision}) if as_json else revision)
+    print(json.dumps({**field("key", _raw(key)), "revision": revision}) if as_json else revision)
 
 
 def _value_from_input() -> bytes:
@@ -105,7 +108,7 @@ def get(
     if entry is None:
         raise _missing(key)
     if as_json:
-        print(json.dumps(_shown(entry)))
+        print(json.dumps(shown(entry)))
         return
     sys.stdout.buffer.write(entry.value + (b"\n" if sys.stdout.isatty() else b""))
     sys.stdout.buffer.flush()
@@ -139,18 +142,16 @@ def delete(
         else:
             existed = client.kv.delete(_raw(key))
     if as_json:
-        print(json.dumps({**_field("key", _raw(key)), "deleted": existed}))
+        print(json.dumps({**field("key", _raw(key)), "deleted": existed}))
     if not existed:
         raise _missing(key)
 
 
 @app.command("list")
 def list_entries(
-    prefix: Annotated[str, typer.Argument(metavar="[PREFIX]")] = "",
+    prefix: Prefix = "",
     *,
-    revision: Annotated[
-        int | None, typer.Option("--revision", min=1, max=NUMBER_MAX, metavar="N", help="As they were at revision N.")
-    ] = None,
+    revision: Revision = None,
     from_follower: FromFollower = False,
     stale: Stale = False,
     node: Node = None,
@@ -169,10 +170,57 @@ def list_entries(
             wanted = Range(_raw(prefix), end_of_prefix(_raw(prefix)), revision)
             entries = client.kv.read(wanted, from_follower=from_follower, stale=stale).entries
     if as_json:
-        print(json.dumps([_shown(entry) for entry in entries]))
+        print(json.dumps([shown(entry) for entry in entries]))
         return
     for entry in entries:
         print(printable(entry.key))
+
+
+@app.command()
+def export(
+    prefix: Prefix = "", *, revision: Revision = None, config_file: ConfigFile = None, timeout: Timeout = 5.0
+) -> None:
+    """Print keys and values for zraft kv import.
+
+    All keys that begin with PREFIX, at one revision, as the JSON array of zraft kv list --json with one entry to a line. Bytes that
+    are not UTF-8 are in key_base64 or value_base64. Progress goes to standard error, and --timeout is for each request.
+
+    Exit code 3: the export is incomplete, and zraft kv import refuses it.
+    """
+    from zraft.cli import kvtransfer  # noqa: PLC0415 - a command is imported when it is used
+
+    with _client(config_file, timeout, None) as client, _compacted_as_wrong_argument():
+        kvtransfer.export(client, _raw(prefix), revision)
+
+
+@app.command("import")
+def import_file(
+    file: Annotated[str, typer.Argument(metavar="FILE", help="- is standard input.")],
+    *,
+    named: Annotated[
+        Format | None, typer.Option("--format", metavar="FORMAT", help="zraft, etcd or consul; default: as it looks.")
+    ] = None,
+    leased: Annotated[bool, typer.Option("--leased", help="Also keys that had a lease; they stay for good.")] = False,
+    config_file: ConfigFile = None,
+    timeout: Timeout = 5.0,
+    as_json: AsJson = False,
+) -> None:
+    """Write all keys and values of FILE.
+
+    FILE is the output of zraft kv export, zraft kv list --json, etcdctl get -w json or consul kv export. All of it is checked
+    before anything is written. Its keys are overwritten, and other keys stay. Progress goes to standard error, and --timeout is
+    for each request.
+
+    An import is many transactions. If it stops half-way, it says how far it came, and can be repeated.
+
+    Exit codes: 2 FILE is wrong, or 3 the cluster is unavailable, and nothing was written; 4 an outage stopped it; 6 the store is full.
+    """
+    from zraft.cli import kvtransfer  # noqa: PLC0415 - as above
+
+    with _client(config_file, timeout, None) as client:
+        done = kvtransfer.import_file(client, file, named, with_leased=leased)
+    text = f"imported {kvtransfer.keys_text(done.imported)} (format: {done.format})"
+    print(json.dumps(done._asdict()) if as_json else text)
 
 
 @app.command()
@@ -181,14 +229,14 @@ def txn(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJs
 
     Three parts, each ended by an empty line: conditions such as value("a") = "1", mod("a") > "7", version, create or lease;
     what to do if all of them hold: put KEY VALUE, get KEY [END], del KEY [END]; and what to do otherwise. All of it happens in one
-    revision, or nothing.
+    revision, or nothing. Input that ends within a line or within the conditions is refused, and so is text after the third part.
 
     Options as in etcdctl. put: --lease, --ignore-value, --ignore-lease, --prev-kv. del: --prefix, --from-key, --prev-kv. get:
     --prefix, --from-key, --rev, --limit, --sort-by, --order, --keys-only.
 
     Exit code 1: a condition was false, and the third part was carried out.
     """
-    lines = standard_input()
+    lines = standard_input().buffer
     if lines.isatty():
         print("\n".join(("three parts, each ended by an empty line:", *txntext.PARTS)), file=sys.stderr)
     conditions, then, otherwise = txntext.parts(lines)
@@ -237,6 +285,8 @@ def watch(
 
     No change is left out or comes twice, also if nodes fail.
     """
+    from zraft.cli.kvwatch import follow  # noqa: PLC0415 - as above
+
     if prefix and end is not None:
         raise ConfigError("--prefix and --end both say which keys to watch; give one of them")
     where = {"prefix": _raw(key)} if prefix else {"key": _raw(key), "end": None if end is None else _raw(end)}
@@ -286,8 +336,8 @@ def _expected(value: str | None, revision: int | None, absent: bool = False) -> 
 def _compare_and_set(client: Client, key: str, expected: bytes | int | None, value: bytes | None) -> int:
     revision = client.kv.compare_and_set(_raw(key), expected, value)
     if revision is None:
-        shown = printable(_raw(key))
-        raise NotFound(f"{shown}: not as expected, so it was not changed; zraft kv get {shown} --json shows its value")
+        name = printable(_raw(key))
+        raise NotFound(f"{name}: not as expected, so it was not changed; zraft kv get {name} --json shows its value")
     return revision
 
 
@@ -300,23 +350,11 @@ def _raw(argument: str) -> bytes:
     return argument.encode("utf-8", "surrogateescape")
 
 
-def _shown(entry: KeyValue) -> dict[str, Any]:
-    """Return an entry for JSON; bytes that are not UTF-8 become base64, and their key ends in ``_base64``."""
-    return {
-        **_field("key", entry.key),
-        **_field("value", entry.value),
-        "create_revision": entry.create_revision,
-        "mod_revision": entry.mod_revision,
-        "version": entry.version,
-        **({"lease": f"{entry.lease:x}"} if entry.lease else {}),
-    }
-
-
 def _change(change: Change) -> dict[str, Any]:
     """Return a change for JSON."""
     if not change.removed:
-        return {"change": "put", **_shown(change.entry)}
-    return {"change": "delete", **_field("key", change.entry.key), "mod_revision": change.entry.mod_revision}
+        return {"change": "put", **shown(change.entry)}
+    return {"change": "delete", **field("key", change.entry.key), "mod_revision": change.entry.mod_revision}
 
 
 def _result(result: Written | Removed | Read | TransactionResult) -> dict[str, Any]:
@@ -327,7 +365,7 @@ def _result(result: Written | Removed | Read | TransactionResult) -> dict[str, A
         case Removed():
             return {"deleted": result.count} | _previous(result)
         case Read():
-            return {"entries": [_shown(entry) for entry in result.found.entries]}
+            return {"entries": [shown(entry) for entry in result.found.entries]}
     raise AssertionError("the text form has no transactions in transactions")
 
 
@@ -353,11 +391,4 @@ def _replaced(result: Written | Removed) -> list[KeyValue]:
 
 
 def _previous(result: Written | Removed) -> dict[str, Any]:
-    return {"previous": [*map(_shown, _replaced(result))]} if result.previous else {}
-
-
-def _field(name: str, raw: bytes) -> dict[str, str]:
-    try:
-        return {name: raw.decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": base64.b64encode(raw).decode()}
+    return {"previous": [*map(shown, _replaced(result))]} if result.previous else {}

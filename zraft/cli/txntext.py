@@ -11,16 +11,28 @@ Three parts, each ended by an empty line: conditions, what to do if all of them 
     get app/colour
 """
 
+import codecs
 import os
 import re
-from collections.abc import Iterable
+import select
+from itertools import islice
+from typing import BinaryIO
 
+from zraft.cli.options import NUMBER_MAX
 from zraft.client.transactions import Compare, Delete, Put, Step, span
-from zraft.errors import ConfigError
-from zraft.machines.kv.commands import Field, Range
+from zraft.errors import ConfigError, TooLarge, TooManyOperations
+from zraft.machines.kv.commands import OPERATIONS_MAX, Field, Range
+from zraft.text import fit
 
 PARTS = ("compares:", "success requests (get, put, del):", "failure requests (get, put, del):")
 """What a terminal is asked for."""
+TEXT_BYTES_MAX = 4 * (12 << 20)
+"""The largest transaction that a node takes, with an escape of four characters for each byte."""
+_TOO_LONG = (
+    f"the input has more than {TEXT_BYTES_MAX:,} bytes, which no transaction needs; for many keys: zraft kv import"
+)
+_SHOWN_MAX = 200
+_WORDS_MAX = 64
 _FIELDS = {
     **dict.fromkeys(("ver", "version"), "version"),
     **dict.fromkeys(("c", "create"), "create_revision"),
@@ -28,17 +40,23 @@ _FIELDS = {
     **dict.fromkeys(("val", "value"), "value"),
     "lease": "lease",
 }
-_QUOTED = r'("(?:[^"\\]|\\.)*"|`[^`]*`)'
+_QUOTED = r'("(?:[^"\\]++|\\.)*+"|`[^`]*`)'
 _COMPARE = re.compile(rf"\s*(\w+)\(\s*{_QUOTED}\s*\)\s*(=|!=|<|>)\s*{_QUOTED}\s*")
 _ESCAPE = re.compile(r"\\(x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-7]{3}|.)")
 _CONTROLS = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", '"': '"', "\\": "\\"}
-_QUOTED_WORD = r""""(?:[^"\\]|\\.)*"|'[^']*'"""
+_QUOTED_WORD = r""""(?:[^"\\]++|\\.)*+"|'[^']*'"""
 _WORD = re.compile(rf"(?:{_QUOTED_WORD})(?!\S)|\S+", re.ASCII)
-_WITH_VALUE = {"--lease", "--rev", "--limit", "--sort-by", "--order"}
+_WITH_VALUE = {"--lease", "--rev", "--limit", "--sort-by", "--order", "--consistency"}
+_BOOLEANS = {
+    **dict.fromkeys(("1", "t", "T", "true", "True", "TRUE"), True),
+    **dict.fromkeys(("0", "f", "F", "false", "False", "FALSE"), False),
+}
+_WITHOUT_EFFECT = {"--consistency", "--print-value-only"}
+"""Etcdctl takes these in a transaction, where they change nothing."""
 _OPTIONS = {
     b"put": {"--lease", "--prev-kv", "--ignore-value", "--ignore-lease"},
     b"del": {"--prefix", "--from-key", "--prev-kv"},
-    b"get": {"--prefix", "--from-key", "--rev", "--limit", "--sort-by", "--order", "--keys-only"},
+    b"get": {"--prefix", "--from-key", "--rev", "--limit", "--sort-by", "--order", "--keys-only", *_WITHOUT_EFFECT},
 }
 _ORDERS = {
     "KEY": Field.KEY,
@@ -49,32 +67,75 @@ _ORDERS = {
 }
 
 
-def parts(lines: Iterable[str]) -> list[list[str]]:
-    """Return the lines of the three parts; parts that are missing are empty."""
+def parts(file: BinaryIO) -> list[list[str]]:
+    """Return the lines of the three parts. The input may end after any line of the second or third one."""
     found: list[list[str]] = [[]]
-    for number, read in enumerate(lines):
-        line = read if number else read.removeprefix("\ufeff")  # Some editors begin a file with a byte order mark.
-        if line.strip():
-            found[-1].append(line.rstrip("\r\n"))
-        elif len(found) < len(PARTS):
+    left = TEXT_BYTES_MAX
+    while len(found) <= len(PARTS) and (raw := file.readline(left + 1)):
+        line = _line(raw, left)
+        left -= len(raw)
+        if not line.strip():
             found.append([])
+        elif len(found[-1]) < OPERATIONS_MAX:
+            found[-1].append(line)
         else:
-            break
-    return found + [[] for _ in range(len(PARTS) - len(found))]
+            raise TooManyOperations(f"a part of a transaction has at most {OPERATIONS_MAX} lines")
+    if len(found) == 1:
+        raise ConfigError("the input ends before the empty line after the conditions, so nothing was done")
+    if len(found) > len(PARTS):
+        _check_rest(file, left)
+    return [*found, []][: len(PARTS)]
+
+
+def _line(raw: bytes, left: int) -> str:
+    """Return a line as text; `left` is how many bytes the input may still have."""
+    if len(raw) > left:
+        raise TooLarge(_TOO_LONG)
+    is_first = left == TEXT_BYTES_MAX  # Some editors begin a file with a byte order mark.
+    if is_first and raw.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        raise ConfigError("the input is UTF-16; save it as UTF-8")
+    line = raw.decode("utf-8-sig" if is_first else "utf-8", "surrogateescape")
+    if line.strip() and not line.endswith("\n"):
+        raise ConfigError(
+            f"{_short(line)}: the input may be cut off, so nothing was done; end its last line with a newline"
+        )
+    return line.rstrip("\r\n")
+
+
+def _check_rest(file: BinaryIO, left: int) -> None:
+    """Refuse text after the third part. On a terminal, that is only what was pasted with it."""
+    rest = b"" if file.isatty() else file.read(left + 1)
+    while file.isatty() and select.select([file], [], [], 0)[0] and (pasted := file.readline()):
+        rest += pasted
+    if text := rest.strip():
+        line = text.partition(b"\n")[0].rstrip().decode("utf-8", "surrogateescape")
+        raise ConfigError(
+            f"{_short(line)}: text after the third part, so nothing was done; each empty line ends a part, so write only one between them"
+        )
+    if len(rest) > left:
+        raise TooLarge(_TOO_LONG)
+
+
+def _short(line: str) -> str:
+    return fit(line[: _SHOWN_MAX + 1], _SHOWN_MAX)
 
 
 def condition(line: str) -> Compare:
     """Return the condition of a line such as ``mod("key") > "3"``."""
     match = _COMPARE.fullmatch(line)
     if match is None or match[1] not in _FIELDS:
-        raise ConfigError(f'{line}: not a condition; write value("KEY") = "VALUE", or version, create, mod or lease')
+        raise ConfigError(
+            f'{_short(line)}: not a condition; write value("KEY") = "VALUE", or version, create, mod or lease'
+        )
     field, operand = _FIELDS[match[1]], _unquoted(match[4])
     if field == "value":
         return Compare(_unquoted(match[2]), field, match[3], operand)
     try:
         number = int(operand, 16 if field == "lease" else 10)
     except ValueError:
-        raise ConfigError(f"{line}: {field} is compared with a number, not {match[4]}") from None
+        raise ConfigError(f"{_short(line)}: {field} is compared with a number, not {match[4]}") from None
+    if number < 0:  # No field is negative, and no version reaches the highest number. So it holds always, or never.
+        return Compare(_unquoted(match[2]), "version", "<" if match[3] in (">", "!=") else ">", NUMBER_MAX)
     return Compare(_unquoted(match[2]), field, match[3], number)
 
 
@@ -108,7 +169,7 @@ def step(line: str) -> Step:
         return _step(*_arguments(line))
     except ValueError as error:
         raise ConfigError(
-            f"{line}: {error}; write put KEY VALUE [--lease=ID], get KEY [END] [--prefix] or del KEY [END] [--prefix]"
+            f"{_short(line)}: {error}; write put KEY VALUE [--lease=ID], get KEY [END] [--prefix] or del KEY [END] [--prefix]"
         ) from None
 
 
@@ -117,7 +178,10 @@ def _arguments(line: str) -> tuple[list[bytes], dict[str, str]]:
     words: list[bytes] = []
     options: dict[str, str] = {}
     dashed: list[str] = []
-    typed = iter(_WORD.findall(line))
+    found = [word[0] for word in islice(_WORD.finditer(line), _WORDS_MAX + 1)]
+    if len(found) > _WORDS_MAX:
+        raise ValueError("too many words (a value with blanks needs quotes)")
+    typed = iter(found)
     for word in typed:
         name, equals, value = word.partition("=")
         if word == "--":
@@ -127,8 +191,12 @@ def _arguments(line: str) -> tuple[list[bytes], dict[str, str]]:
         elif not word.startswith("--"):
             words.append(_word(word))
             dashed += [word] if word.startswith("-") else []
-        elif value != "false" or not any(name in known for known in _OPTIONS.values()):
-            options[word.removesuffix("=true")] = ""
+        elif (equals and value not in _BOOLEANS) or not any(name in known for known in _OPTIONS.values()):
+            options[word] = ""
+        elif _BOOLEANS.get(value, True):
+            options[name] = ""
+        else:
+            options.pop(name, None)
     if dashed and words[2:] and words[0] != b"put":  # As a range, `del -p app/` would delete the keys before app/.
         raise ValueError(f"no such option: {dashed[0]} (if it is a key, put it in quotes)")
     return words, options
@@ -154,7 +222,7 @@ def _step(words: list[bytes], options: dict[str, str]) -> Step:
         keeps_value = "--ignore-value" in options
         if (second is None) != keeps_value:
             raise ValueError("give either a value or --ignore-value")
-        lease = None if options.get("--lease", "0") == "0" else lease_number(options["--lease"])
+        lease = None if re.fullmatch("0+", options.get("--lease", "0")) else lease_number(options["--lease"])
         return Put(key, second or b"", lease, previous, keeps_value, "--ignore-lease" in options)
     if (second is not None) + ("--prefix" in options) + ("--from-key" in options) > 1:
         raise ValueError("give one of END, --prefix and --from-key")
@@ -166,11 +234,21 @@ def _step(words: list[bytes], options: dict[str, str]) -> Step:
 def _range(key: bytes, end: bytes | None, options: dict[str, str]) -> Range:
     revision, limit = options.get("--rev", "0"), options.get("--limit", "0")
     field, order = options.get("--sort-by", "KEY").upper(), options.get("--order", "ASCEND").upper()
-    if not (revision.isdecimal() and limit.isdecimal()):
+    if options.get("--consistency", "l") not in ("l", "s"):
+        raise ValueError("--consistency needs l or s")
+    if not (revision.removeprefix("-").isdecimal() and limit.removeprefix("-").isdecimal()):
         raise ValueError("--rev and --limit need a number")
     if field not in _ORDERS or order not in ("ASCEND", "DESCEND"):
         raise ValueError(f"--sort-by needs one of {', '.join(_ORDERS)}, and --order ASCEND or DESCEND")
-    return Range(key, end, int(revision), int(limit), _ORDERS[field], order == "DESCEND", "--keys-only" in options)
+    return Range(
+        key,
+        end,
+        max(0, int(revision)),
+        max(0, int(limit)),
+        _ORDERS[field],
+        order == "DESCEND",
+        "--keys-only" in options,
+    )
 
 
 def _raw(word: str) -> bytes:

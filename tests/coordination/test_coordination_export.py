@@ -1,0 +1,247 @@
+"""`zraft kv export`, `import` and `delete --prefix` on real clusters, and with a real etcd."""
+
+import base64
+import http.client
+import json
+import os
+import random
+import shutil
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import ZRAFT, Clusters, lent
+from tests.ports import free_port
+from zraft import Client
+from zraft.cli import kvtransfer
+from zraft.client.transactions import Delete, Put
+from zraft.errors import OutcomeUnknown, Unavailable, ZraftError
+from zraft.machines.kv.commands import CHANGES_MAX, OPERATIONS_MAX
+
+pytestmark = pytest.mark.processes
+SOAK = os.environ.get("ZRAFT_SOAK") == "1"
+MANY = {b"k/%04d" % number: b"old" for number in range(2 * kvtransfer.PAGE_KEYS + 1)}
+
+
+@contextmanager
+def cluster(**variables: str) -> Iterator[Clusters]:
+    with lent("zx") as made:
+        made.environment |= variables
+        made.run("cluster", "up", "--nodes", "3" if SOAK else "1", "--detach")
+        made.remember()
+        yield made
+
+
+@pytest.fixture(scope="module")
+def app() -> Iterator[Clusters]:
+    with cluster() as made:
+        yield made
+
+
+@pytest.fixture
+def client(app: Clusters) -> Iterator[Client]:
+    with Client(app.directory / "cluster.yaml", timeout_s=20) as made:
+        made.kv.transaction(then=[Delete(b"", prefix=True)])
+        yield made
+
+
+def fill(client: Client, values: dict[bytes, bytes]) -> None:
+    for future in client.kv.submit_puts(values.items()):
+        future.result()
+
+
+def stored(client: Client) -> dict[bytes, bytes]:
+    return {entry.key: entry.value for entry in client.kv.list()}
+
+
+def saved(path: Path, values: dict[bytes, bytes]) -> str:
+    path.write_text(json.dumps([{"key": key.decode(), "value": value.decode()} for key, value in values.items()]))
+    return str(path)
+
+
+def before_call(patch: pytest.MonkeyPatch, client: Client, name: str, number: int, act: Callable[[], object]) -> None:
+    """Have something happen before that call of a method of the store."""
+    method, calls = getattr(client.kv, name), []
+
+    def counted(*arguments: object, **options: object) -> object:
+        calls.append(None)
+        if len(calls) == number:
+            act()
+        return method(*arguments, **options)
+
+    patch.setattr(client.kv, name, counted)
+
+
+def test_export_has_what_list_has(app: Clusters, client: Client) -> None:
+    fill(client, MANY | {b"k": b"", b"k0": b"", b"k/\xff": b"\xff\n"})
+    revision = client.kv.revision()
+    done = app.run("kv", "export", "k/")
+    assert done.stderr == f"zraft: note: exported {len(MANY) + 1} keys at revision {revision}\n"
+    assert json.loads(done.stdout) == json.loads(app.run("kv", "list", "k/", "--json").stdout)
+    client.kv.transaction(then=[Delete("k/", prefix=True)])
+    assert app.run("kv", "export", "k/").stdout == "[]\n"
+    assert app.run("kv", "export", "k/", "--revision", str(revision)).stdout == done.stdout
+
+
+def test_export_is_of_one_revision(client: Client, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
+    fill(client, MANY)
+    changes = [Put("k/0300", b"new"), Delete("k/0400"), Put("k/z", b"new")]
+    before_call(monkeypatch, client, "read", 2, lambda: client.kv.transaction(then=changes))
+    monkeypatch.setattr(kvtransfer, "PROGRESS_EVERY_S", 0)
+    kvtransfer.export(client, b"", None)
+    out, error = capsys.readouterr()
+    assert {each["key"].encode(): each["value"].encode() for each in json.loads(out)} == MANY
+    assert error.splitlines()[:2] == [f"zraft: note: exported {count} of 513 keys" for count in (256, 512)]
+
+
+def test_export_that_is_compacted_fails_and_cannot_be_imported(
+    app: Clusters, client: Client, monkeypatch: pytest.MonkeyPatch, capsys
+) -> None:
+    fill(client, MANY)
+    before_call(monkeypatch, client, "read", 2, lambda: client.kv.compact(client.kv.put("other", b"")))
+    with pytest.raises(Unavailable, match="the export is incomplete: revision .* was compacted"):
+        kvtransfer.export(client, b"k/", None)
+    (app.place / "cut.json").write_text(capsys.readouterr().out)
+    assert "cut.json: nothing was imported: it is cut off" in app.run("kv", "import", "cut.json", code=2).stderr
+
+
+def test_wrong_last_entry_leaves_the_store_as_it_is(app: Clusters, client: Client, tmp_path: Path) -> None:
+    file = saved(tmp_path / "f", MANY | {b"z": b"v" * (client.limits.value_bytes_max + 1)})
+    assert "entry 514, key z: the value has 1,572,865 bytes" in app.run("kv", "import", file, code=2).stderr
+    assert "No such file" in app.run("kv", "import", "missing", code=2).stderr
+    assert stored(client) == {}
+
+
+def test_import_overwrites_its_keys_and_keeps_others(app: Clusters, client: Client, tmp_path: Path) -> None:
+    fill(client, {b"large/0": b"old", b"other": b"stays"})
+    large = {b"large/%d" % number: b"v" * client.limits.value_bytes_max for number in range(9)}
+    done = app.run("kv", "import", saved(tmp_path / "f", large), "--json")
+    assert json.loads(done.stdout) == {"format": "zraft", "imported": 9, "left_out": 0}
+    assert stored(client) == large | {b"other": b"stays"}
+
+
+def test_what_is_left_out_is_told(app: Clusters, client: Client) -> None:
+    file = app.place / "f"
+    with client.lease(30) as lease:
+        client.kv.put("held", b"1", lease=lease)
+        client.kv.put("plain", b"2")
+        file.write_text(app.run("kv", "export").stdout)
+    assert "left out 1 key with a lease; --leased" in app.run("kv", "import", "f").stderr
+    assert stored(client) == {b"plain": b"2"}
+    assert app.run("kv", "import", "f", "--leased").stdout == "imported 2 keys (format: zraft)\n"
+    assert client.kv.entry("held").lease == 0
+    file.write_text('[{"key": "c", "flags": 7, "value": "MQ=="}]')
+    assert "left out the flags of 1 key" in app.run("kv", "import", "f", "--format", "consul").stderr
+
+
+def test_import_into_a_full_store_says_how_far_it_came(tmp_path: Path) -> None:
+    file = saved(tmp_path / "f", MANY)
+    with cluster(ZRAFT_LIMITS_STORE_BYTES_MAX="150000") as app, Client(app.directory / "cluster.yaml") as client:
+        too_many = saved(tmp_path / "g", MANY | {b"z": b"v" * 50_000})
+        assert "nothing was imported" in app.run("kv", "import", too_many, code=6).stderr
+        assert stored(client) == {}
+        client.kv.put("room", bytes(90_000))
+        assert "imported the first 256 of 513 keys; the same" in app.run("kv", "import", file, code=6).stderr
+        client.kv.delete("room")
+        assert [*stored(client)] == [*MANY][:256]
+        app.run("kv", "import", file)
+        assert stored(client) == MANY
+
+
+@pytest.mark.parametrize(
+    ("number", "error", "code", "told"),
+    [
+        (1, Unavailable, 3, "first 0 of 513 keys; the same"),
+        (2, Unavailable, 4, "first 128 of 513 keys; the same"),
+        (2, OutcomeUnknown, 4, "first 128 of 513 keys, and perhaps up to 128 more"),
+        (2, KeyboardInterrupt, None, "first 128 of 513 keys, and perhaps up to 128 more"),
+    ],
+)
+def test_stopped_import_says_how_far_it_came(client, monkeypatch, capsys, tmp_path, *, number, error, code, told):
+    def stop() -> None:
+        raise error("no leader")
+
+    before_call(monkeypatch, client, "transaction", number, stop)
+    with pytest.raises((ZraftError, KeyboardInterrupt)) as raised:
+        kvtransfer.import_file(client, saved(tmp_path / "f", MANY), None, with_leased=False)
+    assert getattr(raised.value, "exit_code", None) == code
+    assert told in str(raised.value) + capsys.readouterr().err
+    assert len(stored(client)) == (number - 1) * OPERATIONS_MAX
+
+
+def test_delete_with_a_prefix_takes_any_number_of_keys_in_one_revision(app: Clusters, client: Client) -> None:
+    fill(client, {b"d/%d" % number: b"" for number in range(CHANGES_MAX + 1)} | {b"d": b"", b"d0": b""})
+    revision = client.kv.revision()
+    app.run("kv", "delete", "", "--prefix", code=2)
+    assert json.loads(app.run("kv", "delete", "d/", "--prefix", "--json").stdout) == {"key": "d/", "deleted": True}
+    assert ([*stored(client)], client.kv.revision()) == ([b"d", b"d0"], revision + 1)
+    assert json.loads(app.run("kv", "delete", "d/", "--prefix", "--json", code=1).stdout)["deleted"] is False
+
+
+# -- from etcd ---------------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def etcd(tmp_path: Path) -> Iterator[str]:
+    """Start an etcd; give its address."""
+    if not (shutil.which("etcd") and shutil.which("etcdctl")):
+        pytest.skip("etcd and etcdctl are not installed")
+    address, peer = f"127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
+    words = ["etcd", f"--data-dir={tmp_path / 'etcd'}", f"--initial-cluster=default={peer}"]
+    words += [f"--{name}-client-urls=http://{address}" for name in ("listen", "advertise")]
+    words += [f"--{name}-peer-urls={peer}" for name in ("listen", "initial-advertise")]
+    health = ["etcdctl", f"--endpoints={address}", "endpoint", "health"]
+    with (tmp_path / "etcd.log").open("w") as log, subprocess.Popen(words, stdout=log, stderr=log) as server:
+        try:
+            eventually("etcd serves", lambda: subprocess.run(health, capture_output=True, check=False).returncode == 0)
+            yield address
+        finally:
+            server.kill()
+
+
+def mixed_values(count: int) -> dict[bytes, bytes]:
+    """Return keys and values of all kinds: text, binary, empty, and one of 1 MiB in each 5,000."""
+    source, values = random.Random(1), {}
+    for number in range(count):
+        key = b"%d/" % number + (source.randbytes(12) if number % 7 == 0 else "ké y\n".encode())
+        kinds = (b"", source.randbytes(200), '{"é": "\\"\x1b\0\r\n😀"}'.encode(), b"MQ==", b"%d" % number)
+        values[key] = source.randbytes(1 << 20) if number % 5_000 == 1 else kinds[number % len(kinds)]
+    return values
+
+
+def fill_etcd(address: str, values: dict[bytes, bytes]) -> None:
+    puts = [
+        {"requestPut": {"key": base64.b64encode(key).decode(), "value": base64.b64encode(value).decode()}}
+        for key, value in values.items()
+    ]
+    with closing(http.client.HTTPConnection(address, timeout=60)) as connection:
+        for first in range(0, len(puts), OPERATIONS_MAX):
+            connection.request("POST", "/v3/kv/txn", json.dumps({"success": puts[first : first + OPERATIONS_MAX]}))
+            assert json.load(connection.getresponse())["succeeded"]
+
+
+def test_keys_go_from_etcd_into_zraft_out_and_into_another_cluster(app: Clusters, client: Client, etcd: str) -> None:
+    values = mixed_values(100_000 if SOAK else 1_000)
+    fill_etcd(etcd, values)
+
+    def step(name: str, where: Clusters, words: list[str], given: bytes = b"") -> bytes:
+        began = time.monotonic()
+        done = subprocess.run(
+            words, cwd=where.place, env=where.environment, input=given, capture_output=True, check=False
+        )
+        assert done.returncode == 0, done.stderr
+        print(f"{name}: {time.monotonic() - began:.1f} s, {len(given or done.stdout):,} bytes")
+        return done.stdout
+
+    get = ["etcdctl", f"--endpoints={etcd}", "--command-timeout=60s", "get", "", "--prefix", "-w", "json"]
+    step("import from etcd", app, [*ZRAFT, "kv", "import", "-"], step("etcdctl get", app, get))
+    assert stored(client) == values
+    exported = step("export", app, [*ZRAFT, "kv", "export"])
+    with cluster() as other, Client(other.directory / "cluster.yaml", timeout_s=20) as second:
+        step("import from zraft", other, [*ZRAFT, "kv", "import", "-"], exported)
+        assert stored(second) == values

@@ -1,0 +1,205 @@
+"""Entries of the key-value store as JSON: what zraft prints, and the files that ``zraft kv import`` reads.
+
+======  ============================================  ==========================================================
+format  written by                                    looks like
+======  ============================================  ==========================================================
+zraft   ``zraft kv export``, ``zraft kv list --json``  ``[{"key": TEXT, "value_base64": BASE64}]``
+etcd    ``etcdctl get -w json``                       ``{"header": {}, "kvs": [{"key": BASE64, "value": BASE64}]}``
+consul  ``consul kv export``                          ``[{"key": TEXT, "flags": 0, "value": BASE64}]``
+======  ============================================  ==========================================================
+
+Each is one JSON document, so a file that was cut off is never valid.
+"""
+
+import base64
+import codecs
+import json
+from collections.abc import Iterable, Iterator
+from enum import StrEnum
+from typing import Any, BinaryIO, NamedTuple
+
+import msgspec
+
+from zraft.config.schema import Limits
+from zraft.errors import ConfigError
+from zraft.machines.kv.commands import KeyValue, printable, why_invalid
+
+_CHUNK_BYTES = 1 << 20
+_JSON_PER_BYTE_MAX = 6
+r"""A byte takes at most this much JSON: ``\u0000``."""
+_KEY_SHOWN_MAX = 64
+_WRITERS = "zraft kv export, zraft kv list --json, etcdctl get -w json or consul kv export"
+
+
+class Format(StrEnum):
+    """The program whose format a file has."""
+
+    ZRAFT = "zraft"
+    ETCD = "etcd"
+    CONSUL = "consul"
+
+
+class Contents(NamedTuple):
+    """What a file has to import."""
+
+    format: Format
+    values: dict[bytes, bytes]
+    """By their keys, in the order of the file."""
+    leased: set[bytes]
+    """The keys that had a lease."""
+    flagged: int
+    """How many keys had flags of Consul, for which the store has no place."""
+
+
+class _Entry(msgspec.Struct, gc=False):
+    """An entry in any of the formats."""
+
+    key: str | None = None
+    key_base64: str | None = None
+    value: str | None = None
+    value_base64: str | None = None
+    lease: int | str = 0
+    flags: int | None = None
+
+
+class _EtcdAnswer(msgspec.Struct):
+    """Etcd leaves out each field that is empty, false or 0."""
+
+    header: dict[str, Any] | None = None
+    kvs: list[msgspec.Raw] | None = None
+    more: bool = False
+    count: int = 0
+
+
+_decode_document = msgspec.json.Decoder(list[msgspec.Raw] | _EtcdAnswer).decode
+_decode_entry = msgspec.json.Decoder(_Entry).decode
+
+
+def shown(entry: KeyValue) -> dict[str, Any]:
+    """Return an entry for JSON."""
+    return {
+        **field("key", entry.key),
+        **field("value", entry.value),
+        "create_revision": entry.create_revision,
+        "mod_revision": entry.mod_revision,
+        "version": entry.version,
+        **({"lease": f"{entry.lease:x}"} if entry.lease else {}),
+    }
+
+
+def field(name: str, raw: bytes) -> dict[str, str]:
+    """Return bytes as a field for JSON; those that are not UTF-8 become base64, and the name ends in ``_base64``."""
+    try:
+        return {name: raw.decode()}
+    except UnicodeDecodeError:
+        return {f"{name}_base64": base64.b64encode(raw).decode()}
+
+
+def exported(entries: Iterable[KeyValue]) -> Iterator[str]:
+    """Yield the text of an export in pieces: an array with one entry to a line, in ASCII, which any shell passes on."""
+    is_first = True
+    for entry in entries:
+        yield ("[\n" if is_first else ",\n") + json.dumps(shown(entry))
+        is_first = False
+    yield "[]\n" if is_first else "\n]\n"
+
+
+def read(file: BinaryIO, limits: Limits, named: Format | None = None) -> Contents:
+    """Read and check a whole file, whose format is recognised unless it is `named`; raise `ConfigError` at the first fault."""
+    found, entries = _entries(_utf8(file, limits), named)
+    values: dict[bytes, bytes] = {}
+    leased, flagged, has_values = set(), 0, False
+    for number, raw in enumerate(entries, 1):
+        where = f"entry {number:,}"
+        try:
+            entry = _decode_entry(raw)
+            found = found or (Format.ZRAFT if entry.flags is None else Format.CONSUL)
+            key = _key(entry, found)
+            where += f", key {printable(key[:_KEY_SHOWN_MAX])}" if key else ""
+            value = _value(entry, found)
+        except (msgspec.DecodeError, ValueError) as error:
+            raise ConfigError(f"{where}: {error}") from None
+        if why := why_invalid(key, value, limits.key_bytes_max, limits.value_bytes_max):
+            raise ConfigError(f"{where}: {why}")
+        if values.setdefault(key, value) != value:
+            raise ConfigError(f"{where}: an earlier entry gives this key another value; remove one of them")
+        if entry.lease:
+            leased.add(key)
+        flagged += bool(entry.flags)
+        has_values |= entry.value is not None
+    if found is Format.ETCD and named is None and values and not has_values:
+        raise ConfigError("no key has a value, as with etcdctl get --keys-only; if all are empty, add --format etcd")
+    return Contents(found or Format.ZRAFT, values, leased, flagged)
+
+
+def _utf8(file: BinaryIO, limits: Limits) -> bytearray:
+    """Return the text of a file as UTF-8; stop reading once it is clear that it cannot be imported."""
+    chunk = file.read(_CHUNK_BYTES)
+    if chunk.lstrip(b"\xef\xbb\xbf\xfe\xff\0 \t\r\n")[:1] not in (b"[", b"{"):  # After any byte order mark.
+        what = "it is not a JSON array or object" if chunk.strip() else "it is empty"
+        raise ConfigError(f"{what}; give the output of {_WRITERS}")
+    encoding = json.detect_encoding(chunk)
+    decoder, text = codecs.getincrementaldecoder(encoding)(), bytearray()
+    try:
+        while chunk:
+            text += decoder.decode(chunk).encode()
+            if len(text) > _JSON_PER_BYTE_MAX * limits.store_bytes_max + _CHUNK_BYTES:
+                raise ConfigError(
+                    f"it is too long for a quota of {limits.store_bytes_max:,} bytes (limits.store_bytes_max)"
+                )
+            chunk = file.read(_CHUNK_BYTES)
+    except UnicodeDecodeError:
+        raise ConfigError(f"it is not valid {encoding.removesuffix('-sig').upper()}; save it as UTF-8") from None
+    if decoder.getstate()[0]:
+        raise ConfigError("it is cut off within a character; export it again")
+    return text
+
+
+def _entries(text: bytearray, named: Format | None) -> tuple[Format | None, list[msgspec.Raw]]:
+    """Return the format, if it is known without a look at the entries, and the JSON of each entry."""
+    try:
+        document = _decode_document(text)
+    except (msgspec.DecodeError, RecursionError) as error:
+        if "truncated" in str(error):
+            raise ConfigError("it is cut off; export it again") from None
+        raise ConfigError(f"{error}; give the output of {_WRITERS}") from None
+    if isinstance(document, list):
+        return named, document
+    if (document.header is None and document.kvs is None) or named not in (None, Format.ETCD):
+        raise ConfigError(f"it is an object, and not an array of entries; give the output of {_WRITERS}")
+    if document.more or (document.kvs is None and document.count):
+        raise ConfigError("etcd has left out keys; run etcdctl get without --limit and --count-only")
+    return Format.ETCD, document.kvs or []
+
+
+def _key(entry: _Entry, found: Format) -> bytes:
+    if found is Format.ZRAFT:
+        return _text_or_base64("key", entry.key, entry.key_base64)
+    if entry.key is None:
+        raise ValueError("it has no key")
+    return _base64("key", entry.key) if found is Format.ETCD else entry.key.encode()
+
+
+def _value(entry: _Entry, found: Format) -> bytes:
+    if entry.flags is not None and found is not Format.CONSUL:
+        raise ValueError(f"it has flags, as in the format of consul, but the file has that of {found}")
+    if found is Format.ZRAFT:
+        return _text_or_base64("value", entry.value, entry.value_base64)
+    if entry.value_base64 is not None:
+        raise ValueError(f"it has value_base64, as in the format of zraft, but the file has that of {found}")
+    return _base64("value", entry.value or "")
+
+
+def _text_or_base64(name: str, text: str | None, encoded: str | None) -> bytes:
+    if text is not None and encoded is None:
+        return text.encode()
+    if text is None and encoded is not None:
+        return _base64(f"{name}_base64", encoded)
+    raise ValueError(f"it needs either {name} or {name}_base64")
+
+
+def _base64(name: str, encoded: str) -> bytes:
+    try:
+        return base64.b64decode(encoded, validate=True)
+    except ValueError:
+        raise ValueError(f"its {name} is not base64") from None

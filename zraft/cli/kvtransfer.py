@@ -1,0 +1,157 @@
+"""``zraft kv export`` and ``import``: moves many keys out of the store and into it. `kvformats` has the files."""
+
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import nullcontext
+from typing import NamedTuple
+
+import msgspec
+
+from zraft.cli import kvformats, streams
+from zraft.cli.kvformats import Contents, Format
+from zraft.cli.options import standard_input
+from zraft.client.client import Client
+from zraft.client.transactions import Put, end_of_prefix
+from zraft.config.schema import Limits
+from zraft.errors import Compacted, ConfigError, OutcomeUnknown, SessionExpired, StoreFull, Unavailable, ZraftError
+from zraft.machines.kv.commands import OPERATIONS_MAX, KeyValue, Range
+from zraft.machines.kv.keyspace import size_of_entry
+
+PAGE_KEYS = 256
+"""How many entries an export keeps in memory."""
+BATCH_BYTES = 1 << 20
+"""A transaction of an import ends with the entry that reaches this size, so that other clients need not wait long."""
+PROGRESS_EVERY_S = 2.0
+
+
+class Imported(NamedTuple):
+    """What an import has done."""
+
+    format: Format
+    imported: int
+    left_out: int
+
+
+class _Progress:
+    """Counts keys, and tells the count on standard error now and then."""
+
+    def __init__(self, verb: str, total: int) -> None:
+        self._verb, self._total = verb, total
+        self.done = 0
+        self._told_s = time.monotonic()
+
+    def add(self, count: int) -> None:
+        """Count more keys as done."""
+        self.done += count
+        if self.done < self._total and time.monotonic() - self._told_s >= PROGRESS_EVERY_S:
+            self._told_s = time.monotonic()
+            streams.say(f"note: {self}")
+
+    def __str__(self) -> str:
+        return f"{self._verb} {self.done:,} of {keys_text(self._total)}"
+
+
+def keys_text(count: int) -> str:
+    """Return a number of keys for a sentence."""
+    return f"{count:,} key{'s' * (count != 1)}"
+
+
+def export(client: Client, prefix: bytes, revision: int | None) -> None:
+    """Print all entries whose keys begin with `prefix`, as they were at `revision`, or are now."""
+    query = Range(prefix, end_of_prefix(prefix), revision or 0, PAGE_KEYS)
+    first = client.kv.read(query)
+    query = msgspec.structs.replace(query, revision=revision or first.revision, uncounted=True)
+    progress = _Progress("exported", first.count)
+
+    def entries() -> Iterator[KeyValue]:
+        page = first
+        while True:
+            yield from page.entries
+            progress.add(len(page.entries))
+            if page.next is None:
+                return
+            page = client.kv.read(msgspec.structs.replace(query, key=page.next))
+
+    try:
+        sys.stdout.writelines(kvformats.exported(entries()))
+    except Compacted as error:
+        raise Unavailable(
+            f"the export is incomplete: revision {query.revision} was compacted meanwhile; run it again, and raise"
+            " limits.history_bytes_max if the store changes that fast"
+        ) from error
+    except Unavailable as error:
+        raise Unavailable(f"the export is incomplete: {error}") from error
+    sys.stdout.flush()
+    streams.say(f"note: exported {keys_text(progress.done)} at revision {query.revision}")
+
+
+def import_file(client: Client, path: str, named: Format | None, *, with_leased: bool) -> Imported:
+    """Check the whole file, and then write its keys; ``-`` is standard input."""
+    limits = client.limits
+    assert limits is not None, "a client with a configuration knows the limits"
+    contents = _read(path, limits, named)
+    left_out = set() if with_leased else contents.leased
+    puts = [Put(key, value) for key, value in contents.values.items() if key not in left_out]
+    needed = sum(size_of_entry(key, len(value), 0) for key, value in contents.values.items() if key not in left_out)
+    if needed > limits.store_bytes_max:
+        raise StoreFull(
+            f"these keys need {needed:,} bytes, and the quota is {limits.store_bytes_max:,} (limits.store_bytes_max);"
+            " nothing was imported"
+        )
+    _write(client, puts)
+    if left_out:
+        streams.say(
+            f"note: left out {keys_text(len(left_out))} with a lease; --leased imports such keys, to stay for good"
+        )
+    if contents.flagged:
+        streams.say(f"note: left out the flags of {keys_text(contents.flagged)}; zraft has no flags")
+    return Imported(contents.format, len(puts), len(left_out))
+
+
+def _read(path: str, limits: Limits, named: Format | None) -> Contents:
+    try:
+        with nullcontext(standard_input().buffer) if path == "-" else open(path, "rb") as file:
+            return kvformats.read(file, limits, named)
+    except OSError as error:
+        why = f"it cannot be read: {error.strerror}"
+    except MemoryError:
+        why = "it does not fit into memory; export it in parts, by prefix"
+    except ConfigError as error:
+        why = str(error)
+    raise ConfigError(f"{'standard input' if path == '-' else path}: nothing was imported: {why}")
+
+
+def _write(client: Client, puts: list[Put]) -> None:
+    """Write one transaction after the other, so that what is written is always the beginning of the file."""
+    progress = _Progress("imported the first", len(puts))
+    advice = "the same import can be repeated"
+    try:
+        for batch in _batches(puts):
+            client.kv.transaction(then=batch)
+            progress.add(len(batch))
+    except KeyboardInterrupt:
+        streams.say(f"{progress}, and perhaps up to {OPERATIONS_MAX} more; {advice}")
+        raise
+    except (OutcomeUnknown, SessionExpired) as error:
+        raise OutcomeUnknown(f"{progress}, and perhaps up to {OPERATIONS_MAX} more; {advice}: {error}") from error
+    except ZraftError as error:
+        stopped = ZraftError(f"{progress}; {advice}. For the rest: {error}")
+        is_partial = (
+            isinstance(error, Unavailable) and progress.done
+        )  # Its exit code promises that nothing was changed.
+        stopped.exit_code = OutcomeUnknown.exit_code if is_partial else error.exit_code
+        raise stopped from error
+
+
+def _batches(puts: list[Put]) -> Iterator[list[Put]]:
+    batch: list[Put] = []
+    size = 0
+    for put in puts:
+        batch.append(put)
+        size += len(put.key) + len(put.value)
+        if len(batch) == OPERATIONS_MAX or size >= BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
