@@ -27,7 +27,10 @@ CASES = [
     ("zraft cluster kill ", {"n1", "n2", "n3"}, {"0011223344556677", "--dir"}),
     ("zraft kv get a --node ", {"n1", "n2", "n3"}, {"get", "--json"}),
     ("zraft kv get a --timeout ", set(), {"n1", "--json"}),
-    ("zraft status --config ", {"mine.yaml"}, {"n1"}),
+    ("zraft status --config ", {"mine.yaml", "my file.yaml"}, {"n1"}),
+    ("zraft status --config=my", {"my file.yaml"}, {"mine.yaml"}),
+    ("zraft kv get a --node=", {"n1", "n2", "n3"}, {"mine.yaml"}),
+    ("zraft kv import my", {"my file.yaml"}, {"mine.yaml"}),
 ]
 IN_BASH = 'COMP_WORDS=("${@}"); COMP_CWORD=$(($# - 1)); _zraft; printf "%s\\n" "${COMPREPLY[@]}"'
 
@@ -38,6 +41,7 @@ def place(tmp_path: Path) -> Path:
     (tmp_path / ".zraft").mkdir()
     (tmp_path / ".zraft" / "cluster.yaml").write_text(CONFIGURATION)
     (tmp_path / "mine.yaml").touch()
+    (tmp_path / "my file.yaml").touch()
     return tmp_path
 
 
@@ -66,7 +70,7 @@ def test_completion_in_bash(
     place: Path, capsys: pytest.CaptureFixture[str], line: str, offered: set[str], not_offered: set[str]
 ) -> None:
     program = script("bash", capsys) + IN_BASH
-    words = [*line.split(), *([""] if line.endswith(" ") else [])]
+    words = [*line.replace("=", " = ").split(), *([""] if line.endswith(" ") else [])]
     found = shell_output(["bash", "-c", program, "bash", *words], place)
     assert offered <= found and not found & not_offered
 
@@ -78,7 +82,7 @@ def test_completion_in_fish(
     place: Path, capsys: pytest.CaptureFixture[str], line: str, offered: set[str], not_offered: set[str]
 ) -> None:
     program = f"{script('fish', capsys)}\ncomplete -C '{line}'"
-    found = shell_output(["fish", "-c", program], place)
+    found = {each.rpartition("=")[2] for each in shell_output(["fish", "-c", program], place)}
     assert offered <= found and not found & not_offered
 
 

@@ -27,6 +27,12 @@ _FISH_END = (
     end
   end
   set -l kind (__zraft_kind $typed[-1])
+  set -l current (commandline -ct)
+  set -l option (string match -r -- '^--[^=]+=' "$current")
+  if set -q option[1]
+    set kind (__zraft_kind (string trim -r -c = -- $option))
+    set current (string replace -- $option '' $current)
+  end
   if test -z "$kind"
     if string match -q -- '-*' (commandline -ct)
       __zraft_words $at
@@ -35,19 +41,21 @@ _FISH_END = (
     end
     set kind (__zraft_kind $at)
   end
+  set -l found
   switch "$kind"
     case node
       set -l file .zraft/cluster.yaml
       set -q ZRAFT_DIR; and set file $ZRAFT_DIR/cluster.yaml
       set -q ZRAFT_CONFIG; and set file $ZRAFT_CONFIG
-      """
+      set found ("""
     + _FIND_NODES
-    + """$file 2>/dev/null
+    + """$file 2>/dev/null)
     case file
-      __fish_complete_path (commandline -ct)
+      set found (__fish_complete_path "$current")
     case directory
-      __fish_complete_directories (commandline -ct)
+      set found (__fish_complete_directories "$current")
   end
+  string join -- \\n "$option"$found
 end
 complete -c zraft -f -a '(__zraft_complete)'
 """
@@ -123,12 +131,15 @@ declare -gA _zraft_arguments=({_map({each.path: each.argument for each in places
 declare -gA _zraft_values=({_map(values)})
 
 _zraft() {{
-  local current=${{COMP_WORDS[COMP_CWORD]}} at=zraft kind word
+  local current=${{COMP_WORDS[COMP_CWORD]}} before=${{COMP_WORDS[COMP_CWORD-1]}} at=zraft kind word
+  local -a found=()
+  # Bash splits --config=FILE into three words.
+  if [[ $current == = ]]; then current=; elif [[ $before == = ]]; then before=${{COMP_WORDS[COMP_CWORD-2]}}; fi
   for word in "${{COMP_WORDS[@]:1:COMP_CWORD-1}}"; do
     [[ $word != -* && -n ${{_zraft_words["$at $word"]}} ]] && at="$at $word"
   done
   COMPREPLY=()
-  kind=${{_zraft_values["${{COMP_WORDS[COMP_CWORD-1]}}"]}}
+  kind=${{_zraft_values["${{before:-none}}"]}}
   if [[ -z $kind ]]; then
     kind=${{_zraft_arguments[$at]}}
     for word in ${{_zraft_words[$at]}}; do
@@ -137,10 +148,11 @@ _zraft() {{
   fi
   [[ $current == -* ]] && return
   case $kind in
-    node) COMPREPLY+=($(compgen -W "$({_NODES})" -- "$current")) ;;
-    file) COMPREPLY+=($(compgen -f -- "$current")) ;;
-    directory) COMPREPLY+=($(compgen -d -- "$current")) ;;
+    node) mapfile -t found < <(compgen -W "$({_NODES})" -- "$current") ;;
+    file) mapfile -t found < <(compgen -f -- "$current") ;;
+    directory) mapfile -t found < <(compgen -d -- "$current") ;;
   esac
+  COMPREPLY+=("${{found[@]}}")
 }}
 complete -o filenames -F _zraft zraft
 """
@@ -163,6 +175,7 @@ _zraft() {{
     [[ $word != -* && -n ${{_zraft_words[$at $word]}} ]] && at="$at $word"
   done
   kind=${{_zraft_values[${{words[CURRENT-1]}}]}}
+  compset -P 1 '--*=' && kind=${{_zraft_values[${{words[CURRENT]%%=*}}]:-text}}
   if [[ -z $kind ]]; then
     kind=${{_zraft_arguments[$at]}}
     found=("${{(@f)_zraft_words[$at]}}")
