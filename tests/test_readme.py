@@ -74,6 +74,8 @@ def test_page_of_coordination(place: Path) -> None:
     (leases,) = [block for block in blocks("sh") if "zraft lease grant" in block]
     printed = run(place, "sh", "-e", "-c", leases).splitlines()
     assert printed[1:] == ["SUCCESS", "", "OK", "workers/7"]
+    (export,) = [block for block in blocks("sh") if "zraft kv export" in block]
+    assert re.fullmatch(r"imported [1-9] keys? \(format: zraft\)\n", run(place, "sh", "-e", "-c", export))
 
 
 @pytest.mark.processes
@@ -195,7 +197,7 @@ def test_relative_links_exist(page: Path) -> None:
 
 
 def test_help_lists_and_prints_every_page(capfd: pytest.CaptureFixture[str]) -> None:
-    assert topics().keys() == {page.stem for page in PAGES[1:]}
+    assert topics().keys() == {"configuration", *(page.stem for page in PAGES[1:])}
     show()
     listed = capfd.readouterr().out
     assert max(map(len, listed.splitlines())) <= 80

@@ -63,6 +63,11 @@ def test_help_lists_every_command_in_one_section() -> None:
     assert sorted([*commands.NAMES, "commands"]) == with_app
 
 
+def test_help_prints_the_documented_configuration(capsys: pytest.CaptureFixture[str]) -> None:
+    commands.run(["help", "configuration"])
+    assert capsys.readouterr().out == (Path(__file__).parents[2] / "config" / "cluster.yaml").read_text()
+
+
 def test_help_shows_sections(capsys: pytest.CaptureFixture[str]) -> None:
     commands.run(["--help"])
     lines = capsys.readouterr().out.splitlines()

@@ -7,11 +7,14 @@ import typer
 
 from zraft.cli import commands
 from zraft.errors import ConfigError
+from zraft.hooks import bundled
 
 app = typer.Typer(add_completion=False)
 
 _PAGES = files("zraft") / "docs"
 _SUFFIX = ".md"
+_CONFIGURATION = "configuration"
+"""The topic whose page is the documented configuration file."""
 
 
 @app.command()
@@ -38,11 +41,14 @@ def show(
 
 def topics() -> dict[str, str]:
     """Return the names of all pages in alphabetical order, each with its first sentence."""
-    names = sorted(page.name.removesuffix(_SUFFIX) for page in _PAGES.iterdir() if page.name.endswith(_SUFFIX))
-    return {name: _summary(_text(name)) for name in names}
+    names = [page.name.removesuffix(_SUFFIX) for page in _PAGES.iterdir() if page.name.endswith(_SUFFIX)]
+    found = {name: _summary(_text(name)) for name in names} | {_CONFIGURATION: "Every option, with its default"}
+    return dict(sorted(found.items()))
 
 
 def _text(topic: str) -> str:
+    if topic == _CONFIGURATION:  # It lies beside the bundled scripts, in a wheel as in a checkout.
+        return (bundled.DIRECTORY.with_name("config") / "cluster.yaml").read_text(encoding="utf-8")
     return (_PAGES / f"{topic}{_SUFFIX}").read_text(encoding="utf-8")
 
 
