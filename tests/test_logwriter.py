@@ -4,6 +4,7 @@ import errno
 import os
 import re
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -139,3 +140,55 @@ def test_removed_file_is_made_again_when_it_is_full(tmp_path):
         writer.flush(PATIENCE_S)
     writer.close(PATIENCE_S)
     assert path.read_text() == "(1 lines lost: No such file or directory)\nkept\n"
+
+
+def test_line_longer_than_the_limit_gets_a_file_of_its_own(tmp_path):
+    path = tmp_path / "log"
+    writer = LogWriter(RotatingFile(path, 10))
+    writer.write(b"more than ten bytes\n")
+    writer.close(PATIENCE_S)
+    assert [each.read_text() for each in tmp_path.iterdir()] == ["more than ten bytes\n"]
+
+
+def test_opening_does_not_rename_a_full_file(tmp_path):
+    """The supervisor reads its record after it has opened it."""
+    (tmp_path / "log").write_text("more than ten bytes\n")
+    file = RotatingFile(tmp_path / "log", 10)
+    file.open()
+    file.close()
+    assert os.listdir(tmp_path) == ["log"]
+
+
+def test_file_is_opened_again_after_each_failure_and_closed_at_the_end(tmp_path):
+    path, errors = tmp_path / "log", []
+    os.mkfifo(path)
+    writer = LogWriter(RotatingFile(path, 1_000), errors.append)
+    for _ in range(2):
+        reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+        writer.write(b"seen\n")
+        writer.flush(PATIENCE_S)
+        os.close(reader)
+        writer.write(b"lost\n")
+        writer.flush(PATIENCE_S)
+    assert [error.errno for error in errors] == [errno.EPIPE] * 2
+    path.unlink()
+    os.mkfifo(path)
+    with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
+        os.set_blocking(pipe.fileno(), True)
+        writer.write(b"last\n")
+        writer.close(PATIENCE_S)
+        assert pipe.read() == b"(1 lines lost: Broken pipe)\nlast\n"
+
+
+def test_stopped_reader_costs_no_processor_time():
+    reading, writing = pipe_that_does_not_block()
+    writer = LogWriter(writing)
+    writer.write(b"x" * (1 << 20) + b"\n")
+    before = time.process_time()
+    writer.flush(0.2)
+    used = time.process_time() - before
+    read_until(reading, b"\n")
+    writer.close(PATIENCE_S)
+    os.close(reading)
+    os.close(writing)
+    assert used < 0.05
