@@ -3,7 +3,7 @@
 Each file of `bugs/` has a comment that describes the bug, three fields, and the code before and after the change::
 
     # A leader commits an entry of an earlier term once a majority holds it.
-    catalogue: 18 (logcabin#44)
+    source: logcabin#44
     file: zraft/raft/leader.py
     checks: scenarios
     ---
@@ -11,9 +11,8 @@ Each file of `bugs/` has a comment that describes the bug, three fields, and the
     ---
             if index <= commit_index:
 
-`catalogue` is the number of the real bug on which it is modelled, and where that was reported; 0 if a review has found that no test
-noticed it. `checks` names the
-checks that are expected to find it (`planted_checks.CHECKS`); they run first.
+`source` says where the real bug on which it is modelled was reported, or that a review has found that no test noticed it.
+`checks` names the checks that are expected to find it (`planted_checks.CHECKS`); they run first.
 """
 
 import ast
@@ -35,8 +34,6 @@ class Bug(NamedTuple):
     name: str
     what: str
     """One sentence that describes the bug."""
-    number: int
-    """Number in the catalogue of real bugs."""
     source: str
     """Where the real bug was reported."""
     file: str
@@ -64,10 +61,9 @@ def read(path: Path) -> Bug:
     head, before, after = path.read_text().split(RULE)
     comment, *lines = head.splitlines()
     fields = dict(line.split(": ", 1) for line in lines)
-    number, source = fields["catalogue"].split(" ", 1)
     checks = tuple(fields["checks"].split())
     what = comment.removeprefix("# ")
-    return Bug(path.stem, what, int(number), source[1:-1], fields["file"], checks, before + "\n", after)
+    return Bug(path.stem, what, fields["source"], fields["file"], checks, before + "\n", after)
 
 
 def all_bugs() -> list[Bug]:

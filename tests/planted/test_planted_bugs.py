@@ -10,7 +10,6 @@ from tests.planted.planted_checks import CHECKS
 
 BUGS = all_bugs()
 BUGS_MIN = 50
-CATALOGUE_MAX = 96
 CHANGED_MAX = 4
 """Maximum number of lines that a bug removes, and that it adds."""
 
@@ -31,7 +30,6 @@ def test_planted_bug_fits_the_code(bug: Bug) -> None:
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
 def test_planted_bug_has_description_and_source(bug: Bug) -> None:
     assert re.fullmatch(r"[A-Z].*\.", bug.what), "the description is one sentence"
-    assert 0 <= bug.number <= CATALOGUE_MAX
     assert bug.source
     assert bug.checks
     assert {*bug.checks} <= CHECKS.keys()
