@@ -69,7 +69,14 @@ def gateway(
     others = variables.read(os.environ)
     host, port = place or (others.host or "127.0.0.1", others.port or PORT)
     settings = Settings(
-        *(host, port, None if advertise is None else _url(advertise), node or others.node, cert, key, client_ca, users),
+        host,
+        port,
+        None if advertise is None else _url(advertise),
+        node or others.node,
+        cert,
+        key,
+        client_ca,
+        users,
         insecure=insecure,
         variables=others,
     )

@@ -53,22 +53,20 @@ CHANGE_VARIABLES = ("ZRAFT_CHANGE", "ZRAFT_KEY", "ZRAFT_REVISION")
 OTHER_VARIABLES = ("ZRAFT_CONFIG", "ZRAFT_DIR", "ZRAFT_DEBUG")
 """Variables of the command line: configuration file, run directory, and whether to show tracebacks."""
 GATEWAY_VARIABLES = (
-    *(
-        "ZRAFT_FASTAPI_TITLE",
-        "ZRAFT_FASTAPI_MAINT",
-        "ZRAFT_FASTAPI_EMAIL",
-        "ZRAFT_FASTAPI_DESCR",
-        "ZRAFT_FASTAPI_SCHEM",
-    ),
-    *(
-        "ZRAFT_FASTAPI_DOCS",
-        "ZRAFT_API_PREFIX",
-        "ZRAFT_ROOT_PATH",
-        "ZRAFT_BIND_HOST",
-        "ZRAFT_ADDRESS",
-        "ZRAFT_HOSTNAME",
-    ),
-    *("ZRAFT_MAIN_APP_NAME", "ZRAFT_RAFT_SERVICE_NAME", "ZRAFT_TEMPLATES_DIR"),
+    "ZRAFT_FASTAPI_TITLE",
+    "ZRAFT_FASTAPI_MAINT",
+    "ZRAFT_FASTAPI_EMAIL",
+    "ZRAFT_FASTAPI_DESCR",
+    "ZRAFT_FASTAPI_SCHEM",
+    "ZRAFT_FASTAPI_DOCS",
+    "ZRAFT_API_PREFIX",
+    "ZRAFT_ROOT_PATH",
+    "ZRAFT_BIND_HOST",
+    "ZRAFT_ADDRESS",
+    "ZRAFT_HOSTNAME",
+    "ZRAFT_MAIN_APP_NAME",
+    "ZRAFT_RAFT_SERVICE_NAME",
+    "ZRAFT_TEMPLATES_DIR",
 )
 """Variables that only `zraft gateway` reads; see `zraft.gateway.variables`."""
 HOOK_VARIABLES = (
