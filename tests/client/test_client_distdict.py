@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 import zraft
 from tests.client.fake_cluster import FakeCluster
 from zraft import Client, DistDict
-from zraft.errors import InvalidRequest, Unavailable
+from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.machines.kv.commands import SetLimits
 from zraft.wire import requests
 
@@ -215,3 +215,51 @@ def test_package_exports_its_public_names() -> None:
     assert all(getattr(zraft, name) is not None for name in zraft.__all__)
     with pytest.raises(AttributeError, match="no attribute 'nothing'"):
         zraft.nothing  # noqa: B018
+
+
+# -- JSON ----------------------------------------------------------------------------------------------------------------
+
+
+def test_json_is_shared_with_the_shell(cluster: FakeCluster, connect: Connect) -> None:
+    cluster.start()
+    client = connect()
+    data = DistDict(client, prefix="s/", encoding="json")
+    for key, text in {"workers": b"8", "saved": b'\xef\xbb\xbf{"a": [1.5, null]}\r\n', "big": b"1" + b"0" * 30}.items():
+        client.kv.put(f"s/{key}", text)
+    assert dict(data.items()) == {"workers": 8, "saved": {"a": [1.5, None]}, "big": 10**30}
+    assert DistDict(client, prefix="s/")["workers"] == 56, "the default stays, for the data that is stored with it"
+    data["name"] = {"é": (True, "€")}
+    assert client.kv.get("s/name") == '{"é":[true,"€"]}'.encode()
+    assert data.compare_and_set("saved", {"a": (1.5, None)}, "new") and client.kv.get("s/saved") == b'"new"'
+    assert (data.setdefault("more", (1,)), data.pop("workers"), list(data.values("m"))) == ([1], 8, [[1]])
+
+
+def test_value_that_is_no_json_is_named_and_harms_no_other(cluster: FakeCluster, connect: Connect) -> None:
+    cluster.start()
+    client = connect()
+    data = DistDict(client, prefix="s/", encoding="json")
+    data["good"] = 1
+    for text in (b"blue", b"", b"NaN", b"1e999", b'"\xff"', "8".encode("utf-16"), b"1 2", b"[" * 100_000):
+        client.kv.put("s/bad", text)
+        for read in (lambda: data["bad"], lambda: data.pop("bad"), lambda: list(data.items())):
+            with pytest.raises(InvalidRequest, match="the value of s/bad is not JSON"):
+                read()
+        assert (data["good"], list(data), "bad" in data) == (1, ["bad", "good"], True)
+    data["bad"] = "mended"
+    assert dict(data) == {"bad": "mended", "good": 1}
+
+
+def test_json_refuses_what_would_not_come_back(cluster: FakeCluster, connect: Connect) -> None:
+    cluster.start()
+    data = DistDict(connect(), encoding="json")
+    circle: list[Any] = []
+    circle.append(circle)
+    for value in (b"x", {1}, float("nan"), [float("inf")], {1: 2}, [{None: 2}], "\ud800", Decimal(1), circle):
+        with pytest.raises(InvalidRequest, match="JSON cannot hold this value"):
+            data.update(first=1, second=value)
+    assert not data
+
+
+def test_unknown_encoding_is_refused() -> None:
+    with pytest.raises(ConfigError, match="encoding: must be 'msgpack' or 'json', not 'utf-8'"):
+        DistDict("ipc:///nowhere", encoding="utf-8")

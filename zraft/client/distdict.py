@@ -5,21 +5,16 @@ from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, M
 from concurrent.futures import Future
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self
-
-import msgspec
+from typing import TYPE_CHECKING, Any, Final, Literal, Self
 
 from zraft.client.client import Client
+from zraft.client.encodings import ENCODINGS
 from zraft.config import Config
-from zraft.errors import InvalidRequest, Unavailable, ZraftError
-from zraft.machines.kv.commands import KEY_BYTES_HIGHEST, KeyValue, printable
+from zraft.errors import ConfigError, Unavailable, ZraftError
+from zraft.machines.kv.commands import KEY_BYTES_HIGHEST, KeyValue
 
 if TYPE_CHECKING:
     from zraft.client.watches import Watch
-
-_encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder().decode
-_SCALARS = (bool, int, float, str, bytes, bytearray, memoryview)
 
 
 class _Missing:
@@ -34,13 +29,13 @@ MISSING: Final = _Missing()
 
 
 class DistDict(MutableMapping[str, Any]):
-    """A mapping from str to any msgpack value, stored in the cluster's key-value store.
+    """A mapping from str to any msgpack or JSON value, stored in the cluster's key-value store.
 
     Each operation on one key is linearizable and atomic, including `setdefault`, `pop`, `popitem` and
     `compare_and_set`. `update` and `clear` are atomic only for each key: other clients may change keys in between.
 
     Values are copies. A list that was read and changed must be assigned again to change it in the cluster. Values are
-    converted to msgpack and back, so a tuple becomes a list, and a bytearray becomes bytes. Types that msgpack does not
+    encoded and decoded, so a tuple becomes a list, and a bytearray becomes bytes. Types that the encoding does not
     have, such as sets, dates and objects, raise `InvalidRequest`.
 
     A key that is not a str raises TypeError, even where a dict would find nothing: 7 and "7" are easily confused.
@@ -57,14 +52,25 @@ class DistDict(MutableMapping[str, Any]):
         Prepended to every key, so that one store can hold several dicts.
     timeout_s
         The timeout of the client, if one is created.
+    encoding
+        How values are stored; all users of a prefix must agree. "json" is text that the shell and other languages read and
+        write too. "msgpack" also holds bytes, but takes the text ``8`` for the number 56.
     """
 
     MISSING = MISSING
     """For `compare_and_set`."""
 
     def __init__(
-        self, client: Client | Config | str | Path | Iterable[str], prefix: str = "", *, timeout_s: float = 5.0
+        self,
+        client: Client | Config | str | Path | Iterable[str],
+        prefix: str = "",
+        *,
+        timeout_s: float = 5.0,
+        encoding: Literal["msgpack", "json"] = "msgpack",
     ) -> None:
+        if encoding not in ENCODINGS:
+            raise ConfigError(f"encoding: must be {' or '.join(map(repr, ENCODINGS))}, not {encoding!r}")
+        self._encoding = ENCODINGS[encoding]
         self._own: Client | None = None
         """The client created here, which is closed with the dict."""
         if isinstance(client, Client):
@@ -78,10 +84,10 @@ class DistDict(MutableMapping[str, Any]):
         entry = self._entry(key)
         if entry is None:
             raise KeyError(key)
-        return _decode_value(entry)
+        return self._encoding.value_of(entry)
 
     def __setitem__(self, key: str, value: Any) -> None:
-        self._kv.put(self._full_key(key), _encode_value(value))
+        self._kv.put(self._full_key(key), self._encoding.encode(value))
 
     def __delitem__(self, key: str) -> None:
         if not self._is_possible(key) or not self._kv.delete(self._full_key(key)):
@@ -116,11 +122,13 @@ class DistDict(MutableMapping[str, Any]):
         for _ in self._attempts():
             entry = self._entry(key)
             if entry is not None:
-                return _decode_value(entry)
-            name, value = self._full_key(key), _encode_value(default)
+                return self._encoding.value_of(entry)
+            name, value = self._full_key(key), self._encoding.encode(default)
             revision = self._kv.compare_and_set(name, None, value)
             if revision is not None:
-                return _decode_value(KeyValue(name.encode("utf-8", "surrogateescape"), value, revision, revision, 1))
+                return self._encoding.value_of(
+                    KeyValue(name.encode("utf-8", "surrogateescape"), value, revision, revision, 1)
+                )
 
     def pop(self, key: str, default: Any = MISSING) -> Any:
         """Remove `key` and return its value; atomic. If it is missing, return `default` or raise KeyError."""
@@ -128,7 +136,7 @@ class DistDict(MutableMapping[str, Any]):
             entry = self._entry(key)
             if entry is None:
                 break
-            value = _decode_value(entry)
+            value = self._encoding.value_of(entry)
             if self._kv.compare_and_set(entry.key, entry.mod_revision, None):
                 return value
         if default is MISSING:
@@ -141,7 +149,7 @@ class DistDict(MutableMapping[str, Any]):
             first = next(iter(self._kv.list(self._prefix, limit=1)), None)
             if first is None:
                 break
-            key, value = self._key(first), _decode_value(first)
+            key, value = self._key(first), self._encoding.value_of(first)
             if self._kv.compare_and_set(first.key, first.mod_revision, None):
                 return key, value
         raise KeyError("the dict is empty")
@@ -158,13 +166,13 @@ class DistDict(MutableMapping[str, Any]):
             The new value; `MISSING` removes the key.
         """
         name = self._full_key(key)
-        becomes = None if value is MISSING else _encode_value(value)
+        becomes = None if value is MISSING else self._encoding.encode(value)
         if expected is MISSING:
             return self._kv.compare_and_set(name, None, becomes) is not None
-        wanted = _decode(_encode_value(expected))
+        wanted = self._encoding.decode(self._encoding.encode(expected))
         for _ in self._attempts():
             entry = self._kv.entry(name)
-            if entry is None or _decode_value(entry) != wanted:
+            if entry is None or self._encoding.value_of(entry) != wanted:
                 break
             if self._kv.compare_and_set(name, entry.mod_revision, becomes):
                 return True
@@ -175,7 +183,7 @@ class DistDict(MutableMapping[str, Any]):
 
         If some fail, this waits for the others and then raises the first error.
         """
-        entries = [(self._full_key(key), _encode_value(value)) for key, value in dict(other, **more).items()]
+        entries = [(self._full_key(key), self._encoding.encode(value)) for key, value in dict(other, **more).items()]
         self._wait_for_all(self._kv.submit_puts(entries))
 
     def clear(self) -> None:
@@ -203,8 +211,8 @@ class DistDict(MutableMapping[str, Any]):
             Begin with the items that are there.
         """
         if key is None:
-            return DictWatch(self._kv.watch(prefix=self._prefix, initial=initial), self._key)
-        return DictWatch(self._kv.watch(self._full_key(key), initial=initial), self._key)
+            return DictWatch(self._kv.watch(prefix=self._prefix, initial=initial), self._key, self._encoding.value_of)
+        return DictWatch(self._kv.watch(self._full_key(key), initial=initial), self._key, self._encoding.value_of)
 
     def close(self) -> None:
         """Close the client if it was created for this dict."""
@@ -254,16 +262,16 @@ class DistDict(MutableMapping[str, Any]):
 class DictWatch:
     """The changes of a `DistDict`, as an iterator that waits for the next one; see `DistDict.watch`."""
 
-    def __init__(self, changes: "Watch", key: Callable[[KeyValue], str]) -> None:
+    def __init__(self, changes: "Watch", key: Callable[[KeyValue], str], value: Callable[[KeyValue], Any]) -> None:
         self._changes = changes
-        self._key = key
+        self._key, self._value = key, value
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         return self
 
     def __next__(self) -> tuple[str, Any]:
         change = next(self._changes)
-        return self._key(change.entry), MISSING if change.removed else _decode_value(change.entry)
+        return self._key(change.entry), MISSING if change.removed else self._value(change.entry)
 
     def close(self) -> None:
         """Stop watching."""
@@ -304,7 +312,7 @@ class _Keys(_View, KeysView[str]):
 
 class _Items(_View, ItemsView[str, Any]):
     def __iter__(self) -> Iterator[tuple[str, Any]]:
-        return iter([(key, _decode_value(entry)) for key, entry in self._entries()])
+        return iter([(key, self._mapping._encoding.value_of(entry)) for key, entry in self._entries()])
 
     def __contains__(self, item: object) -> bool:
         if not (isinstance(item, tuple) and len(item) == 2 and isinstance(item[0], str)):  # noqa: PLR2004 - a pair
@@ -314,7 +322,7 @@ class _Items(_View, ItemsView[str, Any]):
 
 class _Values(_View, ValuesView[Any]):
     def __iter__(self) -> Iterator[Any]:
-        return iter([_decode_value(entry) for _, entry in self._entries()])
+        return iter([self._mapping._encoding.value_of(entry) for _, entry in self._entries()])
 
     def __contains__(self, value: object) -> bool:
         return any(each == value for each in self)
@@ -326,38 +334,3 @@ def _open(where: Config | str | Path | Iterable[str], timeout_s: float) -> Clien
     if isinstance(where, Config | str | Path):
         return Client(where, timeout_s=timeout_s)
     return Client(endpoints=where, timeout_s=timeout_s)
-
-
-def _encode_value(value: Any) -> bytes:
-    try:
-        data = _encode(value)
-    except (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError) as error:
-        raise InvalidRequest(f"msgpack cannot hold this value: {error}") from error
-    _check_types(value)
-    return data
-
-
-def _check_types(value: Any) -> None:
-    """Raise InvalidRequest for values that msgspec would encode as another type, such as a set or a Decimal."""
-    left = [value]
-    while left:
-        each = left.pop()
-        if isinstance(each, dict):
-            left += each.keys()
-            left += each.values()
-        elif isinstance(each, list | tuple):
-            left += each
-        elif each is not None and not isinstance(each, _SCALARS):
-            raise InvalidRequest(
-                f"msgpack cannot hold this value: it has no type for {type(each).__name__}; "
-                "convert it to a list, dict, str or number"
-            )
-
-
-def _decode_value(entry: KeyValue) -> Any:
-    try:
-        return _decode(entry.value)
-    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-        raise InvalidRequest(
-            f"the value of {printable(entry.key)} is not msgpack, so no DistDict has written it; read it with client.kv"
-        ) from error
