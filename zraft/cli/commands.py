@@ -25,6 +25,7 @@ SECTIONS = {
     "Data": {
         "kv": "Read and write the key-value store.",
         "lock": "Run CMD while no other machine runs one for NAME.",
+        "locks": "Show who holds each lock, and who waits for it.",
         "lease": "Delete keys when the program that wrote them is gone.",
         "catalog": "Manage a catalog of brokers, topics and partitions.",
         "log": "Print the replicated log, or check it for damage.",

@@ -125,6 +125,7 @@ class AsyncClient:
 
     command = _awaited(Client.command)
     query = _awaited(Client.query)
+    locks = _awaited(Client.locks)
 
     async def status(self) -> dict[NodeId, Status | None]:
         """Return the status of every node, as `Client.status`."""

@@ -17,9 +17,10 @@ from zraft.client.kv import KeyValueClient
 from zraft.client.leaderrequest import LeaderClient
 from zraft.client.leaseclient import LeaseClient
 from zraft.client.leases import Lease
+from zraft.client.lockholders import Contender, contenders
 from zraft.client.locks import Election, Lock
 from zraft.client.members import MembersClient
-from zraft.client.operations import operation, submitting
+from zraft.client.operations import Program, operation, submitting
 from zraft.client.session import Call
 from zraft.client.status import ask, read_status
 from zraft.client.topology import Topology
@@ -152,6 +153,11 @@ class Client:
     def election(self, name: str | bytes, ttl_s: float = 10.0) -> Election:
         """Return an election among programs: one of them leads at a time."""
         return Election(self._caller, name, ttl_s)
+
+    @operation
+    def locks(self, name: str | bytes | None = None) -> Program[list[Contender]]:
+        """Return who holds each lock or leads each election, and who waits, in order; with `name`, only for that one."""
+        return contenders(self._caller, name)
 
     def __enter__(self) -> Self:
         return self

@@ -26,6 +26,7 @@ from zraft.client.future import Wakeup
 from zraft.client.kv import KeyValueClient
 from zraft.client.leaseclient import LeaseClient
 from zraft.client.leases import Lease
+from zraft.client.lockholders import with_note
 from zraft.client.operations import Program, Wait, operation, steps
 from zraft.client.transactions import Compare, Get, Nested, Put, end_of_prefix, raw
 from zraft.client.watches import Watch
@@ -361,7 +362,8 @@ class _Candidate:
             self.lost = threading.Event()
         turn = Turn(self._caller, self._name, (yield from steps(LeaseClient(self._caller).grant)(self._ttl_s)))
         try:
-            turn.joined((yield from self._transact(turn.joining(value))))
+            joining = with_note(turn.joining(value), self._caller.limits, is_lock=isinstance(self, Lock))
+            turn.joined((yield from self._transact(joining)))
             self.has_joined = True
             if (yield from turn.wait(attempt)):
                 turn.lease.report_loss_to(self.lost)

@@ -1,0 +1,73 @@
+"""``zraft locks``: who holds each lock, and who waits for it."""
+
+import json
+import os
+from typing import Annotated, Any
+
+import typer
+
+from zraft.cli.options import AsJson, ConfigFile, Timeout
+from zraft.cli.target import find_config
+from zraft.cli.terminal import Line, duration, grid, text_or_dash
+from zraft.client.client import Client
+from zraft.client.lockholders import Contender
+from zraft.errors import ConfigError
+from zraft.machines.kv.commands import printable, printable_word
+
+app = typer.Typer(add_completion=False)
+
+_HEADERS = ("NAME", "STATE", "HOST", "PID", "TOKEN", "LEASE", "LEFT", "VALUE")
+
+
+@app.command()
+def locks(
+    name: Annotated[str | None, typer.Argument(metavar="NAME", help="Only this lock or election.")] = None,
+    *,
+    config_file: ConfigFile = None,
+    timeout: Timeout = 5.0,
+    as_json: AsJson = False,
+) -> None:
+    """Show who holds each lock, and who waits for it.
+
+    The rows of a name are in the order of their turns. Elections are listed too, with their values. LEFT is the time after
+    which a program that has vanished loses its place. Older clients, and those of etcd, tell neither host nor process.
+    """
+    if name == "":
+        raise ConfigError("NAME: is empty; leave it out to see all locks")
+    with Client(find_config(config_file), timeout_s=timeout) as client:
+        found = client.locks(None if name is None else os.fsencode(name))
+    if as_json:
+        print(json.dumps([_object(each) for each in found]))
+    elif found:
+        print("\n".join([*grid(_HEADERS, [_line(each) for each in found]), *_obstacles(found)]))
+
+
+def _object(each: Contender) -> dict[str, Any]:
+    return {
+        "name": printable(each.name),
+        "state": "holds" if each.holds else "waits",
+        "host": each.host,
+        "pid": each.pid,
+        "token": each.token,
+        "lease": f"{each.lease:x}",
+        "left_s": each.left_s,
+        "value": each.value.decode("utf-8", "backslashreplace"),
+        "key": printable(each.key),
+        "behind": None if each.behind is None else printable(each.behind),
+    }
+
+
+def _line(each: Contender) -> Line:
+    shown = _object(each)
+    cells = [text_or_dash(shown[field]) for field in ("name", "state", "host", "pid", "token", "lease")]
+    return Line((*cells, duration(each.left_s), printable(each.value)))
+
+
+def _obstacles(found: list[Contender]) -> list[str]:
+    """Return a line for each key that is waited for, although it is none of that lock."""
+    places = {(each.name, each.key) for each in found}
+    return [
+        f"key {printable_word(each.behind)} keeps {printable(each.name)} taken, as each key below {printable(each.name)}/ does"
+        for each in found
+        if each.behind is not None and (each.name, each.behind) not in places
+    ]

@@ -1,0 +1,164 @@
+"""Who holds each lock or leads each election, and who waits: what a program writes about itself, and the list of all.
+
+A program that joins a line writes a note, JSON such as ``{"host":"web1","pid":4711}``. For a lock, that is the value of its key.
+In an election the value is the user's, so the note gets a second key, with the same lease. Other clients write no note.
+
+The lines are found through the leases, so that keys without one cost nothing.
+"""
+
+import os
+from collections.abc import Callable, Iterable
+from itertools import islice
+from typing import Annotated, Any, NamedTuple
+
+import msgspec
+
+from zraft.client.caller import Caller
+from zraft.client.kv import KeyValueClient
+from zraft.client.leaseclient import LeaseClient
+from zraft.client.operations import Program, Result, Wait, described, steps
+from zraft.client.session import Call
+from zraft.client.transactions import Nested, Put, end_of_prefix, number_of, raw
+from zraft.config import Limits
+from zraft.errors import InvalidRequest
+from zraft.machines.kv import commands
+from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Get, KeepAlive, KeyValue, ListLeases, Range, encode
+from zraft.wire.requests import From
+
+VALUE_SHOWN_MAX = 1_024
+"""How many bytes of a value the list has."""
+_NOTE_KEY = b"zraft.candidate.%x"
+"""It has no slash, so it is in no line."""
+_IN_FLIGHT = 256
+
+
+class Contender(NamedTuple):
+    """A program that holds a lock, leads an election, or waits for that; see `Client.locks`."""
+
+    name: bytes
+    behind: bytes | None
+    """The key before its own; None for the holder. It may be no contender's: each key below ``name/`` keeps the lock taken."""
+    host: str | None
+    pid: int | None
+    """Both are None if its client has not told them."""
+    token: int
+    lease: int
+    left_s: float
+    """How long its lease lasts, unless it is kept alive."""
+    value: bytes
+    """The first `VALUE_SHOWN_MAX` bytes of its value in an election; empty for a lock."""
+
+    @property
+    def holds(self) -> bool:
+        """Whether it has its turn."""
+        return self.behind is None
+
+    @property
+    def key(self) -> bytes:
+        """Its key in the line."""
+        return b"%b/%x" % (self.name, self.lease)
+
+
+class _Note(msgspec.Struct):
+    host: str
+    pid: Annotated[int, msgspec.Meta(ge=1)]
+
+
+def with_note(joining: Nested, limits: Limits | None, *, is_lock: bool) -> Nested:
+    """Return the transaction that joins a line, with the note of this process; without it if the limits are too low."""
+    (own,) = joining.then
+    assert isinstance(own, Put), "it writes the key of the program"
+    key = own.key if is_lock else _NOTE_KEY % number_of(own.lease)
+    host = os.fsencode(os.uname().nodename).decode("utf-8", "replace")
+    note = Put(key, msgspec.json.encode(_Note(host, os.getpid())), own.lease)
+    if limits is not None and (len(key) > limits.key_bytes_max or len(note.value) > limits.value_bytes_max):
+        return joining
+    return Nested(joining.when, [note] if is_lock else [own, note], joining.otherwise)
+
+
+def contenders(caller: Caller, name: str | bytes | None) -> Program[list[Contender]]:
+    """Return the programs in one line, or in all; by name, and then in the order of their turns."""
+    if name is not None and not raw(name):
+        raise InvalidRequest("the name is empty")
+    names = [raw(name)] if name is not None else (yield from _names(caller))
+    read = described(KeyValueClient(caller).read)
+    ranges = (Range(each + b"/", end_of_prefix(each + b"/"), keys_only=True) for each in names)
+    lines = yield from _all(caller, map(read, ranges))
+    places = [place for each, line in zip(names, lines, strict=True) for place in _places(each, line.entries)]
+    values = yield from _all(caller, (_value(entry.key) for entry, _ in places))
+    notes = yield from _all(caller, (_value(_NOTE_KEY % entry.lease) for entry, _ in places))
+    times = yield from _times_left(caller, [entry.lease for entry, _ in places])
+    return [
+        _contender(*place, value, note, left_ms)
+        for place, value, note, left_ms in zip(places, values, notes, times, strict=True)
+    ]
+
+
+def _name_of(key: bytes, lease: int) -> bytes:
+    """Return the name of the line in which a key with this lease is a place; empty for an ordinary key."""
+    name, _, last = key.rpartition(b"/")
+    return name if lease and last == b"%x" % lease else b""
+
+
+def _names(caller: Caller) -> Program[list[bytes]]:
+    def read(result: bytes) -> set[bytes]:
+        found = commands.decode_leases(result)
+        return {_name_of(key, number) for number in found.leases for key in found.keys}
+
+    numbers = yield from steps(LeaseClient(caller).numbers)()
+    names = yield from _all(caller, (_query(MACHINE, ListLeases(number), read) for number in numbers))
+    return sorted({name for some in names for name in some if name})
+
+
+def _places(name: bytes, entries: list[KeyValue]) -> Iterable[tuple[KeyValue, bytes | None]]:
+    """Yield the entries of a line that are places in it, each with the key before it."""
+    before = None
+    for entry in sorted(entries, key=lambda entry: entry.create_revision):
+        if _name_of(entry.key, entry.lease) == name:
+            yield entry, before
+        before = entry.key
+
+
+def _value(key: bytes) -> Call[bytes]:
+    """Return the query for the beginning of a value; empty if the key has gone."""
+
+    def read(result: bytes) -> bytes:
+        entry = commands.decode_entry(result)
+        return b"" if entry is None else entry.value[:VALUE_SHOWN_MAX]
+
+    return _query(MACHINE, Get(key), read)
+
+
+def _times_left(caller: Caller, leases: list[int]) -> Program[list[int]]:
+    parts = (leases[start : start + commands.CHANGES_MAX] for start in range(0, len(leases), commands.CHANGES_MAX))
+    asked = (_query(LEASE_TIMES, KeepAlive(part, renews=False), commands.decode_times) for part in parts)
+    return [left_ms for part in (yield from _all(caller, asked)) for left_ms in part]
+
+
+def _contender(entry: KeyValue, behind: bytes | None, value: bytes, second: bytes, left_ms: int) -> Contender:
+    note = _read_note(second or value)
+    host, pid = (None, None) if note is None else (note.host, note.pid)
+    if note is not None and not second:
+        value = b""
+    name, left_s = _name_of(entry.key, entry.lease), max(0, left_ms) / 1_000
+    return Contender(name, behind, host, pid, entry.create_revision, entry.lease, left_s, value)
+
+
+def _read_note(data: bytes) -> _Note | None:
+    try:
+        return msgspec.json.decode(data, type=_Note)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return None
+
+
+def _query(machine: str, query: Any, read: Callable[[bytes], Result]) -> Call[Result]:
+    return Call(machine, encode(query), read, From.LEADER)
+
+
+def _all(caller: Caller, calls: Iterable[Call[Result]]) -> Program[list[Result]]:
+    """Return the results of many calls, some hundred of which are under way at a time."""
+    results, rest = [], iter(calls)
+    while futures := [caller.submit(call) for call in islice(rest, _IN_FLIGHT)]:
+        for future in futures:
+            results.append((yield Wait(future)))
+    return results
