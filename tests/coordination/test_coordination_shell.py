@@ -158,7 +158,7 @@ def test_lock_runs_the_command(client: Client, app: Clusters) -> None:
     ("words", "code", "said"),
     [
         (["job", "--", "no-such-program"], 127, "no such command"),
-        (["job", "--", "/etc/hostname"], 126, "cannot be run"),
+        (["job", "--", "/dev/null"], 126, "cannot be run"),
         (["job", "--ttl", "4", "--", "true"], 2, "too short"),
         (["job", "--ttl", "nan", "--", "true"], 2, "--ttl nan"),
         (["job", "--ttl", "1e12", "--", "true"], 2, "at most"),

@@ -10,7 +10,7 @@ from zraft.cli.target import find_config
 from zraft.client.client import Client
 from zraft.client.fencing import TOKEN_MAX, show_token
 from zraft.errors import ConfigError
-from zraft.hooks.guard.command import become
+from zraft.system.execute import become, inherited_environment
 
 app = typer.Typer(add_completion=False)
 
@@ -41,7 +41,7 @@ def fence(
     number = _number(token)
     with Client(find_config(config_file), timeout_s=timeout) as client:
         show_token(client, name, number)
-    code, reason = become(command)
+    code, reason = become(command, inherited_environment())
     print(f"zraft: {command[0]}: cannot be run: {reason}; correct the command", file=sys.stderr)
     raise typer.Exit(code)
 

@@ -1,17 +1,15 @@
 """``zraft kv watch``: prints each change of some keys, and runs a command for it."""
 
 import json
-import os
 import signal
-import subprocess
 import sys
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from typing import Any
 
 from zraft.client.watches import Watch
 from zraft.errors import ConfigError
-from zraft.hooks.runner import Runner
+from zraft.hooks.runner import Result, Runner
 from zraft.machines.kv.commands import Change, printable, printable_word
 
 
@@ -27,11 +25,11 @@ def follow(watch: Watch, command: Sequence[str], shown: Callable[[Change], dict[
     shown
         Turns a change into an object, to print JSON; None for text.
     """
+    if command:
+        _run_for_each(watch, command)
+        return
     for change in watch:
-        if command:
-            _run(command, change)
-        else:
-            print(line_of(change) if shown is None else json.dumps(shown(change)), flush=True)
+        print(line_of(change) if shown is None else json.dumps(shown(change)), flush=True)
 
 
 def line_of(change: Change) -> str:
@@ -42,36 +40,61 @@ def line_of(change: Change) -> str:
     return f"{entry.mod_revision} put {printable_word(entry.key)} {printable(entry.value)}"
 
 
-def _unwind_at_signals(stack: ExitStack) -> None:
-    """Have SIGTERM and SIGHUP unwind a stack, as Ctrl-C does, before they end this process. Ignored ones stay so."""
-    last = stack.enter_context(ExitStack())
+def variables_of(change: Change) -> dict[str, str | bytes]:
+    """Return what the command gets to know of a change.
+
+    No variable can hold a NUL, so such a key is escaped. So is each key that could be taken for one of these.
+    """
+    key = change.entry.key
+    return {
+        "ZRAFT_CHANGE": "delete" if change.removed else "put",
+        "ZRAFT_KEY": printable(key).encode() if b"\0" in key or rb"\x00" in key else key,
+        "ZRAFT_REVISION": str(change.entry.mod_revision),
+    }
+
+
+def _run_for_each(watch: Watch, command: Sequence[str]) -> None:
+    """Run the command for each change, and wait for it: the next one comes after it."""
+    runner = None
+    with ExitStack() as stack:
+        for change in watch:
+            if runner is None or not runner.is_ready:
+                stack.close()
+                runner = stack.enter_context(closing(_runner(command)))
+            result, revision = _run(runner, change), change.entry.mod_revision
+            if result.how == "failed":
+                raise ConfigError(f"{command[0]}: {result.failure}")
+            if result.failure:
+                print(f"zraft: {command[0]} for revision {revision}: {result.failure}", file=sys.stderr, flush=True)
+
+
+def _runner(command: Sequence[str]) -> Runner:
+    try:
+        return Runner(command, has_input=False)
+    except OSError as error:
+        raise ConfigError(f"{command[0]}: cannot be run: {error.strerror}") from error
+
+
+def _run(runner: Runner, change: Change) -> Result:
+    with _unwinding_at_signals():
+        try:
+            runner.begin(variables_of(change), change.entry.value)
+            return runner.wait()
+        except KeyboardInterrupt:
+            runner.close()
+            raise
+
+
+@contextmanager
+def _unwinding_at_signals() -> Iterator[None]:
+    """Have SIGTERM and SIGHUP leave a block, as Ctrl-C does, before they end this process. Ignored ones stay so."""
 
     def unwind(number: int, _frame: object) -> None:
         last.callback(signal.raise_signal, number)
         raise KeyboardInterrupt
 
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) is signal.SIG_DFL:
-            stack.callback(signal.signal, number, signal.signal(number, unwind))
-
-
-def _run(command: Sequence[str], change: Change) -> None:
-    """Run the command for one change, and wait for it: the next one comes after it."""
-    entry = change.entry
-    variables = {
-        "ZRAFT_CHANGE": "delete" if change.removed else "put",
-        "ZRAFT_KEY": os.fsdecode(entry.key) if b"\0" not in entry.key else printable(entry.key),
-        "ZRAFT_REVISION": str(entry.mod_revision),
-    }
-    try:
-        with ExitStack() as stack:
-            _unwind_at_signals(stack)
-            runner = stack.enter_context(closing(Runner(command, variables, stdin=subprocess.PIPE)))
-            runner.begin()
-            result = runner.wait(entry.value)
-    except OSError as error:
-        raise ConfigError(f"{command[0]}: cannot be run: {error.strerror}") from error
-    if result.how == "failed":
-        raise ConfigError(f"{command[0]}: {result.failure}")
-    if result.failure:
-        print(f"zraft: {command[0]} for revision {entry.mod_revision}: {result.failure}", file=sys.stderr, flush=True)
+    with ExitStack() as last, ExitStack() as handlers:
+        for number in (signal.SIGTERM, signal.SIGHUP):
+            if signal.getsignal(number) is signal.SIG_DFL:
+                handlers.callback(signal.signal, number, signal.signal(number, unwind))
+        yield

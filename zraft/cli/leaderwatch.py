@@ -7,7 +7,6 @@ runs, `CommandRunner` carries that out.
 import math
 import shutil
 import signal
-import subprocess
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
@@ -166,11 +165,11 @@ class CommandRunner:
             "ZRAFT_TERM": str(leader.term),
         }
         try:
-            self._run = Runner(self._arguments, environment, stdin=subprocess.DEVNULL, has_terminal=False)
+            self._run = Runner(self._arguments, has_input=False, has_terminal=False)
         except OSError as error:
             self._ended(f"cannot be run: {error.strerror}")
         else:
-            self._run.begin()
+            self._run.begin(environment)
             self._poller.register(self._run.fileno(), zmq.POLLIN)
 
     def _ended(self, failure: str) -> None:

@@ -3,17 +3,19 @@
 import os
 import shutil
 import signal
-import sys
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from math import inf, isfinite
+from contextlib import closing, contextmanager
+from math import ceil, inf, isfinite, isnan
 from typing import Annotated
 
 import typer
 
+from zraft.cli import flock
 from zraft.cli.options import ConfigFile
+from zraft.cli.streams import say
 from zraft.cli.target import find_config
 from zraft.client.client import Client
 from zraft.client.leases import RENEWALS
@@ -21,10 +23,10 @@ from zraft.client.locks import Lock
 from zraft.config import Config
 from zraft.errors import ConfigError, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
 from zraft.hooks.guard.children import kill_all_descendants
-from zraft.hooks.guard.command import NOT_FOUND, NOT_RUNNABLE
 from zraft.hooks.runner import LockTimes, Result, Runner
 from zraft.machines.kv.commands import LEASE_S_MAX, printable
 from zraft.system import family
+from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE
 from zraft.system.signalqueue import SignalQueue
 
 app = typer.Typer(add_completion=False)
@@ -37,10 +39,12 @@ FORWARDED = {
 """Signals that the command gets."""
 
 
-@app.command()
+@app.command(cls=flock.FlockCommand)
 def lock(
     name: Annotated[str, typer.Argument(metavar="NAME", help="What the lock is for.")],
-    command: Annotated[list[str], typer.Argument(metavar="-- CMD", help="What to run, with its arguments.")],
+    words: Annotated[
+        list[str] | None, typer.Argument(metavar="-- CMD", help="What to run, with its arguments.")
+    ] = None,
     *,
     ttl: Annotated[
         float,
@@ -52,6 +56,12 @@ def lock(
     wait: Annotated[
         float | None, typer.Option("--wait", min=0, metavar="SECONDS", help="Give up after waiting this long.")
     ] = None,
+    nonblock: flock.Nonblock = False,
+    timeout: flock.Timeout = None,
+    conflict_code: flock.ConflictCode = None,
+    script: flock.Script = None,
+    spares: flock.Close = False,
+    verbose: flock.Verbose = False,
     config_file: ConfigFile = None,
 ) -> None:
     """Run CMD while no other machine runs one for NAME.
@@ -62,27 +72,39 @@ def lock(
     If the cluster cannot be reached, or this command is killed or stopped, a guard ends CMD and all its descendants before
     the lock can pass to another machine. This holds under the same conditions as for leader scripts: zraft help leader-scripts.
 
+    It takes the usual options of flock, and a command without --: zraft lock -n /var/lock/job CMD
+
     Exit codes: that of CMD, or 128 and the number of the signal that ended it; 124 the lock was lost, or not free in time;
     125 zraft failed; 126 CMD cannot be run; 127 CMD does not exist; 2 a mistake in these options or the configuration.
+    With -n or -w, a lock that is not free gives 1 and no message.
     """
     if not name:
         raise ConfigError("NAME: is empty; name what the lock is for")
+    command = flock.command_of(name, words, script)
+    waits = [each for each in (0.0 if nonblock else None, timeout, wait) if each is not None]
+    if any(map(isnan, waits)):
+        raise ConfigError("--wait and -w take seconds, not nan")
+    if conflict_code is None and (nonblock or timeout is not None):
+        conflict_code = flock.CONFLICT
     config = find_config(config_file)
     times = _checked_times(config, ttl, grace)
     if shutil.which(command[0]) is None:
         raise typer.Exit(_not_runnable(command[0]))
-    signals = SignalQueue(_awaited())  # Before the threads of the client begin.
     family.become_subreaper()  # Should the guard be killed, what it leaves behind is found here.
+    runner = Runner(command, grace_ms=times.grace_ms)  # Its guard starts now, so that the command can begin at once.
+    signals = SignalQueue(_awaited())  # Before the threads of the client begin.
     try:
-        # The guard starts while this program waits in line, so that the command can begin at once.
-        with Client(config) as client, closing(Runner(command, {}, grace_ms=times.grace_ms)) as runner:
-            held = client.lock(name, ttl)
-            try:
-                code = _wait(held, wait, signals) or _exit_code(command[0], _run(runner, held, times, signals))
-            finally:
-                _release(held)
+        with closing(runner), Client(config) as client, _released(client.lock(name, ttl)) as held:
+            began = time.monotonic()
+            if not _wait(held, min(waits, default=None), signals):
+                if conflict_code is None or verbose:
+                    say(f"not free in time: key {printable(held.behind)} comes first; --wait gives it longer")
+                raise typer.Exit(LOST if conflict_code is None else conflict_code)
+            if verbose:
+                say(f"getting the lock took {time.monotonic() - began:.3f} s")
+            code = _exit_code(command[0], _run(runner, held, times, signals, spares=spares))
     except ZraftError as error:
-        print(f"zraft: {error}", file=sys.stderr)
+        say(str(error))
         raise typer.Exit(FAILED) from error
     raise typer.Exit(code)
 
@@ -100,19 +122,19 @@ def _checked_times(config: Config, ttl_s: float, grace_s: float) -> LockTimes:
     shortest = times.shortest_ttl_s(2 * config.election.timeout_upper_ms + config.heartbeat.interval_ms, RENEWALS)
     if not 0 < shortest <= ttl_s:
         raise ConfigError(
-            f"--ttl {ttl_s:g} is too short for --grace {grace_s:g}, a change of leader and late clocks: give {shortest:.1f} or more"
+            f"--ttl {ttl_s:g} is too short for --grace {grace_s:g}, a change of leader and late clocks: give {ceil(shortest * 10) / 10:.1f} or more"
         )
     return times
 
 
 def _not_runnable(program: str) -> int:
     exists = os.path.exists(program)
-    print(f"zraft: {program}: {'cannot be run' if exists else 'no such command'}; correct the command", file=sys.stderr)
+    say(f"{program}: {'cannot be run' if exists else 'no such command'}; correct the command")
     return NOT_RUNNABLE if exists else NOT_FOUND
 
 
-def _wait(lock: Lock, wait_s: float | None, signals: SignalQueue) -> int:
-    """Wait for the lock in a thread, so that a signal can end that; return 0 with the lock, else the exit code."""
+def _wait(lock: Lock, wait_s: float | None, signals: SignalQueue) -> bool:
+    """Return whether the lock came in time. A thread waits for it, so that a signal can end this program meanwhile."""
     given_up, main = threading.Event(), threading.get_ident()
     with ThreadPoolExecutor(1, "zraft-lock") as thread:
         joining = thread.submit(_join, lock, wait_s, given_up)
@@ -121,11 +143,8 @@ def _wait(lock: Lock, wait_s: float | None, signals: SignalQueue) -> int:
             got = signals.take()
             if got is not None and got.number != signal.SIGCHLD:
                 lock.give_up(given_up)
-                return 128 + got.number
-    if joining.result():
-        return 0
-    print(f"zraft: not free in time: key {printable(lock.behind)} comes first; --wait gives it longer", file=sys.stderr)
-    return LOST
+                raise typer.Exit(128 + got.number)
+    return joining.result()
 
 
 def _join(lock: Lock, wait_s: float | None, given_up: threading.Event) -> bool:
@@ -139,14 +158,19 @@ def _join(lock: Lock, wait_s: float | None, given_up: threading.Event) -> bool:
                 raise
 
 
-def _release(lock: Lock) -> None:
+@contextmanager
+def _released(lock: Lock) -> Iterator[Lock]:
+    """Give the lock back after a block, if it is held."""
     try:
-        lock.release()
-    except ZraftError as error:
-        print(f"zraft: the lock ends by itself, since it could not be given back: {error}", file=sys.stderr)
+        yield lock
+    finally:
+        try:
+            lock.release()
+        except ZraftError as error:
+            say(f"the lock ends by itself, since it could not be given back: {error}")
 
 
-def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue) -> Result:
+def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue, *, spares: bool) -> Result:
     """Run the command for as long as the lease is certain."""
     assert lock.turn is not None, "the lock is held"
     lease = lock.turn.lease
@@ -159,7 +183,8 @@ def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue) -> 
 
     # In the group of this process, the command gets the signals of the terminal by itself, and is found as a descendant.
     has_own_group = family.knows_only_groups() or not signals.knows_origins
-    runner.begin(lock.token, times.until_ms(lease.confirmed_ms, lease.ttl_s), has_own_group=has_own_group)
+    until_ms = times.until_ms(lease.confirmed_ms, lease.ttl_s)
+    runner.begin_locked(lock.token, until_ms, has_own_group=has_own_group, spares=spares)
     lease.on_renewal = extend
     extend()
     return runner.supervise(signals, times.margin_ms)
@@ -167,12 +192,12 @@ def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue) -> 
 
 def _exit_code(program: str, result: Result) -> int:
     if result.how == "lost":
-        print(f"zraft: the lock was lost, so {program} was ended", file=sys.stderr)
+        say(f"the lock was lost, so {program} was ended")
         return LOST
     if not result.how:
         kill_all_descendants()
-        print(f"zraft: the guard of {program} was killed or did not act, so {program} was ended", file=sys.stderr)
+        say(f"the guard of {program} was killed or did not act, so {program} was ended")
         return FAILED
     if result.how == "failed":
-        print(f"zraft: {program}: {result.failure}", file=sys.stderr)
+        say(f"{program}: {result.failure}")
     return 128 + result.number if result.how == "signal" else result.number

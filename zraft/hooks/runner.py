@@ -6,13 +6,14 @@ import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from math import inf
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft.hooks.guard.command import READY
 from zraft.signals import name_of
 from zraft.system import family
 from zraft.system.clock import boot_ms
+from zraft.system.execute import inherited_descriptors, inherited_environment
 from zraft.system.signalqueue import SignalQueue
 from zraft.system.terminal import take_foreground
 
@@ -63,52 +64,65 @@ class Result(NamedTuple):
 
 
 class Runner:
-    """One run of a command. The guard starts at once, and the command at `begin`. `close` must follow in any case.
+    """Runs a command. The guard starts at once, and the command at `begin`. `close` ends both.
+
+    The command gets the descriptors, environment, signal mask and ignored signals that this process has inherited.
 
     Parameters
     ----------
     command
         The program, found on PATH, and its arguments.
-    variables
-        What is added to its environment.
-    stdin
-        Its standard input, as for `subprocess.Popen`.
+    has_input
+        False gives it an empty standard input, unless `begin` has one.
     has_terminal
         False runs it in another session, which Ctrl-C does not reach.
     """
 
     def __init__(
-        self,
-        command: Sequence[str],
-        variables: Mapping[str, str],
-        *,
-        grace_ms: float = GRACE_MS,
-        stdin: int | None = None,
-        has_terminal: bool = True,
+        self, command: Sequence[str], *, grace_ms: float = GRACE_MS, has_input: bool = True, has_terminal: bool = True
     ) -> None:
         self._grace_ms, self._until_ms = grace_ms, 0.0
-        self._has_begun = self._has_own_group = self._has_passed_on = False
+        self._is_running = self._has_own_group = self._has_passed_on = False
         self._report = b""
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If it is ignored, nothing tells that the guard has exited.
         its_orders, orders = os.pipe()
         reports, its_reports = os.pipe()
-        os.set_blocking(orders, False)  # The guard reads at once; if it does not, a lock must not wait for it.
         self._orders, self._reports = os.fdopen(orders, "wb", 0), os.fdopen(reports, "rb", 0)
+        self._blocked = signal.pthread_sigmask(
+            signal.SIG_BLOCK, signal.valid_signals()
+        )  # Until the guard handles them.
         try:
             self._guard = subprocess.Popen(  # noqa: S603 - the user's own command, and no shell
                 [sys.executable, "-S", "-E", "-s", GUARD, *map(str, (its_orders, its_reports, grace_ms)), *command],
-                stdin=stdin,
-                env=os.environ | variables,
-                pass_fds=(its_orders, its_reports),
+                stdin=None if has_input else subprocess.DEVNULL,
+                env=inherited_environment(),
+                pass_fds=(its_orders, its_reports, *inherited_descriptors()),
                 start_new_session=not has_terminal,
             )
         finally:
             os.close(its_orders)
             os.close(its_reports)
+            signal.pthread_sigmask(signal.SIG_SETMASK, self._blocked)
 
-    def begin(self, token: int | None = None, until_ms: float = inf, *, has_own_group: bool = False) -> None:
-        """Start the command. With a deadline, a time of `boot_ms`, nothing of it is left by then, or after its exit."""
-        self._has_begun, self._has_own_group, self._until_ms = True, has_own_group, until_ms
-        self._order(f"begin {'-' if token is None else token} {until_ms}{' group' if has_own_group else ''}")
+    @property
+    def is_ready(self) -> bool:
+        """Whether the guard waits for `begin`. After a run without a lock it mostly does, which saves its start."""
+        return not self._is_running and self._guard.poll() is None
+
+    def begin(self, variables: Mapping[str, str | bytes], data: bytes | None = None) -> None:
+        """Start the command without a lock, with these variables, and `data` as its input. What it leaves behind stays."""
+        orders = [f"variable {(name.encode() + b'=' + os.fsencode(text)).hex()}" for name, text in variables.items()]
+        self._begin(*orders, *([] if data is None else [f"input {data.hex()}"]), "begin - inf spare again")
+
+    def begin_locked(self, token: int, until_ms: float, *, has_own_group: bool, spares: bool) -> None:
+        """Start it with a deadline, a time of `boot_ms`. Nothing of it is left by then; nor after its exit, unless `spares`."""
+        self._has_own_group, self._until_ms = has_own_group, until_ms
+        self._begin(f"begin {token} {until_ms}{' group' * has_own_group}{' spare' * spares}")
+        os.set_blocking(self._orders.fileno(), False)  # The guard reads at once; if not, the lock must not wait for it.
+
+    def _begin(self, *orders: str) -> None:
+        self._is_running, self._report = True, b""
+        self._order("\n".join([f"blocked {' '.join(f'{number:d}' for number in self._blocked)}", *orders]))
 
     def extend(self, until_ms: float) -> None:
         """Move the deadline; any thread may."""
@@ -121,17 +135,19 @@ class Runner:
 
     def _order(self, line: str) -> None:
         with suppress(BrokenPipeError, ValueError):  # The guard has ended, or the run is closed.
-            self._orders.write(f"{line}\n".encode())
+            rest = memoryview(f"{line}\n".encode())
+            while rest and (written := self._orders.write(rest)):
+                rest = rest[written:]
 
     def fileno(self) -> int:
         """Return the descriptor to poll for reading; when it is readable, call `receive`."""
         return self._reports.fileno()
 
     def receive(self) -> bool:
-        """Read what the guard reports; return whether it has ended."""
+        """Read what the guard reports; return whether the run has ended."""
         data = self._reports.read(1 << 16)
         self._report += data
-        return not data
+        return not data or self._report.endswith(READY.encode())
 
     def supervise(self, signals: SignalQueue, margin_ms: float) -> Result:
         """Pass signals on until the run has ended. Kill a guard that is late by half of the margin: it is stopped, or hangs."""
@@ -146,11 +162,15 @@ class Runner:
                 self._order(f"signal {got.number}")
         return self.wait()
 
-    def wait(self, data: bytes | None = None) -> Result:
-        """Write `data` to a standard input that is a pipe, and wait for the end. Take the terminal back from the command."""
-        self._guard.communicate(data)
-        self.receive()
-        *groups, last = self._report.decode("utf-8", "replace").split("\n")
+    def wait(self) -> Result:
+        """Wait for the end of the run. Take the terminal back from a command that had a process group of its own."""
+        while not self._report.endswith(READY.encode()) and not self.receive():
+            continue
+        report = self._report.decode("utf-8", "replace")
+        if not report.endswith(READY):
+            self._guard.wait()
+        self._is_running = False
+        *groups, last = report.removesuffix(READY).split("\n")
         for group in (int(line.removeprefix("group ")) for line in groups):
             if not last:
                 family.follow(-group)
@@ -163,7 +183,7 @@ class Runner:
     def close(self) -> None:
         """End what still runs, and wait for that. An exception, as from a second Ctrl-C, cuts the grace period short."""
         try:
-            if not self._has_begun:
+            if not self._is_running:
                 self._guard.kill()
             self.end()
             with suppress(subprocess.TimeoutExpired):

@@ -10,6 +10,7 @@ module         what                                  without the calls of Linux
 `clock`        a clock that counts a suspend         CLOCK_MONOTONIC, which counts it on macOS
 `timer`        a timer on that clock                 short timeouts of `poll`
 `descriptors`  wake a loop, wait for a descriptor    the same: pipes and `poll`
+`execute`      start a user's command                it gets the LC_CTYPE that Python may have set
 `exits`        learn that a child has ended          the same: a thread that waits
 `parent`       end with the parent                   a thread that looks
 `family`       list and signal descendants           process groups; a process can leave its group

@@ -2,29 +2,33 @@
 
 `hooks/runner.py` starts it with ``python -S -E -s command.py ORDERS REPORTS GRACE_MS COMMAND ARGUMENTS...``. The first two are
 descriptors of pipes. The command stays in the session and process group in which the guard has started, so it keeps the
-terminal. The guard itself leaves them, so that no signal of the terminal ends it.
+terminal. The guard of a lock leaves them, so that no signal of the terminal stops it.
 
 Where descendants cannot be found, or the runner cannot tell which signals come from the terminal, the command leads a
 process group instead, and takes the terminal. It then reports ``group PID`` in a line before it begins.
 
-Orders, a line each:
+Orders, a line each. The first three may come before ``begin``, and the last three after it:
 
-==============  ==============================================================================
-``begin T MS``  run the command with this token, or ``-``; as `until`. It is the first order. The word ``group`` may follow
-``until MS``    the lock is certain until then, by `boot_ms`; before that, nothing may be left of the command
-``signal N``    send a signal to the command
-``end``         end the command now
-==============  ==============================================================================
+================  ============================================================================
+``variable HEX``  add NAME=VALUE to the environment of the command
+``input HEX``     give it these bytes as its standard input
+``blocked N...``  start it with these signals blocked
+``begin T MS``    run it with this token, or ``-``; as `until`. The words ``group``, ``spare`` and ``again`` may follow
+``until MS``      the lock is certain until then, by `boot_ms`; before that, nothing may be left of the command
+``signal N``      send a signal to the command
+``end``           end the command now
+================  ============================================================================
 
 When the pipe closes, the runner has gone, and the guard ends the command. To end it means SIGTERM, the grace period, and
-SIGKILL until no descendant is left. What the command leaves behind when it exits is ended in the same way. The last line is the
-result: ``exit CODE``, ``signal NUMBER``, ``lost``, or ``failed CODE REASON``.
+SIGKILL until no descendant is left. What the command leaves behind when it exits is ended in the same way, unless ``spare`` was
+given. With the deadline ``inf`` there is no lock that keeps the next command waiting, so a closed pipe means SIGKILL at once.
 
-With the deadline ``inf`` there is no lock. Then what the command leaves behind stays, and a closed pipe means SIGKILL at once,
-since nothing keeps the next command waiting.
+Then the guard reports ``exit CODE``, ``signal NUMBER``, ``lost``, or ``failed CODE REASON``, and exits. With ``again`` it adds
+`READY` and waits for another ``begin`` instead, unless processes are left, which it would take for those of the next run.
 """
 
 import os
+import select
 import signal
 import sys
 import types
@@ -44,17 +48,17 @@ from zraft.hooks.guard import children
 from zraft.system import family, resources
 from zraft.system.clock import boot_ms
 from zraft.system.descriptors import pipe
+from zraft.system.execute import NOT_RUNNABLE, become, inherited_environment
 from zraft.system.parent import die_with_parent
 from zraft.system.terminal import take_foreground
 from zraft.system.timer import BootTimer
 
 NICE = -10
-NOT_FOUND, NOT_RUNNABLE = 127, 126
+READY = "\nready\n"
 _READ_BYTES = 1 << 16
-_INHERITED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-"""Signals that the command ignores if the runner does, as SIGHUP under nohup."""
 _OF_TERMINALS = (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
 """Signals that a terminal sends to a whole process group."""
+_ALL_SIGNALS = signal.valid_signals()
 
 
 class CommandGuard:
@@ -74,12 +78,24 @@ class CommandGuard:
         self._command = command
         self._orders, self._reports = orders, reports
         self._grace_ms = grace_ms
+        self._ignored = [number for number in _ALL_SIGNALS if signal.getsignal(number) is signal.SIG_IGN]
+        """The command ignores them too, as SIGHUP under nohup."""
+        self._timer, self._wakeup = BootTimer(), children.wakeup()
+        self._rest = bytearray()
+        """The beginning of the next order."""
+        self._forget_run()
+
+    def _forget_run(self) -> None:
+        self._environment = inherited_environment()
+        self._input: memoryview | None = None
+        """What is still to be written to the command; None if it has the standard input of the guard."""
+        self._blocked: list[int] = []
+        self._words: list[str] = []
+        """Those at the end of ``begin``."""
         self._until_ms = 0.0
         """When nothing may be left of the command."""
-        self._rest = b""
-        """The beginning of the next order."""
-        self._failure = self._pid = -1
-        """The pipe that says why the command could not be started, and its process id."""
+        self._failure = self._feed = self._pid = -1
+        """The pipe that says why the command could not be started, that to its input, and its process id."""
         self._has_own_group = family.knows_only_groups()
         self._result = ""
         """How the command itself has ended."""
@@ -90,46 +106,129 @@ class CommandGuard:
         self._kills = children.KillRounds()
 
     def serve(self) -> None:
-        """Wait for the first order, run the command until no process of it is left, then report."""
-        kept = [number for number in _INHERITED if signal.getsignal(number) is signal.SIG_IGN]
+        """Run the command as often as it is wanted, and report each run."""
         children.ignore_signals()
-        while not self._rest.endswith(b"\n"):
-            data = os.read(self._orders, _READ_BYTES)
-            if not data:
-                return  # The runner has given up.
-            self._rest += data
-        begin, self._rest = self._rest.split(b"\n", 1)
-        _, token, until_ms, *group = begin.decode().split(" ")
-        if token != "-":  # noqa: S105 - no secret
-            os.environ["ZRAFT_FENCING_TOKEN"] = token
-        self._has_own_group |= bool(group)
-        self._until_ms = float(until_ms)
-        if boot_ms() >= self._until_ms:  # This process was stopped meanwhile, or the runner was.
-            self._report("lost")
-            return
-        self._failure, failure = pipe()
-        self._pid = _start(self._command, failure, kept, self._reports if self._has_own_group else None)
-        family.follow(self._pid, -self._pid)
-        os.close(failure)
+        while self._await_begin():
+            if boot_ms() >= self._until_ms:  # This process was stopped meanwhile, or the runner was.
+                self._report("lost")
+                return
+            try:
+                self._start()
+            except OSError as error:  # No process or pipe can be created.
+                self._report(f"failed {NOT_RUNNABLE} {error.strerror}")
+                return
+            self._follow()
+            stays = "again" in self._words and not self._why and not self._has_descendants()
+            self._report((self._why or self._result) + READY * stays)
+            if not stays:
+                return
+            self._forget_run()
+
+    def _await_begin(self) -> bool:
+        """Take the orders up to ``begin``; return False if the runner has given up."""
+        while True:
+            data = self._rest
+            while b"\n" not in data:
+                data = bytearray(os.read(self._orders, _READ_BYTES))
+                if not data:
+                    return False
+                self._rest += data
+            line, _, self._rest = self._rest.partition(b"\n")
+            kind, _, value = line.decode().partition(" ")
+            if kind == "variable":
+                name, _, text = bytes.fromhex(value).partition(b"=")
+                self._environment[name] = text
+            elif kind == "input":
+                self._input = memoryview(bytes.fromhex(value))
+            elif kind == "blocked":
+                self._blocked = [*map(int, value.split())]
+            elif kind == "end":
+                return False
+            else:
+                assert kind == "begin", f"unknown order {line!r}"
+                token, until_ms, *self._words = value.split(" ")
+                self._environment |= {} if token == "-" else {b"ZRAFT_FENCING_TOKEN": token.encode()}  # noqa: S105 - no secret
+                self._has_own_group |= "group" in self._words
+                self._until_ms = float(until_ms)
+                return True
+
+    def _follow(self) -> None:
+        """Carry out orders until no process of the command is left to wait for."""
         self._carry_out(b"")
-        if os.getsid(0) != os.getpid():
-            os.setsid()
         if self._until_ms < inf:
+            os.setsid()
             resources.lock_memory()
             resources.raise_priority(NICE)
-        timer, wakeup = BootTimer(), children.wakeup()
-        poll = children.poll(self._orders, wakeup)
+        poll = children.poll(self._orders, self._wakeup)
+        if self._feed >= 0:
+            poll.register(self._feed, select.POLLOUT)
         while self._reap():
             looks = bool(self._result) and family.knows_only_groups()
             due_ms = min(self._due_ms(), boot_ms() + family.LOOK_EVERY_MS if looks else inf)
-            timer.set(None if due_ms == inf else due_ms)
-            for descriptor, _ in timer.wait(poll):
-                if descriptor == wakeup:
-                    os.read(wakeup, _READ_BYTES)
-                elif descriptor == self._orders and not self._read_orders():
-                    poll.unregister(self._orders)
+            self._timer.set(None if due_ms == inf else due_ms)
+            for descriptor, _ in self._timer.wait(poll):
+                if descriptor == self._wakeup:
+                    os.read(self._wakeup, _READ_BYTES)
+                elif not (self._read_orders() if descriptor == self._orders else self._write_input()):
+                    poll.unregister(descriptor)
             self._act(boot_ms())
-        self._report(self._why or self._result)
+        os.close(self._failure)
+        if self._feed >= 0:
+            os.close(self._feed)
+
+    def _start(self) -> None:
+        self._failure, failure = pipe()
+        stdin = None
+        if self._input is not None:
+            stdin, self._feed = os.pipe()
+            os.set_blocking(self._feed, False)
+        guard = os.getpid()
+        signal.pthread_sigmask(
+            signal.SIG_BLOCK, _ALL_SIGNALS
+        )  # The handlers of the guard would swallow one for the child.
+        self._pid = os.fork()
+        if not self._pid:
+            try:
+                code, reason = self._become_command(guard, stdin)
+                os.write(failure, f"{code} {reason}".encode("utf-8", "replace"))
+            finally:
+                os._exit(NOT_RUNNABLE)
+        signal.pthread_sigmask(signal.SIG_SETMASK, ())
+        family.follow(self._pid, -self._pid)
+        os.close(failure)
+        if stdin is not None:
+            os.close(stdin)
+
+    def _become_command(self, guard: int, stdin: int | None) -> tuple[int, str]:
+        """Replace the forked child by the command; if that fails, return what `become` does."""
+        die_with_parent(guard, execs=True)
+        if stdin is not None:
+            os.dup2(stdin, 0)
+        if self._has_own_group:
+            group = os.getpgrp()
+            os.setpgid(0, 0)
+            os.write(self._reports, f"group {os.getpid()}\n".encode())
+            take_foreground(group)
+        for number in (*_OF_TERMINALS, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2):
+            signal.signal(number, signal.SIG_IGN if number in self._ignored else signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_SETMASK, self._blocked)
+        return become(self._command, self._environment)
+
+    def _write_input(self) -> bool:
+        """Write what fits into the pipe; return whether there is more."""
+        assert self._input is not None, "only then there is a pipe"
+        with suppress(BrokenPipeError):  # The command need not read it.
+            self._input = self._input[os.write(self._feed, self._input) :]
+            if self._input:
+                return True
+        os.close(self._feed)
+        self._feed = -1
+        return False
+
+    def _has_descendants(self) -> bool:
+        has_any = any(pid is None for pid, _ in family.ended_children()) or bool(family.living_groups())
+        family.forget_groups()
+        return has_any
 
     def _report(self, line: str) -> None:
         with suppress(BrokenPipeError):  # The runner has gone.
@@ -167,7 +266,7 @@ class CommandGuard:
                 return True
             if pid == self._pid:
                 self._exited(os.waitstatus_to_exitcode(status))
-                if self._until_ms == self._asked_ms == inf:
+                if "spare" in self._words and self._asked_ms == inf:
                     return False
                 self._end("")
         return bool(family.living_groups())
@@ -205,41 +304,6 @@ class CommandGuard:
             family.send(self._pid, number)
 
 
-def _start(command: list[str], failure: int, ignored: list[signal.Signals], reports: int | None) -> int:
-    """Start the command in this session, with these signals ignored; return its process id.
-
-    With `reports` it leads a new process group, and says so there.
-    """
-    guard, group = os.getpid(), os.getpgrp()
-    pid = os.fork()
-    if pid:
-        return pid
-    try:
-        die_with_parent(guard, execs=True)
-        if reports is not None:
-            os.setpgid(0, 0)
-            os.write(reports, f"group {os.getpid()}\n".encode())
-            take_foreground(group)
-        for number in ignored:
-            signal.signal(number, signal.SIG_IGN)
-        signal.pthread_sigmask(signal.SIG_SETMASK, ())
-        code, reason = become(command)
-        os.write(failure, f"{code} {reason}".encode("utf-8", "replace"))
-    finally:
-        os._exit(NOT_RUNNABLE)
-
-
-def become(command: list[str]) -> tuple[int, str]:
-    """Replace this process by the command; if it cannot be run, return the exit code of a shell, and the reason."""
-    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and the command would inherit that.
-        signal.signal(number, signal.SIG_DFL)
-    try:
-        os.execvp(command[0], command)  # noqa: S606 - the user's own command, and no shell
-    except (OSError, ValueError) as error:
-        code = NOT_FOUND if isinstance(error, FileNotFoundError | NotADirectoryError) else NOT_RUNNABLE
-        return code, str(getattr(error, "strerror", None) or error)
-
-
 def main(arguments: list[str]) -> int:
     """Run the command, and return 0 once it is over."""
     orders, reports, grace_ms, *command = arguments
@@ -255,6 +319,4 @@ def main(arguments: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    _code = main(sys.argv[1:])
-    sys.stderr.flush()
-    os._exit(_code)
+    os._exit(main(sys.argv[1:]))

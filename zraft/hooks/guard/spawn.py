@@ -14,13 +14,11 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, NoReturn
 
 from zraft.system import family
+from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE
 from zraft.system.parent import die_with_parent
 
-NOT_FOUND = 127
-NOT_RUNNABLE = 126
-"""Exit codes for a program that could not be started, as in a shell."""
 NOT_NOW = 75
-"""In their place, if a later attempt may succeed."""
+"""In place of the exit codes of a shell for a program that could not be started, if a later attempt may succeed."""
 _PASSING = (errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ETXTBSY)
 """The errors of execve(2) that pass. ETXTBSY means that the script is being written."""
 KEEPER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "keeper.py")

@@ -1,0 +1,85 @@
+"""What lets ``zraft lock`` take the command lines of flock(1): its options, and a command without ``--``."""
+
+import os
+from itertools import takewhile
+from typing import Annotated, Any
+
+import typer
+from typer.core import TyperCommand, TyperOption
+
+from zraft.errors import ConfigError
+from zraft.system.execute import SHELL
+
+CONFLICT = 1
+"""The exit code of flock for a lock that is taken."""
+_OWN_OPTIONS = ("--ttl", "--grace", "--wait", "--config", "--dir")
+_REFUSED = {
+    ("-s", "--shared"): "there are no shared locks; leave it out to take the lock alone",
+    ("-u", "--unlock"): "a lock ends with its command; zraft locks shows who holds it",
+    ("-F", "--no-fork"): "zraft must stay to keep the lock; leave it out",
+}
+
+Nonblock = Annotated[
+    bool, typer.Option("--nonblock", "--nonblocking", "--nb", "-n", help="As flock: exit with 1 if the lock is taken.")
+]
+Timeout = Annotated[
+    float | None, typer.Option("--timeout", "-w", min=0, metavar="SECONDS", help="The same, after waiting this long.")
+]
+ConflictCode = Annotated[
+    int | None,
+    typer.Option("--conflict-exit-code", "-E", min=0, max=255, metavar="CODE", help="Exit with CODE instead."),
+]
+Script = Annotated[
+    str | None, typer.Option("--command", "-c", metavar="STRING", help="Run STRING with $SHELL, as CMD.")
+]
+Close = Annotated[bool, typer.Option("--close", "-o", help="Do not end the processes that CMD leaves behind.")]
+Verbose = Annotated[bool, typer.Option("--verbose", help="Say how long it has waited, and for which key.")]
+
+
+class FlockCommand(TyperCommand):
+    """Takes all words from the first one of CMD on for those of CMD, and knows the options of flock that do nothing here."""
+
+    def __init__(self, *arguments: Any, **settings: Any) -> None:
+        super().__init__(*arguments, **settings)
+        for names in (("-x", "-e", "--exclusive"), *_REFUSED):
+            self.params.append(
+                TyperOption(param_decls=[*names], is_flag=True, hidden=True, expose_value=False, callback=_refuse)
+            )
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Put ``--`` before CMD, unless the line has only options of zraft's own: these may also follow CMD."""
+        options = [word for word in takewhile("--".__ne__, args) if word.startswith("-") and word != "-"]
+        if any(word.partition("=")[0] not in _OWN_OPTIONS for word in options):
+            at = self._next_argument(ctx, args, self._next_argument(ctx, args, 0) + 1)
+            if at < len(args) and "--" not in args[:at]:
+                args = [*args[:at], "--", *args[at:]]
+        return super().parse_args(ctx, args)
+
+    def _next_argument(self, ctx: Any, words: list[str], start: int) -> int:
+        """Return the position of the first word from `start` on that is neither an option nor the value of one."""
+        if "--" in words[:start]:
+            return start
+        options = [each for each in self.params if isinstance(each, TyperOption)]
+        parser = TyperCommand(self.name, params=[*options]).make_parser(ctx)
+        parser.allow_interspersed_args = False
+        return len(words) - len(parser.parse_args(words[start:])[1])
+
+
+def _refuse(_context: Any, option: Any, is_given: bool) -> None:
+    if is_given and (why := _REFUSED.get(tuple(option.opts))):
+        raise ConfigError(f"{', '.join(option.opts)} of flock: {why}")
+
+
+def command_of(name: str, words: list[str] | None, script: str | None) -> list[str]:
+    """Return the command that CMD or ``-c`` gives."""
+    if words and script is not None:
+        raise ConfigError(f"-c takes the whole command as one word, but {words[0]!r} follows; put it all in quotes")
+    if script is not None:
+        return [os.environ.get("SHELL") or SHELL, "-c", script]
+    if words:
+        return words
+    if name.isdecimal():
+        raise ConfigError(
+            f"{name}: a file descriptor cannot be locked, as with flock; give a name and a command: zraft lock NAME -- CMD"
+        )
+    raise ConfigError("CMD is missing: zraft lock NAME -- CMD; see zraft lock --help")

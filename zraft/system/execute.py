@@ -1,0 +1,65 @@
+"""Starts a user's command as a program in C would: with what this process has inherited, and with nothing of Python's."""
+
+import errno
+import os
+import signal
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from zraft.system import procfs
+from zraft.system.descriptors import open_descriptors
+
+NOT_FOUND, NOT_RUNNABLE = 127, 126
+"""Exit codes for a program that could not be started, as in a shell."""
+SHELL = "/bin/sh"
+_MISSING = (errno.ENOENT, errno.ENOTDIR)
+
+
+def inherited_environment() -> dict[bytes, bytes]:
+    """Return the environment without the LC_CTYPE that Python sets in the C locale (PEP 538), if the system tells."""
+    variables = dict(os.environb)
+    with suppress(*procfs.UNREADABLE), open("/proc/self/environ", "rb") as file:
+        first = [each for each in file.read().split(b"\0") if each.startswith(b"LC_CTYPE=")]
+        if first:
+            variables[b"LC_CTYPE"] = first[0].partition(b"=")[2]
+        else:
+            variables.pop(b"LC_CTYPE", None)
+    return variables
+
+
+def inherited_descriptors() -> list[int]:
+    """Return the open descriptors that this process has got from its parent. Those of Python close on exec (PEP 446)."""
+    found = []
+    for descriptor in open_descriptors():
+        with suppress(OSError):  # It has been closed since.
+            if os.get_inheritable(descriptor):
+                found.append(descriptor)
+    return found
+
+
+def become(command: Sequence[str], environment: Mapping[bytes, bytes]) -> tuple[int, str]:
+    """Replace this process by a command, as execvp(3) does; if it cannot be run, return the exit code and the reason.
+
+    Unlike `os.execvp`, it has the shell run a script without ``#!``.
+    """
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and the command would inherit that.
+        signal.signal(number, signal.SIG_DFL)
+    program, *arguments = command
+    search = os.fsdecode(environment.get(b"PATH", os.defpath)).split(os.pathsep)
+    code = errno.ENOENT
+    for path in [program] if "/" in program else [os.path.join(each or ".", program) for each in search if program]:
+        failure = _execute(path, command, environment)
+        if failure == errno.ENOEXEC:
+            failure = _execute(SHELL, [SHELL, path, *arguments], environment)
+        if code in _MISSING:  # A file that cannot be run says more than one that is missing.
+            code = failure
+    return NOT_FOUND if code in _MISSING else NOT_RUNNABLE, os.strerror(code)
+
+
+def _execute(path: str, command: Sequence[str], environment: Mapping[bytes, bytes]) -> int:
+    try:
+        os.execve(path, [*command], environment)  # noqa: S606 - the user's own command
+    except OSError as error:
+        return error.errno or errno.EINVAL
+    except ValueError:
+        return errno.EINVAL
