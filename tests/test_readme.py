@@ -14,6 +14,7 @@ import pytest
 
 from tests.manual import PAGES, ROOT, TEXT, blocks, environment
 from zraft.cli.help import show, topics
+from zraft.hooks.programs import REASONS, VARIABLES
 
 ZRAFT = [sys.executable, "-m", "zraft"]
 
@@ -46,9 +47,10 @@ def run(place: Path, *words: str) -> str:
 @pytest.mark.processes
 def test_readme_python_example(place: Path) -> None:
     (example,) = [block for block in blocks("python") if "settings" in block]
-    run(place, sys.executable, "-c", example)
-    assert run(place, *ZRAFT, "kv", "list") == "settings/colour\n"
-    run(place, *ZRAFT, "kv", "delete", "settings/colour")
+    run(place, *ZRAFT, "kv", "put", "settings/workers", "8")
+    assert run(place, sys.executable, "-c", example) == "8\n"
+    assert run(place, *ZRAFT, "kv", "get", "settings/colour").strip() == '"blue"'
+    run(place, *ZRAFT, "kv", "delete", "settings/", "--prefix")
 
 
 @pytest.mark.processes
@@ -194,6 +196,15 @@ def test_relative_links_exist(page: Path) -> None:
         if anchor:
             headings = re.findall(r"^#+ (.*)$", target.read_text(), re.MULTILINE)
             assert anchor in [re.sub(r"[^\w -]", "", each).lower().replace(" ", "-") for each in headings], link
+
+
+def test_each_variable_of_scripts_and_commands_is_in_a_table() -> None:
+    """The code sets them as keys of dicts. So are all reasons of a run."""
+    files = [*(ROOT / "zraft" / "hooks").rglob("*.py"), *(ROOT / "zraft" / "cli").glob("*watch.py")]
+    variables = {name for file in files for name in re.findall(r'"(ZRAFT_\w+)":', file.read_text())}
+    assert variables >= {*VARIABLES, "ZRAFT_KEY"}
+    in_tables = re.findall(r"`(\w+)`", "\n".join(line for line in TEXT.splitlines() if line.startswith("|")))
+    assert {*variables, *REASONS} - {*in_tables} == set()
 
 
 def test_help_lists_and_prints_every_page(capfd: pytest.CaptureFixture[str]) -> None:
