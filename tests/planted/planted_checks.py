@@ -133,7 +133,6 @@ CHECKS = {
         _pytest(
             "tests/client/test_client_kv_command.py",
             "tests/client/test_client_catalog_command.py",
-            "tests/cli/test_cli_arguments.py",
             "tests/cli/test_cli_leader.py",
         ),
         _failed_test,

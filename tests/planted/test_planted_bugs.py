@@ -35,6 +35,12 @@ def test_planted_bug_has_description_and_source(bug: Bug) -> None:
     assert {*bug.checks} <= CHECKS.keys()
 
 
+@pytest.mark.parametrize("name", CHECKS)
+def test_check_names_tests_that_exist(name: str) -> None:
+    paths = [word.removeprefix("--ignore=") for word in CHECKS[name].command[1:] if "tests/" in word]
+    assert paths and [path for path in paths if not (ROOT / path).exists()] == []
+
+
 def test_patch_that_does_not_fit_is_refused() -> None:
     bug = BUGS[0]._replace(before="no such line\n")
     with pytest.raises(Misplaced, match="0 times instead of once; correct the patch"):
