@@ -1,8 +1,9 @@
 """Which thread runs the event loop of a client, and what interrupts and callbacks there do."""
 
+import signal
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -18,6 +19,9 @@ from zraft.wire.requests import From
 
 Connect = Callable[..., Client]
 WAIT_S = 10.0
+pytestmark = pytest.mark.timeout(
+    method="thread"
+)  # The other method has a signal handler, which keeps this thread out of the loop.
 
 
 class Interrupt(BaseException):
@@ -47,6 +51,17 @@ def interrupt(_: bytes) -> None:
 def test_only_caller_runs_the_loop_itself(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
     assert get(connect(), reader) == threading.get_ident()
+
+
+def test_thread_with_a_signal_handler_leaves_the_loop_alone(cluster: FakeCluster, connect: Connect) -> None:
+    cluster.start()
+    client, before = connect(), signal.signal(signal.SIGUSR1, lambda *_: None)
+    try:
+        assert get(client, reader) != threading.get_ident()
+        with ThreadPoolExecutor(1) as other:
+            eventually("it runs the loop", lambda: other.submit(lambda: get(client, reader) == reader(b"")).result())
+    finally:
+        signal.signal(signal.SIGUSR1, before)
 
 
 def test_io_thread_serves_submitted_calls(cluster: FakeCluster, connect: Connect) -> None:

@@ -1,7 +1,6 @@
 """Errors and retries of a client whose nodes refuse, do not answer, stop or lose its session."""
 
 import itertools
-import os
 import subprocess
 import sys
 import textwrap
@@ -263,24 +262,6 @@ def test_close_fails_calls_by_whether_they_were_sent(cluster: FakeCluster, conne
     assert isinstance(under_way.exception(0), OutcomeUnknown)
     assert isinstance(reading.exception(0), Unavailable)
     assert isinstance(waiting.exception(0), Unavailable)
-
-
-def test_client_is_unusable_in_a_forked_child(cluster: FakeCluster, connect: Connect) -> None:
-    cluster.start()
-    client = connect()
-    client.kv.put("a", b"1")
-    child = os.fork()
-    if child == 0:
-        code = 1
-        try:
-            client.kv.put("a", b"2")
-        except Unavailable as error:
-            code = 0 if "forked" in str(error) else 2
-        finally:
-            client.close()
-            os._exit(code)
-    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-    assert client.kv.get("a") == b"1"
 
 
 @pytest.mark.processes

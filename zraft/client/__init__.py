@@ -17,6 +17,7 @@ Other modules send requests of their own, outside the client's session:
 """
 
 import importlib
+import logging
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
     from zraft.wire.requests import From, Status
 
 __all__ = ["Endpoints", "Event", "From", "Status"]
+
+logging.getLogger(__name__).addHandler(logging.NullHandler())  # Silent, unless the program sets up logging.
 
 _HOMES = {
     "Endpoints": "zraft.raft.types",

@@ -1,62 +1,110 @@
-"""`Caller`: what all parts of a client share. It does the work that their operations describe."""
+"""`Caller`: what all parts of a client share. It does the work that their operations describe.
 
-import os
+Each process that uses a client has a connection of its own, with its own session, leases and watches. So a forked child connects
+again at its first call, and never touches what it has inherited.
+
+Everything that a program holds of a client refers to the `Caller`, and no thread of the client does. So it is freed with the last of
+these things, and then ends the threads. A lease that is kept alive counts as held.
+"""
+
+import sys
+import warnings
 from concurrent.futures import Future
+from contextlib import closing
 from typing import Any, cast
 
-from zraft.client.connection import Connection
-from zraft.client.leases import LeaseKeeper
+from zraft.client.connection import Connection, closed_error
+from zraft.client.keeper import LeaseKeeper
 from zraft.client.operations import Result, Wait, Work
 from zraft.client.session import Call
 from zraft.client.topology import Topology
 from zraft.client.watches import Watcher
 from zraft.config import Limits
 from zraft.errors import Unavailable
+from zraft.system.host import this_process
+
+
+class _Connected:
+    """What one process has of a client."""
+
+    def __init__(self, connection: Connection) -> None:
+        connection.start()
+        self.connection, self.keeper, self.watcher = connection, LeaseKeeper(connection), Watcher(connection)
+
+    def close(self) -> None:
+        """Give back the locks, and end all threads."""
+        last_calls = self.keeper.close()
+        self.watcher.close()
+        self.connection.close(last_calls)
+        self.watcher.join()
+
+    def abandon(self) -> None:
+        """Do the same without waiting, since the garbage collector runs in any thread."""
+        self.connection.abandon(self.keeper.close())
+        self.watcher.close()
 
 
 class Caller:
     """The connection of a client, with its leases and its watches; the parameters are those of `Connection`."""
 
+    _is_open = False
+
     def __init__(self, topology: Topology | None, seeds: list[str], patience_s: float, timeout_s: float) -> None:
-        self.patience_s = patience_s
-        self._pid = os.getpid()
-        self._connection = Connection(topology, seeds, patience_s, timeout_s)
-        self._connection.start()
-        self.keeper = LeaseKeeper(self._connection)
-        self.watcher = Watcher(self._connection)
+        self._seeds, self.patience_s = seeds, patience_s
+        self._newest = _Connected(Connection(topology, seeds, patience_s, timeout_s))
+        self._by_process = {this_process(): self._newest}
+        self._is_open = True
+
+    def _own(self) -> _Connected:
+        """Return what this process has; connect if it has nothing yet."""
+        if (own := self._by_process.get(this_process())) is not None:
+            return own
+        if not self._is_open:
+            raise closed_error()
+        made = _Connected(Connection(self._newest.connection.topology, self._seeds, self.patience_s, self.timeout_s))
+        own = self._newest = self._by_process.setdefault(this_process(), made)
+        if own is not made:  # Another thread was faster.
+            made.abandon()
+        return own
 
     @property
     def connection(self) -> Connection:
         """The connection to the cluster."""
-        if self._pid != os.getpid():
-            raise Unavailable(
-                f"this client belongs to process {self._pid}, which forked; open another one in the child"
-            )
-        return self._connection
+        return self._own().connection
+
+    @property
+    def keeper(self) -> LeaseKeeper:
+        """Keeps the leases alive."""
+        return self._own().keeper
+
+    @property
+    def watcher(self) -> Watcher:
+        """Asks for the changes of the watches."""
+        return self._own().watcher
 
     @property
     def timeout_s(self) -> float:
         """How long each call may take before it fails."""
-        return self._connection.timeout_s
+        return self._newest.connection.timeout_s
 
     @property
     def limits(self) -> Limits | None:
         """The cluster's limits for keys and values; None until a node has reported them."""
-        topology = self._connection.topology
+        topology = self._newest.connection.topology
         return None if topology is None else topology.limits
 
     def topology(self) -> Topology:
         """Return the cluster's id, endpoints and limits once they are known; raise `Unavailable` if no node answers."""
         connection = self.connection
         connection.check_open()
-        if not connection.known.wait(self.timeout_s):
+        if connection.topology is None and not connection.known.wait(self.timeout_s):
             raise Unavailable("none of the endpoints answered; is the cluster running? zraft cluster up")
         assert connection.topology is not None, "known without a topology"
         return connection.topology
 
     def submit(self, call: Call[Result]) -> Future[Result]:
         """Send a call, and return its future at once."""
-        return self.connection.submit(call)
+        return self._own().connection.submit(call)
 
     def wait(self, future: Future[Result]) -> Result:
         """Wait for a future of this client and return its result."""
@@ -69,19 +117,27 @@ class Caller:
             return connection.perform(work)
         go_on: Any = work.send
         outcome: Any = None
-        while True:
-            try:
-                step = go_on(outcome)
-            except StopIteration as end:
-                return cast(Result, end.value)
-            try:
-                go_on, outcome = work.send, connection.wait(*step) if type(step) is Wait else connection.perform(step)
-            except BaseException as error:  # noqa: BLE001 - the program cleans up, also after Ctrl-C, and raises it again
-                go_on, outcome = work.throw, error
+        with closing(work):  # Ctrl-C may come between two steps.
+            while True:
+                try:
+                    step = go_on(outcome)
+                except StopIteration as end:
+                    return cast(Result, end.value)
+                try:
+                    go_on, outcome = (
+                        work.send,
+                        connection.wait(*step) if isinstance(step, Wait) else connection.perform(step),
+                    )
+                except BaseException as error:  # noqa: BLE001 - the program cleans up, and raises it again
+                    go_on, outcome = work.throw, error
 
     def close(self) -> None:
-        """Close the session, fail all calls under way and release all resources."""
-        if self._pid == os.getpid():
-            self.keeper.close()
-            self.watcher.close()
-            self._connection.close()
+        """Give back the locks, fail all calls under way and release all resources of this process."""
+        was_open, self._is_open = self._is_open, False
+        if was_open and (own := self._by_process.get(this_process())) is not None:
+            own.close()
+
+    def __del__(self) -> None:
+        if self._is_open and not sys.is_finalizing() and (own := self._by_process.get(this_process())) is not None:
+            own.abandon()
+            warnings.warn("unclosed zraft client; call close(), or use a with block", ResourceWarning, stacklevel=2)

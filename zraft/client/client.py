@@ -51,7 +51,8 @@ class Client:
     The client is thread-safe. Its own thread does the input and output. If nothing else is under way, a thread that
     makes a blocking call does them itself. Callbacks of futures run on either thread, and must be short.
 
-    A client must not be used in a forked child process. Create another one there.
+    It may be used in signal handlers, under gevent, and in a forked process, which gets a connection of its own. Locks, leases
+    and watches stay with the parent. A copy, as `multiprocessing` passes it to a new process, is another client.
 
     Parameters
     ----------
@@ -88,13 +89,14 @@ class Client:
             raise ConfigError(f"timeout_s is {timeout_s:g}; it must be above 0")
         topology, patience_s, seeds = None, _PATIENCE_UNKNOWN_S, []
         if config is not None:
-            loaded = config if isinstance(config, Config) else configuration.load(config)
-            topology = Topology.of(loaded) if node is None else Topology.of_one(loaded, node)
-            patience_s = max(PATIENCE_LOWER_S, loaded.election.timeout_upper_ms / 1_000)
+            config = config if isinstance(config, Config) else configuration.load(config)
+            topology = Topology.of(config) if node is None else Topology.of_one(config, node)
+            patience_s = max(PATIENCE_LOWER_S, config.election.timeout_upper_ms / 1_000)
         else:
             seeds = [endpoints] if isinstance(endpoints, str) else list(endpoints or ())
         if topology is None and not seeds:
             raise ConfigError("endpoints is empty; name the client endpoint of at least one node")
+        self._copy = functools.partial(Client, config, endpoints=seeds or None, timeout_s=timeout_s, node=node)
         try:
             self._caller = Caller(topology, seeds, patience_s, timeout_s)
         except zmq.ZMQError as error:
@@ -158,6 +160,9 @@ class Client:
     def locks(self, name: str | bytes | None = None) -> Program[list[Contender]]:
         """Return who holds each lock or leads each election, and who waits, in order; with `name`, only for that one."""
         return contenders(self._caller, name)
+
+    def __reduce__(self) -> tuple[Callable[[], "Client"], tuple[()]]:
+        return self._copy, ()
 
     def __enter__(self) -> Self:
         return self
@@ -253,5 +258,8 @@ class Client:
         return self._caller.topology()
 
     def close(self) -> None:
-        """Close the session, fail all calls under way and release all resources. This takes a limited time."""
+        """Give back locks and elections, fail all calls under way and release all resources. Other leases run out.
+
+        If no node answers, this takes about 2 s, and the locks run out too.
+        """
         self._caller.close()

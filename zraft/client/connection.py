@@ -2,7 +2,8 @@
 
 A client has one I/O thread. If only that thread ran the loop, each blocking call would cost two thread switches. That
 is a tenth of the time of a write. So if nothing else is under way, a thread that makes a blocking call runs the loop
-itself, until its call is answered.
+itself, until its call is answered. It does not if a signal handler may interrupt it: the handler's own calls, and those
+of other threads, would wait for the handler's end.
 
 A lock decides which thread runs the loop. Other threads append to the queues of the `ClientSession` and wake the loop
 if it sleeps. If no thread runs the loop, they wake the I/O thread.
@@ -11,17 +12,22 @@ if it sleeps. If no thread runs the loop, they wake the I/O thread.
 import threading
 import time
 from collections import deque
+from collections.abc import Iterable
 from concurrent.futures import Future
+from contextlib import suppress
 from typing import Any
 
 from zraft.client.eventloop import Alarm, EventLoop, Interrupted
 from zraft.client.session import Call, ClientSession, Result
 from zraft.client.topology import Topology
 from zraft.errors import TooLarge, Unavailable, ZraftError
+from zraft.system.host import may_run_handlers, this_process
 from zraft.wire import requests
 
 CLOSE_S = 0.2
 """How long `Connection.close` waits for the cluster to close the session."""
+LAST_CALLS_S = 2.0
+"""How long it waits before that for its last calls: long enough for an election."""
 _BATCH_OVERHEAD_BYTES = 64
 
 
@@ -42,6 +48,7 @@ class Connection:
 
     def __init__(self, topology: Topology | None, seeds: list[str], patience_s: float, timeout_s: float) -> None:
         self.timeout_s = timeout_s
+        self._process = this_process()
         self.topology = topology
         """The cluster; None until it is known."""
         self.known = threading.Event()
@@ -50,15 +57,19 @@ class Connection:
         self._patience_s = patience_s
         self._session = ClientSession(patience_s)
         self._loop: EventLoop | None = None
-        self._alarm = Alarm()
+        self._alarm: Alarm | None = Alarm()
+        """None once the I/O thread has ended."""
         self._loop_lock = threading.Lock()
         """Held by the thread that runs the loop."""
         self._loop_thread: int | None = None
         """The id of that thread."""
         self._is_broken = False
         """Whether an interrupt left an iteration unfinished. The loop must then be created again."""
-        self._has_work = threading.Event()
-        """Wakes the I/O thread to check for work."""
+        self._idle = threading.Lock()
+        """The I/O thread sleeps by taking it twice. Other than an event, a lock can be released in a signal handler."""
+        self._last_calls: Iterable[Call[Any]] = ()
+        self._is_abandoned = False
+        """Whether to close as soon as no call is left."""
         self._is_stopping = False
         """Set by `close`. No call is accepted after that."""
         self._has_ended = False
@@ -79,12 +90,12 @@ class Connection:
         """Append a call to its queue, and return it at once. Any thread may do this."""
         queue = self._admit(call)
         queue.append(call)
-        if self._alarm.is_needed:
+        if (alarm := self._alarm) is not None and alarm.is_needed:
             # Otherwise the call is sent with the next batch, when an answer wakes the loop.
             if self._session.sends_at_once(queue):
-                self._alarm.ring()
+                alarm.ring()
         elif not self._loop_lock.locked():
-            self._has_work.set()
+            self._wake()
         if self._has_ended:
             self._session.fail_queued()
         return call
@@ -94,18 +105,18 @@ class Connection:
         self.check_open()
         if len(call.payload) > requests.BATCH_BYTES_MAX - _BATCH_OVERHEAD_BYTES:
             raise TooLarge(f"the request has {len(call.payload):,} bytes; the limit is {requests.BATCH_BYTES_MAX:,}")
-        call.deadline = time.monotonic() + self.timeout_s
+        call.deadline, call.process = time.monotonic() + self.timeout_s, self._process
         return self._session.queue_of(call.machine, call.source)
 
     def check_open(self) -> None:
         """Raise `Unavailable` if the client is closed."""
         if self._is_stopping:
-            raise Unavailable("this client is closed; nothing happened; open another one")
+            raise closed_error()
 
     def perform(self, call: Call[Result]) -> Result:
         """Submit a call, and return its result; run the loop until it is answered, unless another thread does."""
         self._check_outside_loop()
-        if not self._loop_lock.acquire(blocking=False):
+        if may_run_handlers() or not self._loop_lock.acquire(blocking=False):
             return self.submit(call).result()
         loop, runs_here = self._loop, False
         try:
@@ -120,7 +131,7 @@ class Connection:
             self._loop_lock.release()
             # After the release: a thread that found the lock taken has appended its call before, so it is seen here.
             if self._is_broken or self._is_stopping or self._session.is_busy:
-                self._has_work.set()
+                self._wake()
         return (call if runs_here else self.submit(call)).result()
 
     def wait(self, future: Future[Result], timeout_s: float | None = None) -> Result | None:
@@ -152,31 +163,56 @@ class Connection:
         """Whether the calling thread runs the loop, as in a callback. It must not wait for a call then."""
         return self._loop_thread == threading.get_ident()
 
-    def close(self) -> None:
-        """Close the session, fail all calls, and wait for the I/O thread to end."""
-        self._is_stopping = True
-        self._alarm.ring()
-        self._has_work.set()
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process is a fork of the one that has connected. It must not touch anything then."""
+        return self._process != this_process()
+
+    def close(self, last_calls: Iterable[Call[Any]]) -> None:
+        """Fail all calls, send the commands `last_calls`, close the session, and wait for the I/O thread to end."""
+        self._last_calls, self._is_stopping = last_calls, True
+        self._interrupt()
         if not self.is_inside_loop:
             self._io_thread.join()
+
+    def abandon(self, last_calls: Iterable[Call[Any]]) -> None:
+        """Have the I/O thread do the same once the calls under way have ended, and return at once."""
+        self._last_calls, self._is_abandoned = last_calls, True
+        self._interrupt()
+
+    def _interrupt(self) -> None:
+        if (alarm := self._alarm) is not None:
+            alarm.ring()
+        self._wake()
+
+    def _wake(self) -> None:
+        with suppress(RuntimeError):  # It is awake.
+            self._idle.release()
 
     # The I/O thread
 
     def _run(self) -> None:
         try:
-            while not self._is_stopping:
-                self._has_work.clear()
+            while not (self._is_stopping or self.is_inherited):  # Under gevent, this goes on in a forked process.
                 with self._loop_lock:
                     self._run_while_busy()
-                if not (self._session.is_busy or self._is_stopping):  # After the release, as in `perform`.
-                    self._has_work.wait()
-            with self._loop_lock:
-                self._close_session()
+                if self._is_abandoned and not self._session.is_busy:
+                    self._is_stopping = True
+                elif not self._session.is_busy:  # After the release, as in `perform`.
+                    self._idle.acquire()
+            if not self.is_inherited:
+                with self._loop_lock:
+                    self._close_session()
         finally:
-            self._has_ended = True
-            self._session.close()
-            if self._loop is not None:
-                self._loop.close()
+            if not self.is_inherited:
+                self._end()
+
+    def _end(self) -> None:
+        self._has_ended = True
+        self._session.close()
+        if self._loop is not None:
+            self._loop.close()
+        self._loop = self._alarm = None  # The alarm is closed with its last reference.
 
     def _run_while_busy(self) -> None:
         self._loop_thread = threading.get_ident()
@@ -184,7 +220,7 @@ class Connection:
             self._restart()
         loop = self._loop
         assert loop is not None, "the I/O thread runs without a loop"
-        while not self._is_stopping and (self._session.is_busy or not loop.knows_cluster):
+        while not self._is_stopping and (self._session.is_busy or not (loop.knows_cluster or self._is_abandoned)):
             loop.run_once()
         self._loop_thread = None
 
@@ -192,12 +228,17 @@ class Connection:
         self._loop_thread = threading.get_ident()
         if self._is_broken:
             self._restart()
+        self._session.fail_calls()
+        until = time.monotonic() + min(self.timeout_s, LAST_CALLS_S)
+        self._session.writes.extend(self._last_calls)
+        self._run_until_idle(until)
         self._session.close()
-        until = time.monotonic() + CLOSE_S
-        loop = self._loop
-        assert loop is not None, "the I/O thread runs without a loop"
-        while self._session.is_closing and time.monotonic() < until:
-            loop.run_once(until)
+        self._run_until_idle(time.monotonic() + CLOSE_S)
+
+    def _run_until_idle(self, until: float) -> None:
+        assert self._loop is not None, "the I/O thread runs without a loop"
+        while self._session.is_busy and time.monotonic() < until:
+            self._loop.run_once(until)
 
     def _restart(self) -> None:
         """Create loop and session again after an interrupt. The outcome of the calls under way is unknown."""
@@ -208,6 +249,7 @@ class Connection:
         self._is_broken = False
 
     def _new_loop(self) -> EventLoop:
+        assert self._alarm is not None, "the I/O thread has ended"
         targets = self.topology or self._targets
         return EventLoop(
             targets, self._session, self._alarm, patience_s=self._patience_s, on_topology=self._set_topology
@@ -216,3 +258,8 @@ class Connection:
     def _set_topology(self, topology: Topology) -> None:
         self.topology = topology
         self.known.set()
+
+
+def closed_error() -> Unavailable:
+    """Return the error for a call of a client that is closed."""
+    return Unavailable("this client is closed; nothing happened; open another one")

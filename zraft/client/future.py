@@ -9,6 +9,7 @@ the waiter wins, the state changes under its condition. If it loses, the future 
 """
 
 import logging
+import threading
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
@@ -22,6 +23,8 @@ CANCELLED, CANCELLED_AND_NOTIFIED = "CANCELLED", "CANCELLED_AND_NOTIFIED"
 _DONE = frozenset((FINISHED, CANCELLED, CANCELLED_AND_NOTIFIED))
 _CONDITION, _LATE_CONDITION, _FATE = "condition", "late condition", "fate"
 _TOO_LATE = object()
+_HELD_S = 0.25
+"""How long to wait for the condition of a future. A thread that runs holds it for much less."""
 _log = logging.getLogger("concurrent.futures")
 
 
@@ -116,14 +119,28 @@ class QuickFuture(Future[Result]):
         condition = self._once.setdefault(_CONDITION, _TOO_LATE)
         if condition is _TOO_LATE:
             self._state = FINISHED
+        elif condition.acquire(timeout=_HELD_S):
+            self._tell_waiters(condition)
         else:
-            with condition:
-                self._state = FINISHED
-                for waiter in self._waiters:
-                    (waiter.add_result if exception is None else waiter.add_exception)(self)
-                condition.notify_all()
+            # Its holder may be in a signal handler, and wait there for another call, which this thread must serve.
+            threading.Thread(target=self._finish_later, args=(condition,), name="zraft-future", daemon=True).start()
+            return
         if self._done_callbacks:
             self._call_back()
+
+    def _finish_later(self, condition: Condition) -> None:
+        condition.acquire()
+        self._tell_waiters(condition)
+        self._call_back()
+
+    def _tell_waiters(self, held: Condition) -> None:
+        try:
+            self._state = FINISHED
+            for waiter in self._waiters:
+                (waiter.add_result if self._exception is None else waiter.add_exception)(self)
+            held.notify_all()
+        finally:
+            held.release()
 
     def _call_back(self) -> None:
         """Call the callbacks that no other thread has taken."""

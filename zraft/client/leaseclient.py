@@ -1,9 +1,11 @@
 """The leases of the store: creates, ends and shows them."""
 
 import secrets
+import threading
 
 from zraft.client.caller import Caller
-from zraft.client.leases import Lease, LeaseView, revoking
+from zraft.client.keeper import revoking
+from zraft.client.leases import Lease, LeaseView
 from zraft.client.operations import Program, operation, steps
 from zraft.client.session import Call
 from zraft.client.transactions import number_of
@@ -58,7 +60,9 @@ class LeaseClient:
             if not isinstance(error, Exception):  # The caller was cancelled or interrupted, and the request goes on.
                 keeper.give_back(number)
             raise
-        return keeper.keep(number, seconds, sent_ms)
+        lease = keeper.keep(number, seconds, sent_ms)
+        lease.owner = self._caller
+        return lease
 
     def revoke(self, lease: Lease | int) -> None:
         """End a lease that `grant` has returned, or that of a number. It does no harm if there is none."""
@@ -66,6 +70,24 @@ class LeaseClient:
             lease.revoke()
         else:
             self._caller.wait(self._caller.keeper.give_back(number_of(lease)))
+
+    # -- older spellings of what `Lease` and `Client.close` do -------------------------------------------------------------
+
+    def is_known(self, lease: Lease) -> bool:
+        """Return `Lease.is_to_be_revoked`."""
+        return lease.is_to_be_revoked
+
+    def report_loss_to(self, lease: Lease, lost: threading.Event) -> None:
+        """Do the same as `Lease.report_loss_to`."""
+        lease.report_loss_to(lost)
+
+    def lose(self, lease: Lease) -> None:
+        """Do the same as `Lease.lose`."""
+        lease.lose()
+
+    def close(self) -> None:
+        """Stop keeping leases alive. They run out."""
+        self._caller.keeper.close()
 
 
 def _new_number() -> int:

@@ -4,28 +4,20 @@ One thread keeps all leases of a client alive. It counts their time from when it
 confirmed, and allows for a clock that is wrong by a tenth. The cluster counts from later. So a program learns that a lease
 is lost before anything is removed.
 
-`Renewals` decides, and uses no thread, socket or clock. `LeaseKeeper` drives it with that thread, and the simulator in virtual time.
+`Renewals` decides, and uses no thread, socket or clock. `keeper` drives it with that thread, and the simulator in virtual time.
 """
 
 import threading
-from collections import deque
+import weakref
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import suppress
-from functools import partial
-from math import inf
 from types import TracebackType
-from typing import Any, NamedTuple, Protocol, Self
+from typing import NamedTuple, Protocol, Self
 
-from zraft.client.connection import Connection
-from zraft.client.future import Wakeup
-from zraft.client.operations import read_nothing
-from zraft.client.session import Call
-from zraft.errors import InvalidRequest, Unavailable
 from zraft.machines.kv import commands
-from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, KeepAlive, Revoke
+from zraft.machines.kv.commands import KeepAlive
 from zraft.system.clock import boot_ms
-from zraft.wire.requests import From
+from zraft.system.host import this_process
 
 RENEWALS = 5
 """How often a lease is kept alive within its time to live."""
@@ -35,7 +27,30 @@ AGAIN_MS = 200.0
 """How long to wait after a keep-alive that has failed."""
 CLOCK_DRIFT_MAX = 0.1
 """How wrong the rate of a clock may be, as in `hooks.clock_drift_max`."""
-_encode = commands.encode
+
+
+class Loss(threading.Event):
+    """The `lost` of a lease. Asked, it looks at the clock: after the process has stood still, no thread has set it yet."""
+
+    _lease: "weakref.ref[Lease] | None" = None
+    _process = 0
+    _has_run_out = False
+
+    def follow(self, lease: "Lease") -> None:
+        """Count as set from the time on at which this lease may have ended, and in every forked process."""
+        self._process, self._lease = this_process(), weakref.ref(lease)
+
+    def is_set(self) -> bool:
+        """Return whether the lease may have ended."""
+        if self._lease is not None and not self._has_run_out:
+            lease = self._lease()
+            if self._process != this_process() or lease is None or lease.valid_until_ms <= boot_ms():
+                self._has_run_out = True
+        return self._has_run_out or super().is_set()
+
+    def wait(self, timeout: float | None = None) -> bool:
+        """Wait until the lease may have ended; return False if that is not so in time."""
+        return self.is_set() or super().wait(timeout) or self.is_set()
 
 
 class Keeper(Protocol):
@@ -77,10 +92,12 @@ class Lease:
         self._keeper = keeper
         self.number = number
         self.ttl_s = ttl_s
-        self.lost = threading.Event()
+        self.lost: threading.Event = Loss()
         self.on_renewal: Callable[[], None] | None = None
         self.turn: object = None
         """The turn of a lock that the lease stands for."""
+        self.owner: object = None
+        """What must last as long as the lease is kept alive: its client."""
         self.on_news: Callable[[], None] | None = None
         """As `on_renewal`, for that turn."""
         self.revision = 0
@@ -185,7 +202,7 @@ class Renewals:
             return
         for lease, left in zip(leases, left_ms, strict=True):
             lease.revision = revision
-            if left < 0:
+            if left < 0 or lease.lost.is_set():
                 self._lose(lease)
             else:
                 lease.renewed(sent_ms)
@@ -235,126 +252,3 @@ class LeaseView(NamedTuple):
     left_s: int
     """How long it still lasts."""
     keys: list[bytes]
-
-
-class LeaseKeeper:
-    """The leases that a client keeps alive, and the thread that does it."""
-
-    def __init__(self, connection: Connection) -> None:
-        self._connection = connection
-        self._renewals = Renewals()
-        self._lock = threading.RLock()
-        self._thread: threading.Thread | None = None
-        self._woken = Wakeup()
-        self._wakes_ms = inf
-        """When that thread looks at the leases next."""
-        self._answers: deque[Call[list[int]]] = deque()
-        """The keep-alive that has ended. The event loop leaves it here, so that it never waits for the lock."""
-        self._retries: deque[tuple[float, Callable[[], object]]] = deque()
-        """What to call, and when."""
-        self._is_closed = False
-
-    def keep(self, number: int, ttl_s: int, sent_ms: float) -> Lease:
-        """Return a lease that was granted on a request of that time, and keep it alive."""
-        lease = Lease(self, number, ttl_s, sent_ms)
-        with self._lock:
-            self._renewals.add(lease)
-            self._wake_at(lease.renew_ms)
-        return lease
-
-    def retry(self, call: Callable[[], object]) -> None:
-        """Have the thread call a function after a pause, since its request has failed, perhaps at once."""
-        self._retries.append((boot_ms() + AGAIN_MS, call))
-        self._woken.ring()
-
-    def is_known(self, lease: Lease) -> bool:
-        """Return whether a lease may still exist, as far as this program knows."""
-        return self._renewals.is_known(lease)
-
-    def revoke(self, lease: Lease) -> None:
-        """End a lease."""
-        if (revoked := self.submit_revoke(lease)) is not None:
-            self._connection.wait(revoked)
-
-    def submit_revoke(self, lease: Lease) -> Future[None] | None:
-        """Begin to end a lease; return the future of that, or None if there is nothing to wait for."""
-        with self._lock:
-            is_known = self._renewals.remove(lease)
-        return self.give_back(lease.number) if is_known else None
-
-    def give_back(self, number: int) -> Future[None]:
-        """Begin to end the lease of that number, if there is one. This cannot be cancelled."""
-        revoked: Future[None] = Future()
-        revoked.set_running_or_notify_cancel()
-        self._submit(revoking(number), partial(self._revoked, revoked))
-        return revoked
-
-    def report_loss_to(self, lease: Lease, lost: threading.Event) -> None:
-        """Have an event stand for the loss of a lease."""
-        with self._lock:
-            self._renewals.report_loss_to(lease, lost)
-
-    def lose(self, lease: Lease) -> None:
-        """Give up a lease without revoking it."""
-        with self._lock:
-            self._renewals.lose(lease)
-
-    def close(self) -> None:
-        """Stop keeping leases alive. They run out."""
-        with self._lock:
-            self._is_closed = True
-            self._renewals.clear()
-        self._woken.ring()
-
-    def _wake_at(self, due_ms: float) -> None:
-        if self._thread is None:
-            self._thread = threading.Thread(target=self._run, name="zraft-leases", daemon=True)
-            self._thread.start()
-        elif due_ms < self._wakes_ms:
-            self._woken.ring()
-
-    def _submit(self, call: Call[Any], then: Callable[[Call[Any]], None]) -> None:
-        """Send a call; `then` gets it when it has ended, also if the client is closed."""
-        call.add_done_callback(then)  # type: ignore[arg-type]
-        try:
-            self._connection.submit(call)
-        except Unavailable as error:
-            call.fail_queued(error)
-
-    def _revoked(self, revoked: Future[None], call: Call[None]) -> None:
-        error = call.exception()
-        if error is None or isinstance(error, InvalidRequest):  # It has run out, which is as good.
-            revoked.set_result(None)
-        else:
-            revoked.set_exception(error)
-
-    def _answered(self, call: Call[list[int]]) -> None:
-        self._answers.append(call)
-        self._woken.ring()
-
-    def _run(self) -> None:
-        woken = self._woken = Wakeup()
-        while not self._is_closed:
-            while self._retries and self._retries[0][0] <= boot_ms():
-                self._retries.popleft()[1]()
-            with self._lock:
-                at = self._wakes_ms = self._renew(boot_ms())
-            with suppress(TimeoutError):
-                woken.result(None if at == inf else max(0.0, at - boot_ms()) / 1_000)
-            woken = self._woken = Wakeup()
-
-    def _renew(self, now: float) -> float:
-        """Do what is due; return when to look again."""
-        if self._answers:
-            call = self._answers.popleft()
-            left_ms = None if call.exception() else call.result()
-            self._renewals.answered(left_ms, now, call.header.revision if call.header else 0)
-        self._renewals.expire(now)
-        if (question := self._renewals.due(now)) is not None:
-            self._submit(Call(LEASE_TIMES, _encode(question), commands.decode_times, From.LEADER), self._answered)
-        return min(self._renewals.wakes_at() or inf, self._retries[0][0] if self._retries else inf)
-
-
-def revoking(number: int) -> Call[None]:
-    """Return the call that ends a lease."""
-    return Call(MACHINE, _encode(Revoke(number)), read_nothing)

@@ -25,14 +25,15 @@ from zraft.client.caller import Caller
 from zraft.client.future import Wakeup
 from zraft.client.kv import KeyValueClient
 from zraft.client.leaseclient import LeaseClient
-from zraft.client.leases import Lease
+from zraft.client.leases import Lease, Loss
 from zraft.client.lockholders import with_note
 from zraft.client.operations import Program, Wait, operation, steps
 from zraft.client.transactions import Compare, Get, Nested, Put, end_of_prefix, raw
 from zraft.client.watches import Watch
-from zraft.errors import Compacted, InvalidRequest, Unavailable
+from zraft.errors import ClusterReplaced, Compacted, InvalidRequest, Unavailable
 from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, TransactionResult
 from zraft.system.clock import boot_ms
+from zraft.system.host import this_process
 
 LOOK_S = 0.5
 """How often a call that waits for another one of the same object looks whether that is lost."""
@@ -119,7 +120,7 @@ class Place(ABC):
             if changes.is_closed:  # By a compaction, or with its client.
                 wake()
                 return
-            with suppress(Compacted):  # If that happens just now, this is called again.
+            with suppress(Compacted, ClusterReplaced):  # If that happens just now, this is called again.
                 if _shows_removal(changes):
                     wake()
 
@@ -148,6 +149,7 @@ class Place(ABC):
         if self._own is not None:
             self._own.on_change = None
             self._own.close()
+        self.lease.turn = None
 
     def _watch_own_key(self, revision: int) -> None:
         """Count the lease as lost as soon as another program deletes the key, since the next turn then begins."""
@@ -163,6 +165,8 @@ class Place(ABC):
                 self.lease.lose()
         except Compacted:  # This program was out of touch.
             self._read_own_key()
+        except ClusterReplaced:
+            self.lease.lose()
 
     def _read_own_key(self) -> None:
         self._submit_read(Range(self.key, keys_only=True), self._found_own_key)
@@ -250,6 +254,7 @@ class Turn(Place):
                 yield attempt.sleep()
             if attempt.given_up.is_set():
                 return False
+            self._caller.connection.check_open()
             self.check_lease(boot_ms())
         return True
 
@@ -290,16 +295,24 @@ class _Candidate:
             raise InvalidRequest("the name is empty")
         self._caller, self._name, self._ttl_s = caller, name, ttl_s
         self._kv = KeyValueClient(caller)
-        self._attempts: deque[_Attempt] = deque()
-        """In order. The first one has the place of this object, until its turn has ended."""
-        self._turns: dict[Turn, _Attempt] = {}
-        """The present turn, if any. Of several threads that end it, one takes it from here."""
+        self._by_process: dict[int, tuple[deque[_Attempt], dict[Turn, _Attempt]]] = {}
+        """A forked process has neither the turn of its parent, nor the calls that wait there."""
         self.token = 0
-        self.lost = threading.Event()
+        self.lost: threading.Event = Loss()
         self.has_joined = False
         """Whether this program has been in the line."""
         self.behind = b""
         """The key that was still before the own one when the time to wait was over."""
+
+    @property
+    def _attempts(self) -> deque[_Attempt]:
+        """In order. The first one has the place of this object, until its turn has ended."""
+        return self._by_process.setdefault(this_process(), (deque(), {}))[0]
+
+    @property
+    def _turns(self) -> dict[Turn, _Attempt]:
+        """The present turn, if any. Of several threads that end it, one takes it from here."""
+        return self._by_process.setdefault(this_process(), (deque(), {}))[1]
 
     @property
     def turn(self) -> Turn | None:
@@ -359,9 +372,10 @@ class _Candidate:
 
     def _wait_in_line(self, value: bytes, attempt: _Attempt) -> Program[Turn | None]:
         if self.lost.is_set():
-            self.lost = threading.Event()
+            self.lost = Loss()
         turn = Turn(self._caller, self._name, (yield from steps(LeaseClient(self._caller).grant)(self._ttl_s)))
         try:
+            self._caller.keeper.before_joining(turn.lease, raw(self._name))
             joining = with_note(turn.joining(value), self._caller.limits, is_lock=isinstance(self, Lock))
             turn.joined((yield from self._transact(joining)))
             self.has_joined = True

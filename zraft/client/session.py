@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from math import inf
 from random import Random
+from threading import Condition
 from typing import Any, TypeVar
 
 import msgspec
@@ -28,6 +29,7 @@ from zraft.client.route import Route
 from zraft.errors import Compacted, InvalidRequest, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
 from zraft.machines.kv.commands import LEASE_TIMES, UNKNOWN_COMMAND, UNKNOWN_QUERY
 from zraft.raft.types import NodeId
+from zraft.system.host import this_process
 from zraft.wire import requests
 from zraft.wire.requests import REFUSALS, Answer, From, Header, Outcome
 
@@ -78,6 +80,8 @@ class Call(QuickFuture[Result]):
 
     deadline = inf
     """When the call fails if it is not answered; in seconds, on the monotonic clock. Set when it is submitted."""
+    process: int | None = None
+    """The process that has submitted it."""
     header: Header | None = None
     """Revision and term with which the node has answered, also for an error; None from a version before 0.6.0."""
     _instead: Callable[[str], NextQuery | None] | None = None
@@ -91,6 +95,14 @@ class Call(QuickFuture[Result]):
         self.read = read
         self._is_started = False
         """Whether the call was part of a batch. It may have returned to a queue since."""
+
+    @property
+    def _condition(self) -> Condition:  # type: ignore[override]
+        """As in the base class. A thread is about to wait, which would be for ever in a forked process."""
+        if self.process not in (None, this_process()) and not self.done():
+            self.process = None
+            self.set_exception(OutcomeUnknown("this call was made before a fork; only the parent gets its answer"))
+        return super()._condition
 
     def start(self) -> bool:
         """Mark the call as sent, so that it cannot be cancelled any more; return False if it was cancelled before."""
@@ -581,15 +593,17 @@ class ClientSession:
             return self._writing is None
         return any(lane.queue is queue and lane.request is None for lane in self._lanes)
 
-    @property
-    def is_closing(self) -> bool:
-        """Whether the request that closes the session is under way."""
-        return self._closing is not None
-
     # Closing
 
     def close(self) -> None:
         """Fail every call, and make the request due that closes the session, if one is open."""
+        self.fail_calls()
+        if self._session is not None:
+            self._closing = PendingRequest(requests.CloseSession(0, self._session), random=self._random)
+            self._session = None
+
+    def fail_calls(self) -> None:
+        """Fail every call, since the client is closed. Later commands are applied after these, if those are at all."""
         if self._writing:
             unknown = self._writing.unresolved > 0
             _fail_all(self._writing.waiting(), lambda: _closed_under_way_error() if unknown else _closed_error())
@@ -599,9 +613,6 @@ class ClientSession:
         self.fail_queued()
         for request in self._pending():
             self._finish(request)
-        if self._session is not None:
-            self._closing = PendingRequest(requests.CloseSession(0, self._session), random=self._random)
-            self._session = None
 
     def fail_queued(self) -> None:
         """Fail every queued call. Any thread may do this once nothing is sent any more."""

@@ -23,7 +23,7 @@ from typing import Any, Protocol, Self
 
 import msgspec
 
-from zraft.client.connection import Connection
+from zraft.client.connection import Connection, closed_error
 from zraft.client.future import Wakeup
 from zraft.client.operations import Program, Wait, operation
 from zraft.client.session import Call
@@ -33,7 +33,8 @@ from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, MACHINE, Change, KeyValue, News, Range
 from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
 from zraft.system.descriptors import Bell
-from zraft.wire.link import Connector
+from zraft.system.host import this_process
+from zraft.wire.link import FIRST_ANSWER_MAX_S, Connector
 from zraft.wire.poller import readable
 from zraft.wire.requests import From, Outcome, Queries, Reply
 
@@ -89,7 +90,7 @@ class Watch:
         deletes: bool = True,
         caller: object = None,
     ) -> None:
-        self._watcher, self._caller = watcher, caller
+        self._watcher, self._caller, self._process = watcher, caller, this_process()
         self.start, self.end, self.previous = start, end, previous
         self._shows = {False: puts, True: deletes}
         """By `Change.removed`: whether such changes are wanted."""
@@ -124,6 +125,7 @@ class Watch:
         Unavailable
             No node has answered within the time that each call may take.
         """
+        self._check_process()
         revision = yield from self._watcher.catch_up(self)
         if self._failure is not None:
             raise self._failure
@@ -159,6 +161,7 @@ class Watch:
 
     def take(self, timeout_s: float | None) -> Change | None:
         """Return the next change, or None if there is none in time; raises `Compacted` as ``next`` does."""
+        self._check_process()
         with self._changed:
             self._changed.wait_for(lambda: self._waiting or self.is_closed, timeout_s)
             if not self._waiting:
@@ -175,6 +178,8 @@ class Watch:
 
     def close(self) -> None:
         """Stop watching; what has not been read is forgotten."""
+        if self._process != this_process():
+            return
         self._watcher.remove(self)
         with self._changed:  # In one step: another thread may be about to add something.
             self._waiting.clear()
@@ -217,6 +222,10 @@ class Watch:
                 self._failure, self.is_closed = failure, True
                 self.join(None)
                 self._tell()
+
+    def _check_process(self) -> None:
+        if self._process != this_process():
+            raise Unavailable("this watch was begun before a fork, and stays with the parent; begin another one")
 
     def _fullness(self) -> float:
         """Return how much waits to be read; 1 is the limit."""
@@ -407,7 +416,8 @@ class Watcher:
         self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
         """One that the program has forgotten, as in a loop that it has left, vanishes from here."""
         self._lock = threading.RLock()
-        self._bell = Bell()
+        self._bell: Bell
+        """Made with the thread."""
         self._thread: threading.Thread | None = None
         self._is_closed = False
 
@@ -421,9 +431,10 @@ class Watcher:
         made = Watch(self, start, end, first, **options)
         with self._lock:
             if self._is_closed:
-                raise Unavailable("this client is closed; open another one")
+                raise closed_error()
             self._watches.add(made)
             if self._thread is None:
+                self._bell = Bell()
                 self._thread = threading.Thread(target=self._run, name="zraft-watches", daemon=True)
                 self._thread.start()
         self.wake()
@@ -461,18 +472,19 @@ class Watcher:
         return min(revision, watch.next - 1)
 
     def close(self) -> None:
-        """End all watches."""
+        """End all watches, and have the thread end."""
         with self._lock:
-            if self._is_closed:
-                return
-            self._is_closed = True
-            self._bell.ring()
-            watches, thread = [*self._watches], self._thread
-        if thread is not None:
-            thread.join()
+            if self._thread is not None and not self._is_closed:
+                self._is_closed = True
+                self._bell.ring()
+            self._is_closed, watches = True, [*self._watches]
         for watch in watches:
             watch.end_with(None)
-        self._bell.close()
+
+    def join(self) -> None:
+        """Wait for the end of the thread, unless that waits for the caller, which a callback or a signal handler may be."""
+        if self._thread is not None and self._thread is not threading.current_thread():
+            self._thread.join(FIRST_ANSWER_MAX_S)
 
     # -- the thread ------------------------------------------------------------------------------------------------------
 
@@ -480,7 +492,7 @@ class Watcher:
         connector = Connector("watch", 0)
         link: WatchLink | None = None
         turn = first_turn = first_node()
-        while not self._is_closed:
+        while not (self._is_closed or self._connection.is_inherited):
             topology = self._connection.topology
             request = None if topology is None else self._next_request()
             if request is None or topology is None:
@@ -497,6 +509,8 @@ class Watcher:
                 if not (turn - first_turn) % len(topology.endpoints):
                     self._sleep(AGAIN_S)
         connector.close()
+        with self._lock:
+            self._bell.close()
 
     def _next_request(self) -> Queries | None:
         queries = self._queries

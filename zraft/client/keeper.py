@@ -1,0 +1,231 @@
+"""The thread that keeps the leases of a client alive, and ends those that it gives back.
+
+A lease that is given back must end even if no node answers just then. Otherwise its key would stay in a line for another time to live
+after the outage, ahead of the same program's next one. So the request is repeated until it succeeds, and is the last one of a client.
+"""
+
+import atexit
+import logging
+import threading
+import weakref
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Any
+
+from zraft.client.connection import LAST_CALLS_S, Connection, closed_error
+from zraft.client.future import QuickFuture, Wakeup
+from zraft.client.leases import AGAIN_MS, Lease, Loss, Renewals
+from zraft.client.operations import read_nothing
+from zraft.client.session import Call
+from zraft.errors import ClusterReplaced, InvalidRequest, Unavailable
+from zraft.machines.kv import commands
+from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Revoke, printable
+from zraft.system.clock import boot_ms
+from zraft.wire.requests import From
+
+SLEEP_MAX_MS = 1_000.0
+"""The thread looks at its leases so often, since a sleep does not count the time in which the machine is suspended."""
+_log = logging.getLogger("zraft.client")
+_keepers: "weakref.WeakSet[LeaseKeeper]" = weakref.WeakSet()
+
+
+class _ReportedRenewals(Renewals):
+    """Logs each lease that is lost."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.names: weakref.WeakKeyDictionary[Lease, bytes | None] = weakref.WeakKeyDictionary()
+        """The leases that were not given back, lost ones included; for each, the name of its lock or election."""
+
+    def _lose(self, lease: Lease) -> None:
+        if lease in self._leases:
+            why = "it was not kept alive in time" if lease.valid_until_ms <= boot_ms() else "it was ended elsewhere"
+            name = self.names.get(lease)
+            _log.warning("%s is lost: %s", f"lock {printable(name)}" if name else f"lease {lease.number:x}", why)
+        super()._lose(lease)
+
+
+class LeaseKeeper:
+    """The leases that a client keeps alive in one process. In a forked one, it does nothing to them."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._renewals = _ReportedRenewals()
+        self._lock = threading.RLock()
+        self._thread: threading.Thread | None = None
+        self._woken = Wakeup()
+        self._wakes_ms = inf
+        """When that thread looks at the leases next."""
+        self._answers: deque[Call[list[int]]] = deque()
+        """The keep-alive that has ended. The event loop leaves it here, so that it never waits for the lock."""
+        self._retries: deque[tuple[float, Callable[[], object]]] = deque()
+        """What to call, and when."""
+        self._given_back: dict[int, Future[None]] = {}
+        """The leases that were given back and may still exist, each with the outcome of the first attempt to end it."""
+        self._unrevoked: deque[int] = deque()
+        """Those of them for which no attempt is under way."""
+        self._is_closed = False
+        _keepers.add(self)
+
+    def keep(self, number: int, ttl_s: int, sent_ms: float) -> Lease:
+        """Return a lease that was granted on a request of that time, and keep it alive."""
+        lease = Lease(self, number, ttl_s, sent_ms)
+        self.report_loss_to(lease, lease.lost)
+        with self._lock:
+            if self._is_closed:
+                raise closed_error()
+            self._renewals.add(lease)
+            self._renewals.names[lease] = None
+            self._wake_at(lease.renew_ms)
+        return lease
+
+    def before_joining(self, lease: Lease, name: bytes) -> None:
+        """Note that a lease is for a place in a line, which `close` gives back. End the earlier ones before it is taken."""
+        with self._lock:
+            if self._is_closed:
+                raise closed_error()
+            self._renewals.names[lease] = name
+        self._revoke_again()
+
+    def retry(self, call: Callable[[], object]) -> None:
+        """Have the thread call a function after a pause, since its request has failed, perhaps at once."""
+        self._retries.append((boot_ms() + AGAIN_MS, call))
+        self._woken.ring()
+
+    def is_known(self, lease: Lease) -> bool:
+        """Return whether a lease may still exist, as far as this program knows."""
+        return self._renewals.is_known(lease)
+
+    def revoke(self, lease: Lease) -> None:
+        """End a lease."""
+        if (revoked := self.submit_revoke(lease)) is not None:
+            self._connection.wait(revoked)
+
+    def submit_revoke(self, lease: Lease) -> Future[None] | None:
+        """Begin to end a lease; return the future of that. For one that is lost there is none: no node may answer."""
+        if self._connection.is_inherited:
+            return None
+        with self._lock:
+            if self._is_closed or lease not in self._renewals.names:
+                return None
+            is_known = self._renewals.remove(lease)
+            revoked = self.give_back(lease.number)
+            self._renewals.names.pop(lease, None)
+        return revoked if is_known else None
+
+    def give_back(self, number: int) -> Future[None]:
+        """Begin to end the lease of that number, if there is one. Return the future of the first attempt; it cannot be cancelled."""
+        revoked: Future[None] = QuickFuture()
+        revoked.set_running_or_notify_cancel()
+        with self._lock:
+            self._given_back[number] = revoked
+            self._wake_at(inf)
+        self._submit(revoking(number), partial(self._revoked, number, revoked))
+        return revoked
+
+    def report_loss_to(self, lease: Lease, lost: threading.Event) -> None:
+        """Have an event stand for the loss of a lease."""
+        with self._lock:
+            self._renewals.report_loss_to(lease, lost)
+            if isinstance(lost, Loss):
+                lost.follow(lease)
+
+    def lose(self, lease: Lease) -> None:
+        """Give up a lease without revoking it."""
+        with self._lock:
+            self._renewals.lose(lease)
+
+    def close(self) -> list[Call[None]]:
+        """Stop keeping leases alive; return the calls that end those of locks, and those that were given back."""
+        with self._lock:
+            self._is_closed = True
+            self._renewals.clear()
+            numbers = [*self._given_back, *(lease.number for lease, name in self._renewals.names.items() if name)]
+        self._woken.ring()
+        return [revoking(number) for number in numbers]
+
+    def under_way(self) -> list[Future[None]]:
+        """Return the futures of the leases that this process is giving back."""
+        return [] if self._connection.is_inherited else [*self._given_back.values()]
+
+    def _wake_at(self, due_ms: float) -> None:
+        if self._thread is None and not self._is_closed:
+            self._thread = threading.Thread(target=self._run, name="zraft-leases", daemon=True)
+            self._thread.start()
+        elif due_ms < self._wakes_ms:
+            self._woken.ring()
+
+    def _submit(self, call: Call[Any], then: Callable[[Any], None]) -> None:
+        """Send a call; `then` gets it when it has ended, also if the client is closed."""
+        call.add_done_callback(then)
+        try:
+            self._connection.submit(call)
+        except Unavailable as error:
+            call.fail_queued(error)
+
+    def _revoke_again(self) -> None:
+        with self._lock:
+            for _ in range(len(self._unrevoked)):
+                number = self._unrevoked.popleft()
+                self._submit(revoking(number), partial(self._revoked, number, None))
+
+    def _revoked(self, number: int, first: Future[None] | None, call: Call[None]) -> None:
+        error = None if isinstance(call.exception(), InvalidRequest) else call.exception()  # It has run out, then.
+        if error is None or isinstance(error, ClusterReplaced):
+            self._given_back.pop(number, None)
+        elif not self._is_closed:
+            _log.info("lease %x could not be ended, and that is tried again: %s", number, error)
+            self._unrevoked.append(number)
+            self.retry(self._revoke_again)
+        if first is not None:
+            first.set_result(None) if error is None else first.set_exception(error)
+
+    def _answered(self, call: Call[list[int]]) -> None:
+        self._answers.append(call)
+        self._woken.ring()
+
+    def _run(self) -> None:
+        woken = self._woken = Wakeup()
+        while not (self._is_closed or self._connection.is_inherited):  # Under gevent, this goes on in a forked process.
+            while self._retries and self._retries[0][0] <= boot_ms():
+                self._retries.popleft()[1]()
+            with self._lock:
+                at = self._wakes_ms = self._renew(boot_ms())
+            with suppress(TimeoutError):
+                woken.result(None if at == inf else min(at - boot_ms(), SLEEP_MAX_MS) / 1_000)
+            woken = self._woken = Wakeup()
+
+    def _renew(self, now: float) -> float:
+        """Do what is due; return when to look again."""
+        if self._answers:
+            self._take_answer(self._answers.popleft(), now)
+        self._renewals.expire(now)
+        if (question := self._renewals.due(now)) is not None:
+            self._submit(
+                Call(LEASE_TIMES, commands.encode(question), commands.decode_times, From.LEADER), self._answered
+            )
+        return min(self._renewals.wakes_at() or inf, self._retries[0][0] if self._retries else inf)
+
+    def _take_answer(self, call: Call[list[int]], now: float) -> None:
+        error = call.exception()
+        self._renewals.answered(None if error else call.result(), now, call.header.revision if call.header else 0)
+        if isinstance(error, ClusterReplaced):
+            for lease in [*self._renewals.names]:
+                self._renewals.lose(lease)
+        elif error is not None:
+            _log.info("a keep-alive has failed, and is repeated: %s", error)
+
+
+def revoking(number: int) -> Call[None]:
+    """Return the call that ends a lease."""
+    return Call(MACHINE, commands.encode(Revoke(number)), read_nothing)
+
+
+@atexit.register
+def _finish_giving_back() -> None:
+    """Let a program that ends without closing its clients leave the lines in which it has given up waiting."""
+    wait([future for keeper in [*_keepers] for future in keeper.under_way()], LAST_CALLS_S)

@@ -1,0 +1,28 @@
+"""What a library must know of the program that it runs in: whether that has forked, and whether it handles signals."""
+
+import _signal  # type: ignore[import-not-found]
+import os
+import signal
+import threading
+
+_SIGNALS = [int(number) for number in signal.valid_signals()]
+_forks: list[None] = []
+os.register_at_fork(after_in_child=lambda: _forks.append(None))
+
+
+def this_process() -> int:
+    """Return a number that differs from that of every ancestor of this process.
+
+    A process id alone may be used again, and servers that are written in C fork without telling Python.
+    """
+    return len(_forks) << 32 | os.getpid()
+
+
+def may_run_handlers() -> bool:
+    """Return whether a signal handler of the program can interrupt this thread. That of Python for Ctrl-C does not count."""
+    if threading.current_thread() is not threading.main_thread():
+        return False
+    # `signal.getsignal` would look each result up in an enumeration, which takes twenty times as long.
+    return any(
+        handler is not signal.default_int_handler for handler in filter(callable, map(_signal.getsignal, _SIGNALS))
+    )
