@@ -99,18 +99,20 @@ def test_processes_of_multiprocessing_count_under_a_lock(app: Clusters, client: 
     program = f"""
         import multiprocessing
 
-        def count(client):
+        from zraft import DistDict
+
+        def count(client, data):
             with client:
                 for _ in range(10):
                     with client.lock("counter"):
-                        client.kv.put("n", b"%d" % (int(client.kv.get("n")) + 1))
+                        data["n"] += 1
 
         if __name__ == "__main__":
             with Client(CONFIG, timeout_s=30) as client:
                 client.kv.put("n", b"0")
                 os.chdir("/")
                 context = multiprocessing.get_context("{method}")
-                workers = [context.Process(target=count, args=(client,)) for _ in range(3)]
+                workers = [context.Process(target=count, args=(client, DistDict(client, encoding="json"))) for _ in range(3)]
                 [each.start() for each in workers], [each.join() for each in workers]
                 print([each.exitcode for each in workers], client.kv.get("n"))
     """

@@ -137,6 +137,9 @@ class Caller:
         if was_open and (own := self._by_process.get(this_process())) is not None:
             own.close()
 
+    def __reduce__(self) -> tuple[type["Caller"], tuple[Any, ...]]:
+        return Caller, (self._newest.connection.topology, self._seeds, self.patience_s, self.timeout_s)
+
     def __del__(self) -> None:
         if self._is_open and not sys.is_finalizing() and (own := self._by_process.get(this_process())) is not None:
             own.abandon()

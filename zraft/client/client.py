@@ -96,7 +96,6 @@ class Client:
             seeds = [endpoints] if isinstance(endpoints, str) else list(endpoints or ())
         if topology is None and not seeds:
             raise ConfigError("endpoints is empty; name the client endpoint of at least one node")
-        self._copy = functools.partial(Client, config, endpoints=seeds or None, timeout_s=timeout_s, node=node)
         try:
             self._caller = Caller(topology, seeds, patience_s, timeout_s)
         except zmq.ZMQError as error:
@@ -160,9 +159,6 @@ class Client:
     def locks(self, name: str | bytes | None = None) -> Program[list[Contender]]:
         """Return who holds each lock or leads each election, and who waits, in order; with `name`, only for that one."""
         return contenders(self._caller, name)
-
-    def __reduce__(self) -> tuple[Callable[[], "Client"], tuple[()]]:
-        return self._copy, ()
 
     def __enter__(self) -> Self:
         return self

@@ -1,0 +1,62 @@
+"""The Python reference names every method and error, with parameters that exist."""
+
+import inspect
+import re
+
+import pytest
+
+from tests.manual import ROOT
+from zraft import Client, DistDict, errors
+from zraft.client import transactions
+from zraft.client.asynchronous import AsyncKeyValueClient
+from zraft.client.history import HistoryClient
+from zraft.client.kv import KeyValueClient
+from zraft.client.leaseclient import LeaseClient
+from zraft.client.leases import Lease
+from zraft.client.locks import Election, Lock
+from zraft.client.members import MembersClient
+from zraft.client.watches import Watch
+
+PAGE = (ROOT / "zraft/docs/python-api.md").read_text()
+CLASSES = {
+    "client": Client,
+    "kv": KeyValueClient,
+    "members": MembersClient,
+    "history": HistoryClient,
+    "leases": LeaseClient,
+    "lease": Lease,
+    "lock": Lock,
+    "election": Election,
+    "watch": Watch,
+    "data": DistDict,
+}
+
+
+@pytest.mark.parametrize("noun", ["client", "kv", "members", "history"])
+def test_every_method_is_on_the_page(noun: str) -> None:
+    names = [name for name, found in vars(CLASSES[noun]).items() if inspect.isfunction(found)]
+    missing = [name for name in names if not name.startswith(("_", "submit_")) and f"`{noun}.{name}(" not in PAGE]
+    assert not missing
+
+
+def test_every_call_on_the_page_fits_its_signature() -> None:
+    calls = re.findall(r"[|,] `(?:(\w+)\.)?(\w+)\(([^`]*)\)`", PAGE)
+    assert len(calls) > 50
+    for noun, name, arguments in calls:
+        parameters = inspect.signature(getattr(CLASSES[noun] if noun else transactions, name)).parameters
+        assert {re.sub(r"^\*|=.*", "", each) for each in arguments.split(", ") if each} <= parameters.keys(), name
+
+
+def test_each_operation_of_the_store_has_its_twins() -> None:
+    for name, method in vars(KeyValueClient).items():
+        if hasattr(method, "build") and name != "watch":
+            twin = inspect.signature(getattr(KeyValueClient, f"submit_{name}"))
+            assert twin.parameters == inspect.signature(method).parameters
+            assert inspect.iscoroutinefunction(getattr(AsyncKeyValueClient, name))
+
+
+def test_every_error_of_a_client_is_explained() -> None:
+    page = (ROOT / "zraft/docs/python.md").read_text()
+    of_nodes = (errors.ProtocolError, errors.StorageError)
+    kinds = [kind for kind in vars(errors).values() if isinstance(kind, type) and not issubclass(kind, of_nodes)]
+    assert not [kind for kind in kinds if f"`{kind.__name__}`" not in page]
