@@ -23,9 +23,9 @@ from zraft.wire import events, names
 from zraft.wire.addressing import Misdirected
 from zraft.wire.events import Event
 from zraft.wire.link import Channel, Connector
-from zraft.wire.poller import readable
 from zraft.wire.requests import EventsPage, Outcome, PastEvents, Reply
 from zraft.wire.subscription import Heard
+from zraft.wire.waiting import readable
 
 CONNECT_S = 0.8
 """`read_past` gives up a node that has not connected within this time."""

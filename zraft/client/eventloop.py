@@ -13,8 +13,8 @@ from zraft.raft.types import NodeId
 from zraft.system.descriptors import Bell
 from zraft.wire import names, requests
 from zraft.wire.link import Channel, Connector
-from zraft.wire.poller import IN, OUT, wait
 from zraft.wire.sockets import Socket
+from zraft.wire.waiting import IN, OUT, wait
 
 LEARN_EVERY_S = 1.0
 """How often a busy client asks for the list of nodes. Over time, all nodes that it knew may leave the cluster."""

@@ -15,8 +15,8 @@ from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.raft.types import NodeId
 from zraft.wire import requests
 from zraft.wire.link import Channel, Connector
-from zraft.wire.poller import readable
 from zraft.wire.requests import Outcome, Reply
+from zraft.wire.waiting import readable
 
 Result = TypeVar("Result")
 PAUSE_S = 0.05

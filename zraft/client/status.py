@@ -19,8 +19,8 @@ from zraft.wire import names, requests
 from zraft.wire.addressing import Misdirected
 from zraft.wire.comparison import Difference
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Channel, Connector
-from zraft.wire.poller import readable
 from zraft.wire.requests import STORE_WARNED_FROM, Status, StatusRequest
+from zraft.wire.waiting import readable
 
 TIMEOUT_S = 0.5
 """How long to wait for a status. With the start of Python, ``zraft status`` then takes less than a second."""

@@ -35,8 +35,8 @@ from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
 from zraft.system.descriptors import Bell
 from zraft.system.host import this_process
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Connector
-from zraft.wire.poller import readable
 from zraft.wire.requests import From, Outcome, Queries, Reply
+from zraft.wire.waiting import readable
 
 SILENCE_S = 7.0
 """A node answers within 5 s, also if there is nothing new. One that is silent for longer is left."""

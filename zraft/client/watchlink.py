@@ -5,9 +5,9 @@ import time
 from zraft.errors import Unavailable
 from zraft.system.descriptors import Bell
 from zraft.wire.link import FIRST_ANSWER_MAX_S, ROUND_TRIP_MAX_S, Channel, Connector
-from zraft.wire.poller import OUT, readable, wait
 from zraft.wire.requests import Queries, Reply
 from zraft.wire.sockets import Socket
+from zraft.wire.waiting import OUT, readable, wait
 
 SETTLE_S, SETTLE_MAX_S = 0.002, 0.05
 """A program that begins many watches at once needs one query for all: so long to wait for the next one, and in all."""

@@ -12,8 +12,8 @@ from zraft.config import Config
 from zraft.errors import InvalidRequest, NotFound, OutcomeUnknown, ProtocolError, StorageError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
 from zraft.wire import names
-from zraft.wire.poller import readable
 from zraft.wire.sockets import SocketFactory, SocketOptions, bind, receive_addressed
+from zraft.wire.waiting import readable
 
 REQUEST_BYTES_MAX = 1 << 16
 MESSAGES_MAX = 256

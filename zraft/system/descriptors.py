@@ -21,6 +21,7 @@ class Bell:
     """Wakes a loop that polls it. Any thread may ring it.
 
     It is closed with its last reference, unless `close` comes first. So a late thread never writes to another file.
+    It does without `os.read` and `os.write`, which eventlet replaces by functions that wait.
     """
 
     _reading = _writing = -1
@@ -35,12 +36,12 @@ class Bell:
     def ring(self) -> None:
         """Wake the loop."""
         with suppress(BlockingIOError):  # A full pipe is readable.
-            os.write(self._writing, b".")
+            os.writev(self._writing, [b"."])
 
     def clear(self) -> None:
         """Take all rings so far."""
         with suppress(BlockingIOError):
-            while len(os.read(self._reading, _READ_BYTES)) == _READ_BYTES:
+            while os.readv(self._reading, [bytearray(_READ_BYTES)]) == _READ_BYTES:
                 continue
 
     def close(self) -> None:

@@ -12,7 +12,7 @@ Reading order:
 5. `scriptlease`: the log entries of the script lease, and the notices that prove its end. `comparison`: how nodes
    compare their states.
 6. `sockets`: the only place where sockets are made; their options, binding, and sending without blocking.
-7. `poller`: waits for several sockets at once.
+7. `poller` and `waiting`: how a node waits for its sockets, and how a client does.
 8. `names` and `addressing`: the addresses of a host, and whether a connection has reached the node that it is meant for.
 9. `link` and `subscription`: how a client asks one node, and how it receives its events.
 

@@ -5,15 +5,17 @@ the process. So `connect` gives it an address instead. Names are looked up in th
 in use while a name server does not answer.
 """
 
+import os
 import re
-import select
 import threading
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import ExitStack, suppress
 from weakref import WeakKeyDictionary
 
 import zmq
+
+from zraft.wire.waiting import OUT, Source, wait
 
 FIRST_WAIT_S = 0.05
 """How long `connect` waits for a name that was never looked up. Most answers come from a file, or from near by."""
@@ -27,7 +29,7 @@ AGAIN_S = 1.0
 """Time between two look-ups of a name while there is no connection to its host, and between two checks of a connection."""
 MISTAKEN_S = 0.5
 """How long a connection to the wrong node is kept: time for a look-up, and a limit to the rate of attempts."""
-_HEAD_START_MS, _LAST_PROBE_MS = 100, 1_000
+_HEAD_START_S, _LAST_PROBE_S = 0.1, 1.0
 """Of a host with several addresses: how long one is tried before the next is too, and how long the last one is."""
 _NAMED = re.compile(r"tcp://(?P<host>[^\[\]]*[^\[\]0-9.:][^\[\]]*):(?P<port>[0-9]+)")
 """An endpoint with a host name. Addresses consist of digits and dots, or stand in brackets."""
@@ -46,7 +48,6 @@ class _Host:
         """Whether no look-up has ended yet."""
         self.was_awaited = False
         """Whether `wait_for_most` has waited for it."""
-        self._thread: threading.Thread | None = None
         self._began_at = self._again_at = 0.0
 
     @property
@@ -56,19 +57,16 @@ class _Host:
 
     def look_up(self, port: str, wait_s: float = 0.0) -> None:
         """Start a look-up, unless one runs or has just ended; wait for its end until `wait_s` after its start."""
-        now = time.monotonic()
-        with _changed:
-            if self._thread is None and now >= self._again_at:
-                self._began_at = now
-                self._thread = threading.Thread(target=self._run, args=(port,), name=f"lookup-{self.name}", daemon=True)
-                try:
-                    self._thread.start()
-                except RuntimeError:
-                    self.failure = "the limit of processes and threads is reached"
-                    self._ended()
-            thread = self._thread
-        if thread is not None and self._began_at + wait_s > now:
-            thread.join(self._began_at + wait_s - now)
+        now, claim = time.monotonic(), object()
+        if now >= self._again_at and _running.setdefault(self, claim) is claim:
+            self._began_at = now
+            try:
+                threading.Thread(target=self._run, args=(port,), name=f"lookup-{self.name}", daemon=True).start()
+            except RuntimeError:
+                self.failure = "the limit of processes and threads is reached"
+                self._ended()
+        if self._began_at + wait_s > now:
+            _wait_for(lambda: self not in _running, self._began_at + wait_s - now)
 
     def _run(self, port: str) -> None:
         try:
@@ -81,10 +79,21 @@ class _Host:
             self._ended()
 
     def _ended(self) -> None:
-        with _changed:
-            self._again_at, self.is_new = time.monotonic() + AGAIN_S, False
-            self._thread = None
-            _changed.notify_all()
+        self._again_at, self.is_new = time.monotonic() + AGAIN_S, False
+        _running.pop(self, None)
+        for ended in _waiting.copy():
+            ended.set()
+
+
+def _wait_for(is_true: Callable[[], bool], within_s: float) -> None:
+    """Wait until the end of a look-up makes something true."""
+    until, ended = time.monotonic() + within_s, threading.Event()
+    _waiting.add(ended)
+    try:
+        while not is_true() and ended.wait(until - time.monotonic()):
+            ended.clear()
+    finally:
+        _waiting.discard(ended)
 
 
 def _preferring(preferred: Collection[str], addresses: Iterable[str]) -> tuple[str, ...]:
@@ -95,28 +104,25 @@ def _answering(addresses: tuple[str, ...], port: str) -> list[str]:
     """Return the address that accepts a connection first, if any does. Each begins a moment before the next (RFC 8305)."""
     import socket  # noqa: PLC0415 - as in `look_up`
 
-    poll = select.poll()
-    tried: dict[int, str] = {}
+    tried: dict[Source, str] = {}
     with ExitStack() as probes:
         for address in addresses:
             with suppress(OSError):  # This machine may have no IPv6.
                 probe = probes.enter_context(socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET))
                 probe.setblocking(False)
                 probe.connect_ex((address, int(port)))
-                poll.register(probe, select.POLLOUT)
                 tried[probe.fileno()] = address
-            if found := _connected(poll, tried, _LAST_PROBE_MS if address == addresses[-1] else _HEAD_START_MS):
+            if found := _connected(tried, _LAST_PROBE_S if address == addresses[-1] else _HEAD_START_S):
                 return found
     return []
 
 
-def _connected(poll: select.poll, tried: dict[int, str], within_ms: int) -> list[str]:
+def _connected(tried: dict[Source, str], within_s: float) -> list[str]:
     """Return the address of the first probe that connects, if any does in time; forget those that are refused."""
-    while tried and (ended := poll.poll(within_ms)):
-        descriptor, events = ended[0]
-        if events == select.POLLOUT:
+    while tried and (ended := wait([(descriptor, OUT) for descriptor in tried], within_s)):
+        descriptor, events = next(iter(ended.items()))
+        if events == OUT:
             return [tried[descriptor]]
-        poll.unregister(descriptor)
         del tried[descriptor]
     return []
 
@@ -135,8 +141,11 @@ class _Connection:
         """Those of the host at the last check. If they change, the next one is due at once."""
 
 
-_changed = threading.Condition()
-"""Held while a look-up starts or ends, and notified of each end."""
+_running: dict[_Host, object] = {}
+"""The hosts that are being looked up. No lock guards this: a fork would copy it locked, and greenlets need other locks."""
+os.register_at_fork(after_in_child=_running.clear)  # Their threads stay with the parent.
+_waiting: set[threading.Event] = set()
+"""Set at the end of each look-up."""
 _hosts: dict[str, _Host] = {}
 _connections: "WeakKeyDictionary[zmq.Socket[bytes], _Connection]" = WeakKeyDictionary()
 _mistaken: "WeakKeyDictionary[zmq.Socket[bytes], float]" = WeakKeyDictionary()
@@ -186,9 +195,8 @@ def wait_for_most(endpoints: Collection[str]) -> None:
     def are_most_known() -> bool:
         return 2 * sum(host.is_new or not host.addresses for host in hosts) < len(endpoints)
 
-    with _changed:
-        _changed.wait_for(lambda: is_over() or are_most_known(), SLOW_ANSWER_S)
-        _changed.wait_for(is_over, LAST_ANSWERS_S)
+    _wait_for(lambda: is_over() or are_most_known(), SLOW_ANSWER_S)
+    _wait_for(is_over, LAST_ANSWERS_S)
     for host in hosts:
         host.was_awaited = True
 

@@ -1,4 +1,4 @@
-"""Waits for ZeroMQ sockets and file descriptors: `wait` for clients, and `Poller`, with few system calls, for nodes.
+"""Waits for ZeroMQ sockets and file descriptors, with few system calls.
 
 `zmq.Poller` asks every socket for its state before and after each wait, and each question takes three system calls.
 But a ZeroMQ socket has a descriptor that becomes readable when its state may have changed (option ZMQ_FD). So `Poller`
@@ -8,27 +8,12 @@ There is a trap: each call on a socket, sending included, may take in the news o
 So the user of a socket calls `touched` after sending a message, and after reading unless the socket was found empty.
 """
 
-import math
 import select
-from collections.abc import Iterable
 from typing import Protocol
 
 import zmq
 
 from zraft.wire.sockets import Socket, waits
-
-IN, OUT = int(zmq.POLLIN), int(zmq.POLLOUT)
-"""Plain numbers: combining the flags of an enumeration takes microseconds."""
-
-
-def wait(sources: list[tuple[Socket | int, int]], timeout_s: float | None) -> dict[Socket | int, int]:
-    """Wait until a socket or a descriptor has one of its flags, and return those that have. All of a client waits here."""
-    return dict(zmq.zmq_poll(sources, -1 if timeout_s is None else max(0, math.ceil(timeout_s * 1_000))))
-
-
-def readable(sources: Iterable[Socket | int], timeout_s: float | None) -> dict[Socket | int, int]:
-    """Do the same as `wait`, for something to read."""
-    return wait([(source, IN) for source in sources], timeout_s)
 
 
 class Source(Protocol):

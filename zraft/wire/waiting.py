@@ -1,0 +1,52 @@
+"""The one place where a client waits for sockets and descriptors.
+
+gevent and eventlet run the threads of a program as greenlets, all of which stand still while ZeroMQ waits. Both replace
+the waiting functions of the standard library. So under them ZeroMQ is only asked what is ready, and `selectors` waits.
+"""
+
+import math
+import os
+import select
+import selectors
+import threading
+import time
+from collections.abc import Iterable
+from types import BuiltinFunctionType
+
+import zmq
+
+IN, OUT = int(zmq.POLLIN), int(zmq.POLLOUT)
+"""Plain numbers: combining the flags of an enumeration takes microseconds."""
+Source = zmq.Socket[bytes] | int
+"""A socket, or a descriptor."""
+
+
+def wait(sources: list[tuple[Source, int]], timeout_s: float | None) -> dict[Source, int]:
+    """Wait until a source has one of its flags, and return those that have."""
+    if type(select.select) is not BuiltinFunctionType:  # Asked each time: gunicorn patches after the import.
+        return _wait_as_greenlet(sources, math.inf if timeout_s is None else time.monotonic() + timeout_s)
+    return dict(zmq.zmq_poll(sources, -1 if timeout_s is None else max(0, math.ceil(timeout_s * 1_000))))
+
+
+def readable(sources: Iterable[Source], timeout_s: float | None) -> dict[Source, int]:
+    """Do the same as `wait`, for something to read."""
+    return wait([(source, IN) for source in sources], timeout_s)
+
+
+def _wait_as_greenlet(sources: list[tuple[Source, int]], until: float) -> dict[Source, int]:
+    process = os.getpid()
+    time.sleep(0)  # A loop that always has work must let the others run too.
+    while os.getpid() == process:
+        # The descriptor of a socket only says that its state may have changed since it was last asked.
+        ready = dict(zmq.zmq_poll(sources, 0))
+        if ready or (left_s := until - time.monotonic()) <= 0:
+            return ready
+        with selectors.DefaultSelector() as selector:
+            for source, flags in sources:
+                writes = isinstance(source, int) and flags == OUT
+                selector.register(source, selectors.EVENT_WRITE if writes else selectors.EVENT_READ)
+            selector.select(None if left_s == math.inf else left_s)
+    while (
+        True
+    ):  # Unlike a thread, a greenlet lives on in a forked process. It must not touch the sockets of the parent.
+        threading.Event().wait()
