@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.awaiting import eventually
 from tests.cli.command_process import Process
 from tests.client.publishing_node import FakeNode, status
 from zraft.client.leader import Leader, Leadership, find_leader, transfer
@@ -123,3 +124,26 @@ def test_unreadable_members_are_ignored(watched: Config, whole: Config) -> None:
         assert subscriptions.config == watched
         subscriptions.meet([truth(whole, "n1", "n4", 5)])
         assert subscriptions.config.nodes[3:] == (whole.node("n4"),)
+
+
+def test_member_that_joins_again_elsewhere_is_followed_there(watched: Config, whole: Config) -> None:
+    moved = Node("n4", *(f"{at}2" for at in msgspec.structs.astuple(whole.node("n4"))[1:4]), join=True)
+    later = msgspec.structs.replace(whole, nodes=(*watched.nodes, moved))
+    with (
+        closing(Subscriptions(watched, ["n1", "n2", "n3"], ())) as subscriptions,
+        closing(FakeNode(later, "n4")) as node,
+    ):
+        subscriptions.meet([truth(whole, "n1", "n4", 5), truth(later, "n1", "n4", 6)])
+        node.wait_for_subscriber()
+        node.leads(7)
+        eventually("its event", lambda: any(heard.events for heard in subscriptions.read(subscriptions.wait(20))))
+        subscriptions.meet([truth(whole, "n2", "n4", 5)])  # From a node that is behind.
+        assert subscriptions.config.node("n4") == moved
+
+
+def test_configured_way_to_a_member_is_kept(watched: Config) -> None:
+    status = truth(watched, "n1", "n1", 5)
+    status["members"]["n2"] = msgspec.to_builtins(Endpoints(*(f"ipc:///inside/{end}" for end in "pce")))
+    with closing(Subscriptions(watched, ["n1", "n2", "n3"], ())) as subscriptions:
+        subscriptions.meet([status, status])
+        assert subscriptions.config == watched

@@ -38,6 +38,13 @@ class Seen(msgspec.Struct):
     batch: requests.Batch | None
 
 
+class Masked:
+    """Decodes with the codec of one cluster and encodes with that of another."""
+
+    def __init__(self, decoder: Codec, encoder: Codec) -> None:
+        self.decode, self.encode = decoder.decode, encoder.encode
+
+
 class FakeCluster:
     """Fake nodes that share one state. One of them is the leader."""
 
@@ -91,6 +98,11 @@ class FakeCluster:
 
     def of(self, kind: type) -> list[Seen]:
         return [seen for seen in self.seen if isinstance(seen.request, kind)]
+
+    def batches(self) -> list[tuple[int, int]]:
+        """Return session and sequence of each batch that reached a node. The first sequence, which is random, counts as 1."""
+        found = [seen.batch for seen in self.of(requests.Commands) if seen.batch]
+        return [(batch.session, batch.sequence - found[0].sequence + 1) for batch in found]
 
     def commit(self, kind: EntryKind, data: bytes) -> Reply:
         result = self.machines.apply(Entry(1, self.machines.index + 1, kind, self.machines.time_ms, data))

@@ -53,8 +53,7 @@ def test_only_writes_open_a_session(cluster: FakeCluster, connect: Connect) -> N
     client.kv.put("a", b"1")
     client.kv.put("a", b"2")
     assert len([seen for seen in cluster.of(requests.OpenSession) if seen.node == cluster.leader]) == 1
-    batches = [seen.batch for seen in cluster.of(requests.Commands) if seen.batch]
-    assert [(batch.session, batch.sequence) for batch in batches] == [(1, 1), (1, 2)]
+    assert cluster.batches() == [(1, 1), (1, 2)]
 
 
 def test_writes_during_a_batch_form_the_next_batch(cluster: FakeCluster, connect: Connect) -> None:

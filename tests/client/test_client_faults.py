@@ -15,7 +15,6 @@ from zraft.client.client import Client
 from zraft.client.kv import KeyValueClient
 from zraft.errors import OutcomeUnknown, SessionExpired, Unavailable
 from zraft.wire import requests
-from zraft.wire.codec import Codec
 from zraft.wire.requests import Outcome, Reply
 
 Connect = Callable[..., Client]
@@ -32,11 +31,6 @@ def first_times(kind: type, count: int, behaviour: Any) -> Callable[..., Any]:
     """Return `behaviour` for the first `count` requests of a kind, then SERVE."""
     left = itertools.repeat(behaviour, count)
     return lambda _, request, __: next(left, SERVE) if isinstance(request, kind) else SERVE
-
-
-def batches(cluster: FakeCluster) -> list[tuple[int, int]]:
-    """Return session and sequence of each batch that reached a node."""
-    return [(seen.batch.session, seen.batch.sequence) for seen in cluster.of(requests.Commands) if seen.batch]
 
 
 # -- Unavailable: nothing happened -------------------------------------------------------------------------------------
@@ -96,7 +90,7 @@ def test_batch_that_is_always_refused_is_unavailable(cluster: FakeCluster, conne
             break
     else:
         pytest.fail("20 refused commands, and the outcome of all is unknown")
-    assert len(batches(cluster)) > 1
+    assert len(cluster.batches()) > 1
 
 
 def test_unanswered_read_is_unavailable(cluster: FakeCluster, connect: Connect) -> None:
@@ -142,7 +136,7 @@ def test_later_refusals_do_not_settle_an_unanswered_command(cluster: FakeCluster
     kv.put("a", b"1")
     cluster.behaviour = lambda _, request, __: MUTE if isinstance(request, requests.Commands) else SERVE
     future = kv.submit_put("a", b"2")
-    cluster.wait_for(lambda: len(batches(cluster)) > 1)
+    cluster.wait_for(lambda: len(cluster.batches()) > 1)
     cluster.leader = None
     with pytest.raises(OutcomeUnknown):
         future.result()
@@ -162,7 +156,7 @@ def test_abandoned_batch_is_not_applied_after_the_next(cluster: FakeCluster, con
     leader.hold = False
     assert kv.put("a", b"3") == 2
     leader.kept = overtaken
-    cluster.wait_for(lambda: not leader.kept and len(batches(cluster)) > 2)
+    cluster.wait_for(lambda: not leader.kept and len(cluster.batches()) > 2)
     assert kv.get("a") == b"3"
     assert cluster.store.revision == 2
 
@@ -177,7 +171,7 @@ def test_session_that_expired_while_idle_is_replaced(cluster: FakeCluster, conne
     with cluster.changed:
         cluster.machines.sessions.end(1)
     assert kv.put("a", b"2") == 2
-    assert batches(cluster) == [(1, 1), (1, 2), (3 + 1, 1)]
+    assert cluster.batches() == [(1, 1), (1, 2), (3 + 1, 1)]
 
 
 @pytest.mark.usefixtures("brisk")
@@ -187,7 +181,7 @@ def test_session_that_expired_during_a_command_is_reported(cluster: FakeCluster,
     kv.put("a", b"1")
     cluster.behaviour = first_times(requests.Commands, 1, SWALLOW)
     future = kv.submit_put("a", b"2")
-    cluster.wait_for(lambda: len(batches(cluster)) > 1)
+    cluster.wait_for(lambda: len(cluster.batches()) > 1)
     with cluster.changed:
         cluster.machines.sessions.end(1)
     with pytest.raises(SessionExpired, match="applied before that or never"):
@@ -231,22 +225,6 @@ def test_invalid_answers_raise_and_the_client_continues(cluster: FakeCluster, co
         kv.put("a", b"2")
     cluster.behaviour = lambda *_: SERVE
     assert kv.put("a", b"3") == 2
-
-
-def test_messages_of_another_cluster_are_ignored(cluster: FakeCluster, connect: Connect) -> None:
-    cluster.start()
-    for node in cluster.nodes.values():
-        stranger = Codec(7, node.name, 1)
-        node.codec = Masked(node.codec, stranger)  # type: ignore[assignment]
-    with pytest.raises((Unavailable, OutcomeUnknown), match="another cluster .0000000000000007"):
-        connect(timeout_s=0.25).kv.put("a", b"1")
-
-
-class Masked:
-    """Decodes with the codec of one cluster and encodes with that of another."""
-
-    def __init__(self, decoder: Codec, encoder: Codec) -> None:
-        self.decode, self.encode = decoder.decode, encoder.encode
 
 
 def test_close_fails_calls_by_whether_they_were_sent(cluster: FakeCluster, connect: Connect) -> None:

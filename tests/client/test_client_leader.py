@@ -7,10 +7,11 @@ import msgspec
 import pytest
 import zmq
 
+from tests.awaiting import eventually
 from zraft.client import leader as asking
 from zraft.client import leader as leadership
 from zraft.client.leader import Leader, Leadership
-from zraft.errors import Unavailable, ZraftError
+from zraft.errors import ClusterReplaced, Unavailable, ZraftError
 from zraft.wire import events
 from zraft.wire.requests import Status
 
@@ -137,6 +138,29 @@ def test_watch_asks_a_node_whose_events_are_missing(watched, start, watch, monke
     node.lie = truth(watched, "n2", "n2", 4)
     watcher.until(("n1", 3), ("n2", 4))
     assert len(node.asked) > asked
+
+
+@pytest.mark.parametrize("report", [(None, 0), ("n2", 3)])
+def test_watch_ends_when_most_nodes_have_forgotten_their_term(watched, start, watch, monkeypatch, report):
+    monkeypatch.setattr(leadership, "SILENT_MS", 20)
+    nodes = {name: start(name) for name in ("n1", "n2", "n3")}
+    watcher = watch()
+    watcher.until(("n1", 3))
+
+    def turn_until_asked(node) -> None:
+        asked = len(node.asked)
+        eventually("some more questions", lambda: watcher.turn() or len(node.asked) > asked + 3)
+
+    turn_until_asked(nodes["n2"])
+    for name in ("n1", "n2"):  # One after the other loses its data, and catches up.
+        nodes[name].lie = truth(watched, name, *report)
+        turn_until_asked(nodes[name])
+        nodes[name].lie = None
+        turn_until_asked(nodes[name])
+    for name in ("n1", "n2"):
+        nodes[name].lie = truth(watched, name, *report)
+    with pytest.raises(ClusterReplaced, match="begun anew"):
+        watcher.until(("no", 0))
 
 
 def test_watch_ignores_invalid_messages(watched, start, watch):

@@ -32,11 +32,6 @@ def first_times(kind: type, count: int, behaviour: Any) -> Callable[..., Any]:
     return lambda _, request, __: next(left, SERVE) if isinstance(request, kind) else SERVE
 
 
-def batches(cluster: FakeCluster) -> list[tuple[int, int]]:
-    """Return session and sequence of each batch that reached a node."""
-    return [(seen.batch.session, seen.batch.sequence) for seen in cluster.of(requests.Commands) if seen.batch]
-
-
 def test_hint_is_followed_at_once_and_remembered(cluster: FakeCluster, connect: Connect) -> None:
     cluster.start()
     cluster.leader = "n3"
@@ -96,7 +91,7 @@ def test_retry_after_a_lost_answer_keeps_its_sequence(cluster: FakeCluster, conn
     assert kv.put("a", b"1") == 1
     assert kv.put("a", b"2") == 2
     leaders = [seen.batch for seen in cluster.of(requests.Commands) if seen.node == "n1" and seen.batch]
-    assert [(batch.session, batch.sequence) for batch in leaders] == [(1, 1), (1, 1), (1, 2)]
+    assert [(batch.session, batch.sequence - leaders[0].sequence) for batch in leaders] == [(1, 0), (1, 0), (1, 1)]
     assert leaders[0] == leaders[1]
     assert cluster.store.revision == 2
 
@@ -106,7 +101,7 @@ def test_retry_resolves_an_unknown_outcome(cluster: FakeCluster, connect: Connec
     cluster.behaviour = first_times(requests.Commands, 2, Reply(0, Outcome.UNKNOWN, None, None, "leadership moved"))
     kv = connect().kv
     assert kv.put("a", b"1") == 1
-    assert set(batches(cluster)) == {(1, 1)}
+    assert set(cluster.batches()) == {(1, 1)}
 
 
 @pytest.mark.usefixtures("brisk")

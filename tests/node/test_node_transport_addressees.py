@@ -151,6 +151,16 @@ def test_request_for_another_node_is_refused(ends: Ends, meant: str | None, is_s
         assert f"a client has an address for {meant} that leads to n1" in warnings(station)[0]
 
 
+@pytest.mark.parametrize("meant", ["n1", None])
+def test_request_for_another_cluster_is_refused(ends: Ends, meant: str | None) -> None:
+    station = ends.one()
+    client = ends.as_client(station, addressed_to(meant))
+    client.send_multipart(hello(9, Codec(CLUSTER_ID + 1, "client", 7)))
+    eventually("a refusal", lambda: station.turn() or client.poll(0))
+    reply = Codec(CLUSTER_ID, "client", 7).decode(client.recv_multipart(), REPLY_KINDS).message
+    assert (reply.id, reply.outcome, station.asked) == (9, Outcome.REFUSED, [])
+
+
 def test_addressee_that_is_no_text_is_refused(ends: Ends) -> None:
     station = ends.one()
     client = ends.as_client(station, {zmq.METADATA: b"X-To:\xff\x1b[2J"})

@@ -1,5 +1,6 @@
 """Connections to hosts by name, while name servers answer late, otherwise, or never."""
 
+import os
 import socket
 import threading
 from collections.abc import Callable, Iterator
@@ -152,3 +153,16 @@ def test_host_with_an_ipv6_address_alone(server: NameServer, context: zmq.Contex
 def test_host_names_in_endpoints(endpoint: str, name: str | None) -> None:
     assert names.host_name(endpoint) == name
     assert name or names.numeric(endpoint) == endpoint
+
+
+@pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
+def test_child_looks_up_a_name_that_its_parent_was_waiting_for(server: NameServer) -> None:
+    server.addresses["slow"] = ["127.0.0.7"]
+    server.silent.clear()
+    assert names.numeric("tcp://slow:1", 0) is None
+    eventually("the parent has asked", lambda: server.asked)
+    if not (child := os.fork()):
+        server.silent = threading.Event()
+        server.silent.set()
+        os._exit(names.numeric("tcp://slow:1", 5) != "tcp://127.0.0.7:1")
+    assert os.waitpid(child, 0)[1] == 0

@@ -19,7 +19,7 @@ from zraft.cli.target import find_config
 from zraft.cli.terminal import Line, grid
 from zraft.client.client import Client
 from zraft.client.escort import Formation, March, Point, Position
-from zraft.errors import Unavailable, ZraftError
+from zraft.errors import ClusterReplaced, Unavailable, ZraftError
 from zraft.machines.escort.commands import EVERY_MS, EVERY_MS_MAX, PLACE_UNITS_MAX
 from zraft.text import fit, wants_colour
 
@@ -175,6 +175,8 @@ def _poll_formation(client: Client, show: Show, every_s: float) -> None:
     while True:
         try:
             show(client.escort.formation(), "")
+        except ClusterReplaced:
+            raise
         except Unavailable as error:
             show(None, str(error))
         time.sleep(every_s)

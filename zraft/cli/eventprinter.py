@@ -122,6 +122,7 @@ def watch(config: Config, nodes: Sequence[NodeId], printer: EventPrinter, *, tai
         with MonitorSignals() as signals:
             sources.poller.register(signals.fd, zmq.POLLIN)
             while not (signals.ended or file.is_replaced()):
+                sources.check_cluster()
                 due_ms = CHECK_EVERY_MS if sources.deadline is None else sources.deadline - _now_ms()
                 ready = sources.wait(int(due_ms) + 1)
                 signals.take()

@@ -11,7 +11,7 @@ import typer
 
 from zraft.cli.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.target import chosen, find_config
-from zraft.client.eventlog import completed, follow, merged, read_past
+from zraft.client.eventlog import completed, follow, merged, read_past, readings
 from zraft.cluster.localrecords import LocalRecords
 from zraft.errors import ConfigError, Unavailable
 from zraft.text import ascii_json, iso, one_line
@@ -84,7 +84,7 @@ def events(
     if is_silent:
         raise silence
     if follows:
-        follow(config, past.readings, show)
+        follow(config, past.readings, show, lambda name: [] if wanted else readings(name, kinds, begin_ms))
 
 
 def print_note(text: str) -> None:

@@ -12,7 +12,7 @@ from zraft.cli.target import find_config
 from zraft.cli.txntext import lease_number
 from zraft.client.client import Client
 from zraft.client.leases import RENEWALS, LeaseView
-from zraft.errors import NotFound, Unavailable
+from zraft.errors import ClusterReplaced, NotFound, Unavailable
 from zraft.machines.kv.commands import printable
 
 app = typer.Typer(
@@ -82,6 +82,8 @@ def _renewed(client: Client, number: int) -> LeaseView | None:
     while True:
         try:
             return client.leases.view(number, renews=True)
+        except ClusterReplaced:
+            raise
         except Unavailable as error:
             if not has_said:
                 print(f"zraft: note: trying again: {error}", file=sys.stderr)

@@ -21,7 +21,7 @@ from zraft.client.client import Client
 from zraft.client.leases import RENEWALS
 from zraft.client.locks import Lock
 from zraft.config import Config
-from zraft.errors import ConfigError, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
+from zraft.errors import ClusterReplaced, ConfigError, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
 from zraft.hooks.guard.children import kill_all_descendants
 from zraft.hooks.runner import LockTimes, Result, Runner
 from zraft.machines.kv.commands import LEASE_S_MAX, printable
@@ -153,6 +153,8 @@ def _join(lock: Lock, wait_s: float | None, given_up: threading.Event) -> bool:
     while True:
         try:
             return lock.join(b"", None if until == inf else max(0.0, until - time.monotonic()), given_up) is not None
+        except ClusterReplaced:
+            raise
         except (Unavailable, OutcomeUnknown, SessionExpired):
             if not lock.has_joined or time.monotonic() >= until or given_up.is_set():
                 raise

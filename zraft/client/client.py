@@ -226,7 +226,9 @@ class Client:
         The first call also waits for a slow name server, for about 6 s at most.
         """
         topology = self.topology()
-        replies = ask(topology.cluster_id, topology.endpoints, requests.StatusRequest, min(_STATUS_S, self.timeout_s))
+        replies = ask(
+            topology.cluster_id, topology.endpoints, requests.StatusRequest, min(_STATUS_S, self.timeout_s), is_all=True
+        )
         return {node: None if reply is None else read_status(reply.result) for node, reply in replies.items()}
 
     def pause_hooks(self) -> None:

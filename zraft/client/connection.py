@@ -9,6 +9,7 @@ A lock decides which thread runs the loop. Other threads append to the queues of
 if it sleeps. If no thread runs the loop, they wake the I/O thread.
 """
 
+import os
 import threading
 import time
 from collections import deque
@@ -55,7 +56,7 @@ class Connection:
         """Set once `topology` is."""
         self._targets = topology or seeds
         self._patience_s = patience_s
-        self._session = ClientSession(patience_s)
+        self._session = ClientSession(patience_s, sequence_base=int.from_bytes(os.urandom(4)))
         self._loop: EventLoop | None = None
         self._alarm: Alarm | None = Alarm()
         """None once the I/O thread has ended."""

@@ -20,9 +20,9 @@ from zraft.config import Config
 from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
 from zraft.wire import events, names
-from zraft.wire.addressing import Misdirected
+from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.events import Event
-from zraft.wire.link import Channel, Connector
+from zraft.wire.link import Channel, Connector, check_cluster
 from zraft.wire.requests import EventsPage, Outcome, PastEvents, Reply
 from zraft.wire.subscription import Heard
 from zraft.wire.waiting import readable
@@ -93,6 +93,11 @@ def read_past(
         Only events from this time on, in milliseconds since 1970.
     timeout_s
         How long to wait for each answer of a connected node.
+
+    Raises
+    ------
+    ClusterReplaced
+        Another cluster answers in place of this one.
     """
     names.wait_for_most(endpoints.values())
     with closing(Connector("events", cluster_id)) as connector:
@@ -105,6 +110,7 @@ def read_past(
             readable(sockets, min(reader.deadline for reader in waiting) - time.monotonic())
             for reader in waiting:
                 reader.advance(time.monotonic())
+        check_cluster([reader.channel for reader in readers], waits=True)
     return Past(
         [stream for reader in readers for stream in reader.streams if stream],
         [reading for reader in readers for reading in reader.readings],
@@ -131,8 +137,13 @@ def completed(past: Past, records: Records, nodes: Iterable[NodeId], kinds: Sequ
     return Past([stream for stream in streams if stream], past.readings, silent, past.unanswered)
 
 
-def follow(config: Config, readings: "Iterable[Reading]", show: Show) -> None:
-    """Show new events, starting from the positions of `readings`. Returns only by an exception.
+def follow(
+    config: Config,
+    readings: "Iterable[Reading]",
+    show: Show,
+    of_joined: "Callable[[NodeId], list[Reading]]" = lambda node: [],
+) -> None:
+    """Show new events, starting from the positions of `readings`. Returns only by an exception, such as `ClusterReplaced`.
 
     Parameters
     ----------
@@ -142,6 +153,8 @@ def follow(config: Config, readings: "Iterable[Reading]", show: Show) -> None:
         The files to follow, as in `Past.readings`. Their positions advance.
     show
         Called with new events of one node, in order.
+    of_joined
+        Returns the files to follow of a node that joins later.
     """
     files: dict[NodeId, list[FollowedFile]] = {}
     for reading in readings:
@@ -150,9 +163,12 @@ def follow(config: Config, readings: "Iterable[Reading]", show: Show) -> None:
         while True:
             due = min((file.deadline for each in files.values() for file in each), default=math.inf) - time.monotonic()
             for heard in subscriptions.read(subscriptions.wait(min(due, names.AGAIN_S) * 1_000)):
-                for file in files.get(heard.node, ()):
+                if heard.node not in files:
+                    files[heard.node] = [FollowedFile(reading) for reading in of_joined(heard.node)]
+                for file in files[heard.node]:
                     if found := file.take(heard, time.monotonic()):
                         show(found)
+            subscriptions.check_cluster()
             for file in chain.from_iterable(files.values()):
                 if file.is_due(now := time.monotonic()):
                     # Without a connection the question is dropped. The next connection or REPEAT_S causes another one.
@@ -296,7 +312,9 @@ class _PastReader:
                 self.streams[self._at] += self.readings[self._at].take(reply)
                 self._at += not self.readings[self._at].more
                 self._id, self.deadline = None, now + (BUSY_S if reply.outcome == Outcome.REFUSED else 0)
-        if isinstance(self.channel.mistake, Misdirected) or (self._id is not None and now >= self.deadline):
+        if isinstance(self.channel.mistake, Misdirected | OtherCluster) or (
+            self._id is not None and now >= self.deadline
+        ):
             self.is_silent = True
         elif now >= self.deadline and not self.is_done:
             self._ask(self._timeout_s)

@@ -8,11 +8,11 @@ import zmq
 
 from zraft.client.session import ClientSession, PendingRequest
 from zraft.client.topology import Topology, read_endpoints, read_topology
-from zraft.errors import ProtocolError
+from zraft.errors import ClusterReplaced, ProtocolError
 from zraft.raft.types import NodeId
 from zraft.system.descriptors import Bell
 from zraft.wire import names, requests
-from zraft.wire.link import Channel, Connector
+from zraft.wire.link import Channel, Connector, check_cluster
 from zraft.wire.sockets import Socket
 from zraft.wire.waiting import IN, OUT, wait
 
@@ -167,7 +167,7 @@ class EventLoop:
                 continue
             if link.send(requests.Hello(0)):
                 self._hello_at[endpoint] = now + self._patience_s
-                self._session.route.silent(endpoint, now)  # Until it answers: the route is replaced then.
+                self._session.route.greeted(endpoint)
             else:
                 self._session.route.unreachable(endpoint, now, link.missing_address)
                 self._hello_at.pop(endpoint, None)
@@ -205,11 +205,25 @@ class EventLoop:
                 self._session.connected(now)
             if events & IN and self._receive(name, link, now):
                 return
+            if events & IN and link.mistake:
+                self._check_cluster(now)
         for name in self._readable:
-            link = self._links[name]
-            if link.monitor in ready and link.take_reports():
-                self._asked_for_nodes.pop(name, None)
-                self._session.disconnected(name, now)
+            if self._links[name].monitor in ready:
+                self._take_reports(name, now)
+
+    def _take_reports(self, name: str, now: float) -> None:
+        if self._links[name].take_reports():
+            self._asked_for_nodes.pop(name, None)
+            self._session.disconnected(name, now)
+
+    def _check_cluster(self, now: float) -> None:
+        """Fail the calls if only nodes of another cluster are left."""
+        try:
+            check_cluster(self._links.values())
+        except ClusterReplaced as error:
+            self._session.replaced(str(error))
+        for name in self._readable:  # Their monitors have been read.
+            self._take_reports(name, now)
 
     def _receive(self, name: str, link: Channel, now: float) -> bool:
         """Process one message of a node; return True if it changed the links."""
@@ -225,7 +239,7 @@ class EventLoop:
         elif reply.id == self._asked_for_nodes.get(name):
             del self._asked_for_nodes[name]
             self._add_nodes(read_endpoints(reply), now)
-            return True
+            return link.mistake is None
         else:
             self._session.received(name, reply, now)
             if reply.leader is not None and not self._reaches(reply.leader, now):

@@ -7,7 +7,6 @@ term counts. A node that was paused or cut off may still name an older leader; t
 import functools
 import time
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 import msgspec
@@ -15,7 +14,7 @@ import msgspec
 from zraft.client.status import ask_all, elected, survey
 from zraft.client.subscriptions import Subscriptions
 from zraft.config import Config
-from zraft.errors import ConfigError, Unavailable, ZraftError
+from zraft.errors import ClusterReplaced, ConfigError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
 
@@ -139,8 +138,11 @@ class Leadership(Subscriptions):
         """When any node last reported something; initially, when this object was created."""
         self._ask_at = dict.fromkeys(self.nodes, now_ms + SILENT_MS)
         """When to ask each node if it stays silent."""
-        self._heard: set[NodeId] = set()
-        """The nodes that have reported their term."""
+        self._terms: dict[NodeId, int] = {}
+        """The highest term of each node that has reported one."""
+        self._terms_when_asked: dict[NodeId, int] = {}
+        self._forgetful: set[NodeId] = set()
+        """Nodes that contradict what was reported before, as only those do that have lost their data."""
         self._settled_at = now_ms + SETTLING_MS
         """When to report a leader even if not all nodes have answered."""
         self._newest: tuple[int, NodeId] = (0, "")
@@ -153,29 +155,52 @@ class Leadership(Subscriptions):
         return ask_at if now_ms >= self._settled_at else min(ask_at, self._settled_at)
 
     def take(self, ready: list[Any], now_ms: float) -> Leader | None:
-        """Read the sockets in `ready` and ask silent nodes; return the leader if there is a new one."""
+        """Read the sockets in `ready` and ask silent nodes; return the leader if there is a new one.
+
+        Raises
+        ------
+        ClusterReplaced
+            Another cluster answers, or this one has begun anew. Its terms say nothing about those reported so far.
+        """
         for node, has_connected, events, replies in self.read(ready):
             self.meet(reply.result for reply in replies)
-            for data in [*(event.data for event in events), *(reply.result for reply in replies)]:
-                with suppress(msgspec.ValidationError):  # From another version of zraft.
-                    self._note(node, msgspec.convert(data, _Report), now_ms)
+            for event in events:
+                self._note(node, event.data, 0, now_ms)
+            for reply in replies:
+                self._note(node, reply.result, self._terms_when_asked.get(node, 0), now_ms)
             if has_connected:
                 self._ask_at[node] = now_ms
         for node, subscription in self.nodes.items():
             if now_ms >= self._ask_at.get(node, now_ms):
-                self._ask_at[node] = now_ms + SILENT_MS
+                self._ask_at[node], self._terms_when_asked[node] = now_ms + SILENT_MS, self._terms.get(node, 0)
                 subscription.questions.send(StatusRequest(0))  # If not connected, the next connection causes another.
+        self.check_cluster()
+        if 2 * len(self._forgetful) > len(self.nodes):
+            raise ClusterReplaced(
+                f"the nodes of {self.config.cluster.name} have begun anew, without their data: the cluster was replaced;"
+                " start the command again"
+            )
         term, leader = self._newest
-        is_settled = now_ms >= self._settled_at or len(self._heard) == len(self.nodes)
+        is_settled = now_ms >= self._settled_at or len(self._terms) == len(self.nodes)
         if term <= self._reported_term or not is_settled:
             return None
         self._reported_term = term
         return Leader(leader, term, endpoint_of(self.config, leader))
 
-    def _note(self, node: NodeId, report: "_Report", now_ms: float) -> None:
-        self._heard.add(node)
+    def _note(self, node: NodeId, data: object, lowest_term: int, now_ms: float) -> None:
+        """Take in a status or a `role` event. The node was in `lowest_term` before it made that."""
+        try:
+            report = msgspec.convert(data, _Report)
+        except msgspec.ValidationError:
+            return  # From another version of zraft.
         self.heard_at, self._ask_at[node] = now_ms, now_ms + SILENT_MS
-        if report.leader is not None and report.term > self._newest[0]:
+        term, leader = self._newest
+        if report.term < lowest_term or (report.term == term and report.leader not in (None, leader)):
+            self._forgetful.add(node)
+        elif report.term >= self._terms.get(node, 0):
+            self._terms[node] = report.term
+            self._forgetful.discard(node)
+        if report.leader is not None and report.term > term:
             self._newest = (report.term, report.leader)
 
 

@@ -4,6 +4,7 @@ These requests are rare. So each one is sent to all nodes at once: every node bu
 leader is found even if no node has named it yet.
 """
 
+import logging
 import time
 from collections.abc import Callable, Mapping
 from typing import TypeVar
@@ -14,13 +15,14 @@ from zraft.client.topology import Topology, read_endpoints
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.raft.types import NodeId
 from zraft.wire import requests
-from zraft.wire.link import Channel, Connector
+from zraft.wire.link import Channel, Connector, check_cluster
 from zraft.wire.requests import Outcome, Reply
 from zraft.wire.waiting import readable
 
 Result = TypeVar("Result")
 PAUSE_S = 0.05
 """The pause before the next attempt with a node that refused or was not connected."""
+_log = logging.getLogger("zraft.client")
 
 
 class _Link(Channel):
@@ -34,6 +36,8 @@ class _Link(Channel):
         """When to send the request next."""
         self.reason = "not connected"
         """Why the node has not served the request."""
+        self.was_silent = False
+        """Whether it has ever left a request unanswered."""
 
 
 class LeaderClient:
@@ -91,7 +95,7 @@ class LeaderClient:
         Raises
         ------
         Unavailable
-            No leader answered in time, and nothing happened.
+            No leader answered in time, or another cluster did (`ClusterReplaced`). Nothing happened.
         OutcomeUnknown
             The request was sent and not answered in time.
         """
@@ -109,6 +113,8 @@ class LeaderClient:
                 if reply is not None:
                     self._answered = name
                     return reply
+            if not (changes and any(link.unresolved for link in self._links.values())):
+                check_cluster(self._links.values())
         raise self._timeout_error(changes, check_with)
 
     def _connect(self, endpoints: Mapping[NodeId, str]) -> None:
@@ -123,6 +129,9 @@ class LeaderClient:
         if (id := link.send(make_request(0))) is None:
             link.due_at = now + PAUSE_S
             return
+        if link.unresolved and link.reason == "silent" and not link.was_silent:
+            link.was_silent = True
+            _log.warning("%s is silent; the request is sent again", link.endpoint)
         link.unresolved.add(id)
         link.reason = "silent"
         link.due_at = now + self._patience_s

@@ -1,10 +1,13 @@
 """Chooses the node to send a request to: the leader if it is known, otherwise each node in turn."""
 
+import logging
 from collections.abc import Iterable
 
 from zraft.raft.types import NodeId
+from zraft.text import one_line
 
 _NOT_CONNECTED = "not connected"
+_log = logging.getLogger("zraft.client")
 
 
 class Route:
@@ -33,6 +36,9 @@ class Route:
         """For each node that was not connected when last tried: since when."""
         self._reasons: dict[NodeId, str] = {}
         """Why each node did not serve its last request; absent if it did."""
+        self._logged: dict[NodeId, str] = {}
+        """The last trouble of each node that was logged. It is not logged again under the same leader."""
+        self._served_by: NodeId | None = None
         self._busy: tuple[NodeId, float] | None = None
         """The leader that has left calls of this client waiting with its last answer, and until when that explains a timeout."""
 
@@ -63,7 +69,12 @@ class Route:
     def served(self, node: NodeId) -> None:
         """Record that `node` served a request for the leader, and so is the leader."""
         self.leader = node
-        self._reasons.pop(node, None)
+        if node != self._served_by:
+            _log.info("%s%s leads%s", node, self.of_cluster, f", after {self._served_by}" if self._served_by else "")
+            self._served_by = node
+            self._logged.clear()
+        if self._reasons.pop(node, None) and self._logged.pop(node, None):
+            _log.info("%s%s serves requests again", node, self.of_cluster)
         self._suspected_until.pop(node, None)
 
     def note_backlog(self, node: NodeId, now: float, *, has_backlog: bool) -> None:
@@ -78,6 +89,7 @@ class Route:
     def refused(self, node: NodeId, leader: NodeId | None, reason: str, now: float) -> bool:
         """Record that `node` refused and named `leader`; return whether this hint is new, to be followed at once."""
         self._reasons[node] = reason or "refused"
+        self._tell(logging.INFO, node, "has refused a request", reason)
         self._suspected_until.pop(node, None)
         if leader is None or leader == node or leader not in self._nodes:
             self._forget_leader(node)
@@ -89,13 +101,20 @@ class Route:
     def refused_any(self, node: NodeId, reason: str) -> None:
         """Record that `node` refused a read that any node may answer. The leader stays as it is."""
         self._reasons[node] = reason or "refused"
+        self._tell(logging.INFO, node, "has refused a request", reason)
         self._suspected_until.pop(node, None)
 
     def silent(self, node: NodeId, now: float) -> None:
         """Record that `node` did not answer in time."""
         self._reasons[node] = "silent"
+        self._tell(logging.WARNING, node, "is silent")
         self._suspected_until[node] = now + self._suspicion_s
         self._forget_leader(node)
+
+    def greeted(self, endpoint: str) -> None:
+        """Record that a hello was sent. The endpoint counts as silent; its answer replaces this route."""
+        self._reasons[endpoint] = "silent"
+        self.connected(endpoint)
 
     def transferring(self, node: NodeId) -> None:
         """Record that a long message is still on its way to or from `node`."""
@@ -104,6 +123,7 @@ class Route:
     def disconnected(self, node: NodeId, now: float) -> None:
         """Record that the connection to `node` broke."""
         self._reasons[node] = "connection lost"
+        self._tell(logging.WARNING, node, f"is {_NOT_CONNECTED}", "the connection was lost")
         self._unreachable_since.setdefault(node, now)
         self._forget_leader(node)
 
@@ -111,6 +131,8 @@ class Route:
         """Record that the local socket refused a message because `node` is not connected."""
         self._reasons[node] = f"{_NOT_CONNECTED} ({why})" if why else _NOT_CONNECTED
         self._unreachable_since.setdefault(node, now)
+        if node == self._served_by or self.is_unreachable(node, now):  # A new client needs a moment to connect.
+            self._tell(logging.WARNING, node, f"is {_NOT_CONNECTED}", why)
 
     def connected(self, node: NodeId) -> None:
         """Record that the local socket accepted a message for `node`."""
@@ -123,6 +145,13 @@ class Route:
     def answered_invalid(self, node: NodeId, reason: str) -> None:
         """Record that `node` sent a message that is not a valid answer."""
         self._reasons[node] = f"sent an invalid answer ({reason})"
+        self._tell(logging.WARNING, node, "has sent an invalid answer", reason)
+
+    def _tell(self, level: int, node: NodeId, trouble: str, why: str = "") -> None:
+        """Log why requests are repeated: once, and not for each attempt."""
+        if self._logged.get(node) != trouble:
+            self._logged[node] = trouble
+            _log.log(level, "%s%s %s%s; trying again", node, self.of_cluster, trouble, why and f" ({one_line(why)})")
 
     def _forget_leader(self, node: NodeId) -> None:
         if self.leader == node:

@@ -12,8 +12,13 @@ A batch whose calls have all timed out is abandoned, and the next batch gets a h
 state never applies a batch older than the newest of its session. So the abandoned batch was either applied before the
 next one, or never will be. Waiting for its outcome first would delay later calls for a result that no caller wants any
 more.
+
+A cluster that begins anew with the same id gives out the same session numbers again, so an old client may meet a new one in
+its session. Clients begin their sequence numbers at random. So neither gets the answers of the other, and the one with the
+lower numbers notices it and opens another session.
 """
 
+import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -26,12 +31,20 @@ import msgspec
 
 from zraft.client.future import QuickFuture
 from zraft.client.route import Route
-from zraft.errors import Compacted, InvalidRequest, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
+from zraft.errors import (
+    ClusterReplaced,
+    Compacted,
+    InvalidRequest,
+    OutcomeUnknown,
+    SessionExpired,
+    Unavailable,
+    ZraftError,
+)
 from zraft.machines.kv.commands import LEASE_TIMES, UNKNOWN_COMMAND, UNKNOWN_QUERY
 from zraft.raft.types import NodeId
 from zraft.system.host import this_process
 from zraft.wire import requests
-from zraft.wire.requests import REFUSALS, Answer, From, Header, Outcome
+from zraft.wire.requests import OVERTAKEN, REFUSALS, Answer, From, Header, Outcome
 
 BATCH_COUNT_MAX = 1_024
 BATCH_BYTES_MAX = 1 << 20
@@ -43,6 +56,7 @@ _DONE = int(Answer.DONE)
 _DEFERRED = bytes([Answer.DEFERRED])
 _HINTS_MAX = 2
 """How many hints to follow in a row without a pause. Two nodes may name each other as leader for a while."""
+_log = logging.getLogger("zraft.client")
 _encode = msgspec.msgpack.Encoder().encode
 Result = TypeVar("Result")
 
@@ -263,9 +277,12 @@ class ClientSession:
         How long an attempt may stay unanswered before another node is asked.
     random
         Draws the length of pauses.
+    sequence_base
+        The sequence numbers of a session follow this one.
     """
 
-    def __init__(self, patience_s: float, random: Random | None = None) -> None:
+    def __init__(self, patience_s: float, random: Random | None = None, sequence_base: int = 0) -> None:
+        self._sequence_base = sequence_base
         self._patience_s = patience_s
         self._random = random or _RANDOM
         self.route = Route((), patience_s)
@@ -287,6 +304,8 @@ class ClientSession:
         self._opening: PendingRequest | None = None
         self._writing: PendingRequest | None = None
         self._closing: PendingRequest | None = None
+        self._was_replaced = False
+        """Whether it is logged that another cluster has answered."""
         self._taken: list[Call[Any]] = []
         """Calls that have left a queue and may not be in a request yet."""
         self._attempts: dict[int, PendingRequest] = {}
@@ -406,6 +425,8 @@ class ClientSession:
         if request is self._reading_any.request:
             self._received_any(request, node, reply, now)
             return
+        if reply.outcome == Outcome.UNKNOWN and reply.message.endswith(OVERTAKEN):  # By another client, then.
+            reply = msgspec.structs.replace(reply, outcome=Outcome.SESSION_EXPIRED)
         if reply.outcome in (Outcome.REFUSED, Outcome.UNKNOWN):
             self._try_elsewhere(request, node, reply, now)
             return
@@ -447,13 +468,16 @@ class ClientSession:
     def _opened(self, request: PendingRequest, reply: requests.Reply, now: float) -> None:
         if reply.outcome == Outcome.DONE and isinstance(reply.result, int):
             self._finish(request)
-            self._session, self._sequence = reply.result, 0
+            self._session, self._sequence = reply.result, self._sequence_base
         elif request.current == reply.id:
             request.back_off(now)
 
     def _settle_batch(self, request: PendingRequest, node: NodeId, reply: requests.Reply) -> None:
         waiting = request.waiting()
         if reply.outcome == Outcome.SESSION_EXPIRED:
+            lost = "the outcome of its last commands is unknown" if request.unresolved else "opening another one"
+            level = logging.WARNING if request.unresolved else logging.INFO
+            _log.log(level, "session %s has expired; %s", self._session, lost)
             self._session = None
             if request.unresolved:
                 _fail_all(waiting, _session_expired_error)
@@ -523,6 +547,23 @@ class ClientSession:
         for request in self._pending():
             if request.current is not None and request.attempts.get(request.current) == node:
                 request.retry(now)
+
+    def replaced(self, why: str) -> None:
+        """Fail the calls that another cluster has refused, and those that wait behind them."""
+        if not self._was_replaced:
+            _log.warning("%s", why)
+        self._was_replaced = True
+        unknown = f"the command was sent and not answered, so it was applied once or never; {why}"
+        for request in self._pending():
+            if request.current is None:  # The others get their own refusal in a moment.
+                is_unknown = request is self._writing and request.unresolved > 0
+                _fail_all(
+                    request.waiting(), partial(OutcomeUnknown, unknown) if is_unknown else partial(ClusterReplaced, why)
+                )
+                self._finish(request)
+        for queue in self._queues:
+            for _ in range(len(queue)):  # Not those that callbacks submit meanwhile.
+                queue.popleft().fail_queued(ClusterReplaced(why))
 
     # Deadlines
 
@@ -635,7 +676,7 @@ class ClientSession:
         for call in under_way:
             if not call.done():
                 call.set_exception(_interrupted_error())
-        fresh = ClientSession(self._patience_s, self._random)
+        fresh = ClientSession(self._patience_s, self._random, self._sequence_base)
         fresh.writes, fresh._keep_alives.queue, fresh._reading.queue, fresh._reading_any.queue = self._queues
         for queue in fresh._queues:
             for call in [call for call in queue if call.done()]:

@@ -16,9 +16,9 @@ from zraft.errors import ProtocolError
 from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.text import size_text
 from zraft.wire import names, requests
-from zraft.wire.addressing import Misdirected
+from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.comparison import Difference
-from zraft.wire.link import FIRST_ANSWER_MAX_S, Channel, Connector
+from zraft.wire.link import FIRST_ANSWER_MAX_S, Channel, Connector, check_cluster
 from zraft.wire.requests import STORE_WARNED_FROM, Status, StatusRequest
 from zraft.wire.waiting import readable
 
@@ -32,9 +32,11 @@ def ask_statuses(config: Config, nodes: Iterable[NodeId], log: int = 0) -> dict[
     return _statuses(_ask_for_statuses(config, nodes, log))
 
 
-def _ask_for_statuses(config: Config, nodes: Iterable[NodeId], log: int) -> dict[NodeId, _Answer]:
+def _ask_for_statuses(
+    config: Config, nodes: Iterable[NodeId], log: int, *, is_all: bool = False
+) -> dict[NodeId, _Answer]:
     endpoints = {name: config.node(name).client for name in nodes}
-    return _answers(config.cluster_id, endpoints, functools.partial(StatusRequest, log=log), TIMEOUT_S)
+    return _answers(config.cluster_id, endpoints, functools.partial(StatusRequest, log=log), TIMEOUT_S, is_all=is_all)
 
 
 def _statuses(answers: Mapping[NodeId, _Answer]) -> dict[NodeId, Status | None]:
@@ -52,8 +54,13 @@ def ask_all(config: Config, log: int = 0) -> tuple[Config, dict[NodeId, Status |
     -------
     tuple
         The configuration with these nodes added and these addresses exchanged, and what `ask_statuses` returns.
+
+    Raises
+    ------
+    ClusterReplaced
+        Another cluster answers in place of this one.
     """
-    first = _ask_for_statuses(config, [node.id for node in config.nodes], log)
+    first = _ask_for_statuses(config, [node.id for node in config.nodes], log, is_all=True)
     answers = _statuses(first)
     met = {each.reached: name for name, each in first.items() if isinstance(each, Misdirected)}
     if moved := {node: other for node, other in met.items() if node in answers and answers[node] is None}:
@@ -195,10 +202,18 @@ def survey(
 
 
 def ask(
-    cluster_id: int, endpoints: Mapping[NodeId, str], request: Callable[[int], requests.Request], timeout_s: float
+    cluster_id: int,
+    endpoints: Mapping[NodeId, str],
+    request: Callable[[int], requests.Request],
+    timeout_s: float,
+    *,
+    is_all: bool = False,
 ) -> dict[NodeId, requests.Reply | None]:
-    """Like `survey`, but take client endpoints instead of a configuration."""
-    answers = _answers(cluster_id, endpoints, request, timeout_s)
+    """Like `survey`, but take client endpoints instead of a configuration.
+
+    If these are all nodes (`is_all`), and another cluster answers in their place, raise `ClusterReplaced`.
+    """
+    answers = _answers(cluster_id, endpoints, request, timeout_s, is_all=is_all)
     return {name: each if isinstance(each, requests.Reply) else None for name, each in answers.items()}
 
 
@@ -209,7 +224,12 @@ def other_node_at(cluster_id: int, node: NodeId, endpoint: str) -> NodeId | None
 
 
 def _answers(
-    cluster_id: int, endpoints: Mapping[NodeId, str], request: Callable[[int], requests.Request], timeout_s: float
+    cluster_id: int,
+    endpoints: Mapping[NodeId, str],
+    request: Callable[[int], requests.Request],
+    timeout_s: float,
+    *,
+    is_all: bool = False,
 ) -> dict[NodeId, _Answer]:
     """Return the answers that arrive in time, and then those of connections that are not silent."""
     names.wait_for_most(endpoints.values())
@@ -226,9 +246,11 @@ def _answers(
             readable([channel.socket for channel in waiting.values()], left_s)
             for name, channel in list(waiting.items()):
                 reply = next((reply for reply in channel.replies() if reply.id == ids[name]), None)
-                if reply is not None or isinstance(channel.mistake, Misdirected):
+                if reply is not None or isinstance(channel.mistake, Misdirected | OtherCluster):
                     answers[name] = reply or channel.mistake
                     del waiting[name]
+        if is_all:
+            check_cluster(channels.values(), waits=True)
     return answers
 
 

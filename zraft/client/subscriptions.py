@@ -20,7 +20,7 @@ from zraft.raft.types import Endpoints, NodeId
 from zraft.wire import names
 from zraft.wire.addressing import Misdirected
 from zraft.wire.events import RECENT_MAX, Event
-from zraft.wire.link import Connector
+from zraft.wire.link import Connector, check_cluster
 from zraft.wire.requests import RecentEvents
 from zraft.wire.subscription import Heard, Subscription
 
@@ -49,6 +49,8 @@ class Subscriptions:
         self._connector = Connector("subscriber", config.cluster_id)
         self._kinds = set(kinds)
         self.nodes: dict[NodeId, Subscription] = {}
+        self._announced: dict[NodeId, Node] = {}
+        """The members as statuses named them when their subscriptions began; the configuration may have other ways to them."""
         self.poller = zmq.Poller()
         """Polls all sockets. The user may register others."""
         wanted = [config.node(name) for name in nodes]
@@ -73,13 +75,21 @@ class Subscriptions:
         self.meet(event.data for heard in found for event in heard.events if event.kind == "status")
         return found
 
+    def check_cluster(self) -> None:
+        """Raise `ClusterReplaced` if another cluster answers in place of this one."""
+        check_cluster([each.questions for each in self.nodes.values()])
+
     def meet(self, statuses: Iterable[object]) -> None:
-        """Subscribe to the new members that these undecoded statuses name."""
+        """Subscribe to the members in these undecoded statuses that are new, or have joined again at other endpoints."""
         for status in statuses if self._adds_joined else ():
             with suppress(msgspec.ValidationError):  # From another version of zraft.
-                for node in newcomers(msgspec.convert(status, _Members).members, self.nodes):
-                    self.config = msgspec.structs.replace(self.config, nodes=(*self.config.nodes, node))
-                    self._subscribe(node)
+                for node in newcomers(msgspec.convert(status, _Members).members, ()):
+                    known, has_moved = self.nodes.get(node.id), self._announced.setdefault(node.id, node) != node
+                    if known is None or (has_moved and not known.is_connected):
+                        others = [each for each in self.config.nodes if each.id != node.id]
+                        self.config = msgspec.structs.replace(self.config, nodes=(*others, node))
+                        self._announced[node.id] = node
+                        self._subscribe(node)
 
     def add_kind(self, kind: str) -> None:
         """Receive events of one more kind from now on."""
@@ -89,6 +99,10 @@ class Subscriptions:
                 each.subscribe(kind)
 
     def _subscribe(self, node: Node) -> None:
+        if before := self.nodes.get(node.id):
+            for socket in before.sockets:
+                self.poller.unregister(socket)
+            before.close()
         self.nodes[node.id] = Subscription(self._connector, node.id, node.client, node.events, self._kinds)
         for socket in self.nodes[node.id].sockets:
             self.poller.register(socket, zmq.POLLIN)
@@ -131,7 +145,7 @@ class Sources(Subscriptions):
     @property
     def connected(self) -> set[NodeId]:
         """The nodes to which there is a connection now."""
-        return {node for node, each in self.nodes.items() if each.is_connected}
+        return {node for node, each in self.nodes.items() if each.is_connected and not each.questions.is_foreign}
 
     @property
     def misdirected(self) -> dict[NodeId, NodeId]:

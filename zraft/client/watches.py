@@ -11,6 +11,7 @@ A change costs by the watches that it concerns: an index finds them, and all oth
 virtual time. Both pass the changes on to a `Watch`, in which only a reader waits.
 """
 
+import logging
 import secrets
 import threading
 import time
@@ -27,13 +28,15 @@ from zraft.client.connection import Connection, closed_error
 from zraft.client.future import Wakeup
 from zraft.client.operations import Program, Wait, operation
 from zraft.client.session import Call
+from zraft.client.watchcheck import ClusterCheck
 from zraft.client.watchlink import WatchLink, hear
-from zraft.errors import Compacted, ProtocolError, Unavailable
+from zraft.errors import ClusterReplaced, Compacted, ProtocolError, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, MACHINE, Change, KeyValue, News, Range
 from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
 from zraft.system.descriptors import Bell
 from zraft.system.host import this_process
+from zraft.text import one_line
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Connector
 from zraft.wire.requests import From, Outcome, Queries, Reply
 from zraft.wire.waiting import readable
@@ -51,6 +54,7 @@ BEHIND_MAX, BEHIND_BYTES_MAX = 10_000, 16 << 20
 REGROUP_SHARE = 8
 """Closed watches stay in the query until they and the changes since are an eighth of its watches: forming it costs by all."""
 _encode = commands.encode
+_log = logging.getLogger("zraft.client")
 
 
 class Driver(Protocol):
@@ -409,6 +413,9 @@ class Watcher:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._queries = WatchQueries(self)
+        self._check = ClusterCheck(connection, revision_call, self._end_all)
+        self._is_moving = False
+        """Whether the watches have left a node, and no other has answered yet."""
         self._catching_up: deque[Wakeup] = deque()
         """Woken by the next answer."""
         self._answer_by = inf
@@ -432,6 +439,7 @@ class Watcher:
         with self._lock:
             if self._is_closed:
                 raise closed_error()
+            self._check.watch_begins(is_first=not self._watches)
             self._watches.add(made)
             if self._thread is None:
                 self._bell = Bell()
@@ -486,6 +494,16 @@ class Watcher:
         if self._thread is not None and self._thread is not threading.current_thread():
             self._thread.join(FIRST_ANSWER_MAX_S)
 
+    def _end_all(self, why: str) -> None:
+        with self._lock:
+            watches = [*self._watches]
+            self._watches.clear()
+        if watches:
+            _log.warning("all watches end: %s", why)
+        for watch in watches:
+            watch.end_with(ClusterReplaced(why))
+        self.wake()
+
     # -- the thread ------------------------------------------------------------------------------------------------------
 
     def _run(self) -> None:
@@ -498,6 +516,7 @@ class Watcher:
             if request is None or topology is None:
                 self._sleep(None if topology is not None else AGAIN_S)
                 continue
+            self._check.advance()
             if link is None:
                 endpoints = [*topology.endpoints.values()]
                 connector.set_cluster(topology.cluster_id)
@@ -505,6 +524,7 @@ class Watcher:
             if not self._ask(link, request):
                 link.close()
                 self._queries.disconnected()
+                self._check.is_needed = True
                 link, turn, self._answer_by = None, turn + 1, inf
                 if not (turn - first_turn) % len(topology.endpoints):
                     self._sleep(AGAIN_S)
@@ -527,11 +547,18 @@ class Watcher:
         try:
             link.ask(request)
             while queries.is_waiting and (reply := self._receive(link)) is not None:
+                self._check.answered(reply)
                 if (rest := queries.received(reply)) is not None:
                     link.ask(rest)
+                if self._is_moving:
+                    _log.info("the watches go on at %s", link.endpoint)
+                self._is_moving = False
                 while self._catching_up:
                     self._catching_up.popleft().ring()
-        except (Unavailable, ProtocolError):
+        except (Unavailable, ProtocolError) as error:
+            if not self._is_moving:
+                _log.info("the watches leave %s (%s); trying other nodes", link.endpoint, one_line(str(error)))
+            self._is_moving = True
             return False
         return True
 

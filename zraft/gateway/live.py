@@ -5,6 +5,7 @@ as they change. A page that does not read them is dropped; it comes back by itse
 """
 
 import asyncio
+import sys
 import threading
 import time
 import traceback
@@ -198,7 +199,7 @@ class Watcher:
         """Follow one cluster until another takes its place."""
         picture = Picture(self._config)
         due_ms = sent_ms = 0.0
-        with closing(LiveFeed(self._config, [node.id for node in self._config.nodes])) as feed:
+        with closing(LiveFeed(self._config, [node.id for node in self._config.nodes], _warn)) as feed:
             settled_ms = feed.now()[0] + SETTLE_MS
             while not (self._ended.is_set() or feed.is_outdated):
                 arrivals = feed.take(feed.wait(max(0.0, due_ms - feed.now()[0])))
@@ -215,6 +216,10 @@ class Watcher:
                     due_ms = now_ms + URGENT_MS
                 elif self._has_audience():
                     self._send(picture.parts(now_ms, wall_ms), moves)
+
+
+def _warn(line: str) -> None:
+    print(f"zraft: {line}", file=sys.stderr, flush=True)
 
 
 # -- the route ---------------------------------------------------------------------------------------------------------

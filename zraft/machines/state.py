@@ -60,6 +60,7 @@ from zraft.wire.comparison import Digests
 from zraft.wire.requests import (
     ANSWER_BYTES_MAX,
     ANSWERS_BYTES_MAX,
+    OVERTAKEN,
     SESSION_TTL_MS,
     SESSIONS_MAX,
     Answer,
@@ -229,9 +230,7 @@ class Machines:
             return (yield from self._apply_new_batch(session, batch, entry))
         if batch.sequence == session.sequence and session.sequence:
             return Result(Outcome.DONE, _decode_answers(session.answers))
-        return Result(
-            Outcome.UNKNOWN, message=f"batch {batch.sequence} comes after {session.sequence}: not applied now"
-        )
+        return Result(Outcome.UNKNOWN, message=f"batch {batch.sequence} comes after {session.sequence}: {OVERTAKEN}")
 
     def _apply_new_batch(self, session: Session, batch: Batch, entry: Entry) -> Work[Result]:
         result = yield from self._apply_batch(batch, entry)

@@ -4,7 +4,8 @@ Both return events with the time at which they arrived, so that the screen canno
 """
 
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Any, NamedTuple, Protocol
@@ -18,6 +19,7 @@ from zraft.cluster.control import listens
 from zraft.cluster.localrecords import LocalRecords
 from zraft.cluster.processlog import ProcessLogReader
 from zraft.config import Config
+from zraft.errors import ClusterReplaced
 from zraft.monitor.clusterfile import ClusterFile
 from zraft.raft.types import NodeId
 from zraft.wire.events import Event
@@ -102,9 +104,13 @@ class LiveFeed:
         The endpoints of the nodes.
     nodes
         The nodes to watch. Those that join later are watched too.
+    warn
+        Told once that another cluster answers, which the configuration does not describe. Without it, `take` raises
+        `ClusterReplaced`.
     """
 
-    def __init__(self, config: Config, nodes: Sequence[NodeId]) -> None:
+    def __init__(self, config: Config, nodes: Sequence[NodeId], warn: Callable[[str], None] | None = None) -> None:
+        self._warn, self._has_warned = warn, False
         self._config = config
         self._sources = Sources(config, nodes, lambda: Feed(0, is_whole=False), LIVE_KINDS)
         self.poller = self._sources.poller
@@ -149,6 +155,8 @@ class LiveFeed:
             found += [event for event in self._processes.new() if event.wall_ms >= wall_ms - PAST_MS]
             past = self._take_past()
             self.is_outdated = self._file.is_replaced()
+            if not self.is_outdated:
+                self._check_cluster()
         return [Arrival(now_ms, wall_ms, event) for event in found] + [
             Arrival(now_ms, wall_ms, event, True) for event in past
         ]
@@ -163,6 +171,16 @@ class LiveFeed:
     def show_entries(self) -> None:
         """Deliver log entries as well, from now on."""
         self._sources.add_kind("entry")
+
+    def _check_cluster(self) -> None:
+        try:
+            self._sources.check_cluster()
+        except ClusterReplaced as error:
+            if self._warn is None:
+                raise
+            if not self._has_warned:
+                self._warn(str(error))
+            self._has_warned = True
 
     def _gone(self, wall_ms: int) -> list[Event]:
         """Return an event for each node whose connection has broken."""
@@ -202,8 +220,9 @@ class LiveFeed:
     def _read_past(self, nodes: Iterable[NodeId]) -> None:
         """Read what happened before, in a thread of its own, because nodes that are down answer late."""
         try:
-            for event in self._recorded(nodes):
-                self._past.put(event)
+            with suppress(ClusterReplaced):  # `take` notices that by itself.
+                for event in self._recorded(nodes):
+                    self._past.put(event)
         except Exception as error:  # noqa: BLE001 - raised again where the events are taken
             self._past.put(error)
 

@@ -10,7 +10,7 @@ A node has
 
 No send blocks. A message that a socket refuses is counted and reported; Raft tolerates lost messages. Every received
 message is validated first. An invalid one is counted, reported at a limited rate, and dropped (`Rejections`). One that
-is meant for another node is refused (`wire.addressing`).
+is meant for another node or cluster is refused (`wire.addressing`).
 
 `FaultyLinks` drops messages on purpose, to test partitions.
 """
@@ -355,8 +355,10 @@ class Transport:
                 received = self._codec.decode(found, kinds)
             except ProtocolError as error:
                 self._rejected(name, str(error))
-                if addressee is not None and self._codec.of_sender(found) is not self._codec:
-                    self._send_back(socket, connection, 0)
+                theirs = self._codec.of_sender(found)
+                if theirs is not self._codec and (addressee is not None or socket is not self.peers_in):
+                    with suppress(ProtocolError):  # Otherwise it is a valid message of another cluster.
+                        self._send_back(socket, connection, getattr(theirs.decode(found, kinds).message, "id", 0))
                 continue
             if self._addressee.accepts(addressee, received.source, is_client=socket is not self.peers_in):
                 yield connection, received, sum(map(len, found))

@@ -6,13 +6,14 @@ of it has arrived, which takes many seconds on a slow network. The kernel counts
 
 import itertools
 import os
-from collections.abc import Iterator
+import time
+from collections.abc import Collection, Iterator
 from typing import NamedTuple, cast
 
 import msgspec
 import zmq
 
-from zraft.errors import ProtocolError
+from zraft.errors import ClusterReplaced, ProtocolError
 from zraft.raft.types import NodeId
 from zraft.wire import names, sockets
 from zraft.wire.addressing import Misdirected, OtherCluster, misled
@@ -24,6 +25,8 @@ ROUND_TRIP_MAX_S = 0.5
 """A connection on which nothing has arrived for so long counts as silent."""
 FIRST_ANSWER_MAX_S = 5 * ROUND_TRIP_MAX_S
 """The handshakes of TCP and ZeroMQ, and then the first request, take up to five round trips."""
+ABSENT_S = 2.0
+"""Nodes without a connection for so long no longer speak against another cluster at the remaining endpoints."""
 _LONG_BYTES = 2_048
 """More than the handshake and the heartbeats of ZeroMQ, which go on while a node hangs."""
 
@@ -50,7 +53,10 @@ class ConnectionWatch:
     def __init__(self, socket: Socket, endpoint: str) -> None:
         self.socket = socket
         self.handshakes = 0
-        """How many connections have been made, as of the last `take_reports`."""
+        """How many connections have been made."""
+        self.absent_since: float | None = time.monotonic()
+        """Since when it is known that there is no connection; None if there is one."""
+        self._has_broken = False
         self._descriptor: int | None = None
         """Of the present TCP connection; it belongs to ZeroMQ."""
         self._before = Traffic()
@@ -61,15 +67,23 @@ class ConnectionWatch:
 
     def take_reports(self) -> bool:
         """Return whether a connection has broken since the last call: answers to earlier requests will not arrive then."""
-        has_broken = False
+        self.read_reports()
+        has_broken, self._has_broken = self._has_broken, False
+        return has_broken
+
+    def read_reports(self) -> None:
+        """Bring `handshakes` and `absent_since` up to date."""
         for kind, descriptor in sockets.reports(self.monitor):
             if kind == zmq.EVENT_HANDSHAKE_SUCCEEDED:
-                self.handshakes += 1
+                self.handshakes, self.absent_since = self.handshakes + 1, None
                 continue
-            has_broken |= kind == zmq.EVENT_DISCONNECTED
+            if kind == zmq.EVENT_DISCONNECTED:
+                self._broken()
             self._descriptor = descriptor if kind == zmq.EVENT_CONNECTED else None
             self._before = Traffic()
-        return has_broken
+
+    def _broken(self) -> None:
+        self._has_broken, self.absent_since = True, self.absent_since or time.monotonic()
 
     def until_silent_s(self) -> float:
         """Return in how many seconds the connection counts as silent if nothing more arrives; 0 if it does now."""
@@ -141,8 +155,13 @@ class Channel(ConnectionWatch):
     ) -> None:
         options: sockets.SocketOptions = {zmq.IMMEDIATE: int(not queues), zmq.MAXMSGSIZE: REPLY_BYTES_MAX}
         super().__init__(connector.to_server(endpoint, addressee, options), endpoint)
+        self.endpoint = endpoint
         self._connector = connector
         self._addressee = addressee
+        self._unanswered = 0
+        """Requests on this connection. Their refusals are awaited before it is replaced, or their outcome would be unknown."""
+        self._is_moving = False
+        """Whether a connection is being replaced. ZeroMQ would still accept requests for the old one, and lose them."""
         self.cluster_id = 0
         """That of the last reply."""
         self.mistake: ProtocolError | None = None
@@ -156,6 +175,8 @@ class Channel(ConnectionWatch):
 
     def send(self, request: Request, batch: bytes | None = None) -> int | None:
         """Send a request and return its id, a new one in place of 0; return None if there is no connection."""
+        if self._is_moving and not self._has_moved():
+            return None
         if not request.id:
             request = msgspec.structs.replace(request, id=next(self._connector.ids))
         try:
@@ -163,12 +184,30 @@ class Channel(ConnectionWatch):
         except zmq.Again:
             names.renew(self.socket)
             return None
+        self._unanswered += 1
         return request.id
+
+    def _has_moved(self) -> bool:
+        names.renew(self.socket)
+        self.read_reports()
+        self._is_moving = self.absent_since is not None
+        return not self._is_moving
 
     @property
     def missing_address(self) -> str:
         """Why there is no address to connect to; empty if there is one."""
         return names.missing_address(self.socket)
+
+    @property
+    def is_foreign(self) -> bool:
+        """Whether the connection leads to a node of another cluster."""
+        return isinstance(self.mistake, OtherCluster)
+
+    def _broken(self) -> None:
+        super()._broken()
+        self._unanswered = 0
+        if self.is_foreign:
+            self.mistake = None
 
     def receive(self) -> Reply | None:
         """Read the message that waits, and return it unless it has a `mistake`.
@@ -176,6 +215,7 @@ class Channel(ConnectionWatch):
         The refusal of a wrong node is returned all the same, so that the caller knows that nothing has happened.
         """
         frames, own = sockets.receive(self.socket), self._connector.codec
+        self._unanswered -= 1
         codec = own.of_sender(frames)
         try:
             source, _, reply, _ = codec.decode(frames, REPLY_KINDS)
@@ -184,13 +224,16 @@ class Channel(ConnectionWatch):
             return None
         self.cluster_id, self.mistake = codec.cluster_id, None
         if own.cluster_id not in (0, codec.cluster_id):
-            self.mistake = OtherCluster(codec.cluster_id)
+            mistake: ProtocolError = OtherCluster(codec.cluster_id)
         elif self._addressee is not None and source != self._addressee:
-            self.mistake, misled[self._addressee] = Misdirected(source), source
+            mistake, misled[self._addressee] = Misdirected(source), source
         else:
             return cast("Reply", reply)
-        names.connect_again(self.socket)
-        return Reply(reply.id, Outcome.REFUSED, message=str(self.mistake)) if reply.outcome == Outcome.REFUSED else None
+        self.read_reports()  # Those of earlier connections must not clear the mistake later.
+        self.mistake = mistake
+        if self._unanswered <= 0 and names.connect_again(self.socket):
+            self._is_moving, self._unanswered, self.absent_since = True, 0, time.monotonic()
+        return Reply(reply.id, Outcome.REFUSED, message=str(mistake)) if reply.outcome == Outcome.REFUSED else None
 
     def replies(self) -> Iterator[Reply]:
         """Read all messages that wait, and yield those without a mistake."""
@@ -202,3 +245,27 @@ class Channel(ConnectionWatch):
         """Close the sockets; unsent requests are dropped."""
         super().close()
         self.socket.close()
+
+
+def check_cluster(channels: Collection[Channel], *, waits: bool = False) -> None:
+    """Raise `ClusterReplaced` if some channels lead to another cluster, and the rest has led nowhere for `ABSENT_S`.
+
+    With `waits`, wait for that time if nothing else is missing.
+    """
+    if not any(each.is_foreign for each in channels):
+        return
+    for each in channels:
+        each.read_reports()
+    foreign = [each.endpoint for each in channels if each.is_foreign]
+    absences = [each.absent_since for each in channels if not each.is_foreign]
+    if not foreign or None in absences:
+        return
+    left_s = max(filter(None, absences), default=-ABSENT_S) + ABSENT_S - time.monotonic()
+    if left_s <= 0:
+        raise ClusterReplaced(
+            f"the nodes at {', '.join(foreign)} belong to another cluster now: it was restored or replaced; open a new"
+            " client, or start the command again, with the configuration of that cluster"
+        )
+    if waits:
+        time.sleep(left_s)
+        check_cluster(channels)

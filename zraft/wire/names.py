@@ -228,10 +228,11 @@ def connect(socket: "zmq.Socket[bytes]", endpoint: str, wait_s: float = FIRST_WA
     renew(socket)
 
 
-def connect_again(socket: "zmq.Socket[bytes]") -> None:
+def connect_again(socket: "zmq.Socket[bytes]") -> bool:
     """Have `renew` replace a connection that has reached the wrong node, once its host has been looked up again.
 
-    An address without a name may lead elsewhere next time too, through a proxy or a published port.
+    An address without a name may lead elsewhere next time too, through a proxy or a published port. Return whether
+    the connection has been replaced just now.
     """
     connection = _connections.get(socket)
     if connection is not None and socket not in _mistaken:
@@ -243,6 +244,7 @@ def connect_again(socket: "zmq.Socket[bytes]") -> None:
         host.look_up(connection.port)
     _mistaken.setdefault(socket, time.monotonic() + MISTAKEN_S)
     renew(socket)  # The time of an earlier call may be over.
+    return socket not in _mistaken
 
 
 def renew(socket: "zmq.Socket[bytes]") -> None:

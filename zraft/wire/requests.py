@@ -28,6 +28,8 @@ CALLS_MAX = 16_384
 SESSION_TTL_MS = 600_000
 SESSIONS_MAX = 10_000
 """The limits of sessions until the first `SessionChange` sets others."""
+OVERTAKEN = "not applied now"
+"""How the message ends with which a batch is answered that is older than the newest one of its session."""
 STORE_WARNED_FROM = 0.8
 """The share of the quota from which nodes warn."""
 MEMBERS_MAX = 64

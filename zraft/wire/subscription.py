@@ -8,7 +8,7 @@ import zmq
 from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
 from zraft.wire import events, names, sockets
-from zraft.wire.addressing import Misdirected
+from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.events import Event
 from zraft.wire.link import Channel, Connector
 from zraft.wire.requests import Reply
@@ -48,6 +48,7 @@ class Subscription:
         self.invalid_count = 0
         """How many messages were dropped because they were not events of this node."""
         self.questions = Channel(connector, client, node)
+        self._handshakes = 0
         self._socket = connector.open(zmq.SUB, events, _OPTIONS)
         self._monitor = sockets.monitor(self._socket, zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED)
         self.sockets = (self._socket, self._monitor, self.questions.socket, self.questions.monitor)
@@ -67,16 +68,24 @@ class Subscription:
 
     def take(self) -> Heard:
         """Read the sockets; of events a limited number."""
-        handshakes, mistake = self.questions.handshakes, self.questions.mistake
-        self.questions.take_reports()
-        has_connected = self.questions.handshakes > handshakes
+        questions = self.questions
+        questions.read_reports()
+        mistake, replies = questions.mistake, list(questions.replies())
+        if isinstance(questions.mistake, Misdirected | OtherCluster) and questions.mistake is not mistake:
+            names.connect_again(self._socket)  # It has reached that other node too.
+        has_connected, self._handshakes = questions.handshakes > self._handshakes, questions.handshakes
         for kind, _ in sockets.reports(self._monitor):
             self.is_connected = kind == zmq.EVENT_HANDSHAKE_SUCCEEDED
             has_connected |= self.is_connected
-        replies = list(self.questions.replies())
-        if isinstance(self.questions.mistake, Misdirected) and self.questions.mistake is not mistake:
-            names.connect_again(self._socket)  # It has reached that other node too.
-        return Heard(self._node, has_connected, self._published(), replies)
+        published = self._published()  # They name no cluster id.
+        return Heard(self._node, has_connected, [] if questions.is_foreign else published, replies)
+
+    def close(self) -> None:
+        """Close the sockets."""
+        self.questions.close()
+        self._socket.disable_monitor()
+        self._monitor.close()
+        self._socket.close()
 
     def _published(self) -> list[Event]:
         found: list[Event] = []

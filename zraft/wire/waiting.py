@@ -38,7 +38,7 @@ def _wait_as_greenlet(sources: list[tuple[Source, int]], until: float) -> dict[S
     time.sleep(0)  # A loop that always has work must let the others run too.
     while os.getpid() == process:
         # The descriptor of a socket only says that its state may have changed since it was last asked.
-        ready = dict(zmq.zmq_poll(sources, 0))
+        ready: dict[Source, int] = dict(zmq.zmq_poll(sources, 0))
         if ready or (left_s := until - time.monotonic()) <= 0:
             return ready
         with selectors.DefaultSelector() as selector:

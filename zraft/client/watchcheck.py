@@ -1,0 +1,83 @@
+"""Finds out whether the watches of a client still follow the cluster on which they began.
+
+A watch asks any node, which may be behind or belong to another cluster. So no answer to a watch decides that. A linearizable
+read of the client does: it fails if another cluster has taken the place, and has a lower revision or term than an earlier
+answer if the cluster has begun anew with the same id. The read also teaches the client the nodes that have joined.
+"""
+
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+
+from zraft.client.connection import Connection
+from zraft.client.session import Call
+from zraft.errors import ClusterReplaced, Unavailable
+from zraft.wire.requests import From, Header, Reply
+
+AGAIN_S = 0.2
+"""The shortest time between two reads."""
+
+
+class ClusterCheck:
+    """The reads for one `Watcher`.
+
+    Parameters
+    ----------
+    connection
+        Carries them out.
+    read
+        Returns a call for some read.
+    end
+        Ends all watches with `ClusterReplaced` and this text. Any thread may call it.
+    """
+
+    def __init__(self, connection: Connection, read: Callable[[], Call[int]], end: Callable[[str], None]) -> None:
+        self._connection, self._read, self._end = connection, read, end
+        self._seen = Header(0, 0)
+        """The highest revision and term that the watches know of."""
+        self.is_needed = False
+        """Set when the watches have left a node."""
+        self._call: Call[int] | None = None
+        self._again_at = 0.0
+
+    def watch_begins(self, *, is_first: bool) -> None:
+        """Note how far the cluster has come. What earlier watches have seen no longer counts if they have all ended."""
+        if is_first:
+            self._seen = Header(0, 0)
+        self._note(self._connection.header)
+
+    def answered(self, reply: Reply) -> None:
+        """Note an answer to the watches."""
+        self._note(reply.header)
+        topology = self._connection.topology
+        if topology is not None and not topology.single_node and reply.leader not in (None, *topology.endpoints):
+            self.is_needed = True
+
+    def advance(self) -> None:
+        """Begin a read if one is needed, and return at once."""
+        if not self.is_needed or time.monotonic() < self._again_at or not (self._call is None or self._call.done()):
+            return
+        self.is_needed, self._again_at = False, time.monotonic() + AGAIN_S
+        call, seen = self._read(), self._seen
+        call.source = From.ANY  # A client may be bound to a follower.
+        with suppress(Unavailable):  # The client is being closed.
+            self._call = self._connection.submit(call)
+            call.add_done_callback(partial(self._judge, call, seen))
+
+    def _note(self, header: Header | None) -> None:
+        if header is not None:
+            self._seen = Header(max(self._seen.revision, header.revision), max(self._seen.term, header.term))
+
+    def _judge(self, call: Call[int], seen: Header, _: Future[int]) -> None:
+        error, now = call.exception(), call.header
+        if isinstance(error, ClusterReplaced):
+            self._end(str(error))
+        elif isinstance(error, Unavailable):
+            self.is_needed = True
+        elif now is not None and (now.revision < seen.revision or now.term < seen.term):
+            self._end(
+                f"the cluster has gone back from revision {seen.revision} in term {seen.term} to revision {now.revision} in"
+                f" term {now.term}: it was replaced by one with the same id; open a new client, or start the command again"
+            )
