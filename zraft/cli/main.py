@@ -4,6 +4,7 @@ Errors for users are subclasses of `ZraftError`; each class has its exit code. T
 """
 
 import errno
+import gc
 import os
 import sys
 import traceback
@@ -16,12 +17,15 @@ __all__ = ["run"]
 
 _INTERRUPTED = 130
 _BROKEN_PIPE = 141
+_NEW_OBJECTS_MAX = 100_000
+"""Between two garbage collections. Importing a command makes fewer, and they all stay."""
 _UNWRITABLE = 5
 """The command was carried out, but its output could not be written."""
 
 
 def run() -> None:
     """Run the command line of this process and exit."""
+    gc.set_threshold(_NEW_OBJECTS_MAX)
     output = streams.prepare()
     try:
         code = _guarded(sys.argv[1:], output)
@@ -37,6 +41,7 @@ def run() -> None:
     if code in (_BROKEN_PIPE, _UNWRITABLE):
         # The interpreter flushes once more at exit, and would complain.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+    gc.freeze()  # Else the interpreter scans all objects several times as it exits.
     sys.exit(code)
 
 
