@@ -1,7 +1,7 @@
 """The leases of the store: creates, ends and shows them."""
 
-import secrets
 import threading
+from random import SystemRandom
 
 from zraft.client.caller import Caller
 from zraft.client.keeper import revoking
@@ -91,4 +91,4 @@ class LeaseClient:
 
 
 def _new_number() -> int:
-    return secrets.randbits(62) + 1
+    return SystemRandom().getrandbits(62) + 1

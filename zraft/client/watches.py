@@ -12,13 +12,13 @@ virtual time. Both pass the changes on to a `Watch`, in which only a reader wait
 """
 
 import logging
-import secrets
 import threading
 import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
 from math import inf
+from random import SystemRandom
 from types import TracebackType
 from typing import Any, Protocol, Self
 
@@ -584,7 +584,7 @@ def revision_call() -> Call[int]:
 
 def first_node() -> int:
     """Return at which node a client begins to watch, modulo their number. Any can serve it, so all share that work."""
-    return secrets.randbelow(1 << 16)
+    return SystemRandom().getrandbits(16)
 
 
 def _read_news(reply: Reply) -> News:
