@@ -23,6 +23,7 @@ PROVEN = (
     "kv put greeting",
     "zraft lock backup",
     "zraft lease grant",
+    "zraft kv export",
     "--leader-script ./on-leader.sh\n",
     "--follower-script",
     "my-singleton-job",

@@ -257,7 +257,7 @@ def test_value_that_is_not_msgpack_is_reported(cluster: FakeCluster, connect: Co
     client.kv.put("k", b"\xc1")
     data = DistDict(client)
     for act in (lambda: data["k"], lambda: data.pop("k"), lambda: list(data.values()), data.popitem):
-        with pytest.raises(InvalidRequest, match="value of k is not msgpack, so no DistDict has written it"):
+        with pytest.raises(InvalidRequest, match="value of k is not msgpack, so no DistDict with this encoding has"):
             act()
     assert list(data) == ["k"]
     assert client.kv.get("k") == b"\xc1", "an unreadable value is not removed"

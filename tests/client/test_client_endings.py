@@ -121,7 +121,7 @@ def test_nobody_waits_behind_a_key_of_his_own(cluster: FakeStore, connect, monke
     assert client.lock("job", 600).acquire(0) and left(cluster) == (1, 1)
 
 
-@pytest.mark.parametrize("how", ["release", "close"])
+@pytest.mark.parametrize("how", ["release", "close", "join again"])
 def test_key_of_a_lost_lock_is_given_back_too(cluster: FakeStore, connect, monkeypatch, caplog, how: str) -> None:
     """A new leader would give its lease the whole time again. Until then it stays, since its holder may need time to stop."""
     client = connect()
@@ -131,7 +131,13 @@ def test_key_of_a_lost_lock_is_given_back_too(cluster: FakeStore, connect, monke
     monkeypatch.setattr(keeper, "boot_ms", lambda: boot_ms() + 600_000)
     assert lock.lost.wait(PATIENCE_S) and left(cluster) == (1, 1)
     eventually("it is logged", lambda: "lock job is lost: it was not kept alive in time" in caplog.text)
-    lock.release() if how == "release" else client.close()
+    monkeypatch.undo()
+    if how == "join again":
+        with client.lock("other", 600):
+            assert left(cluster) == (2, 2)
+        lock = client.lock("job", 600)
+        assert lock.acquire(0)
+    client.close() if how == "close" else lock.release()
     cluster.wait_for(lambda: left(cluster) == (0, 0))
 
 

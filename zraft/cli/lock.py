@@ -32,10 +32,7 @@ from zraft.system.signalqueue import SignalQueue
 app = typer.Typer(add_completion=False)
 
 FAILED, LOST = 125, 124
-FORWARDED = {
-    *(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT),
-    *(signal.SIGUSR1, signal.SIGUSR2),
-}
+FORWARDED = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2}
 """Signals that the command gets."""
 
 

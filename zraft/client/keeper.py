@@ -40,9 +40,11 @@ class _ReportedRenewals(Renewals):
         super().__init__()
         self.names: weakref.WeakKeyDictionary[Lease, bytes | None] = weakref.WeakKeyDictionary()
         """The leases that were not given back, lost ones included; for each, the name of its lock or election."""
+        self.lost: weakref.WeakSet[Lease] = weakref.WeakSet()
 
     def _lose(self, lease: Lease) -> None:
         if lease in self._leases:
+            self.lost.add(lease)
             why = "it was not kept alive in time" if lease.valid_until_ms <= boot_ms() else "it was ended elsewhere"
             name = self.names.get(lease)
             _log.warning("%s is lost: %s", f"lock {printable(name)}" if name else f"lease {lease.number:x}", why)
@@ -84,10 +86,15 @@ class LeaseKeeper:
         return lease
 
     def before_joining(self, lease: Lease, name: bytes) -> None:
-        """Note that a lease is for a place in a line, which `close` gives back. End the earlier ones before it is taken."""
+        """Note that a lease is for a place in a line, which `close` gives back.
+
+        First end the earlier leases in that line that were given back or lost, so that it does not wait behind them.
+        """
         with self._lock:
             if self._is_closed:
                 raise closed_error()
+            for lost in [each for each in self._renewals.lost if self._renewals.names.get(each) == name]:
+                self.submit_revoke(lost)
             self._renewals.names[lease] = name
         self._revoke_again()
 

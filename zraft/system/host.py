@@ -20,7 +20,7 @@ def this_process() -> int:
 
 def may_run_handlers() -> bool:
     """Return whether a signal handler of the program can interrupt this thread. That of Python for Ctrl-C does not count."""
-    if threading.current_thread() is not threading.main_thread():
+    if threading.get_ident() != threading.main_thread().ident:
         return False
     # `signal.getsignal` would look each result up in an enumeration, which takes twenty times as long.
     return any(
