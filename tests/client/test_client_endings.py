@@ -16,7 +16,8 @@ from tests.client.fake_store import FAILS, FakeStore, fake_store
 from zraft import AsyncClient, Client
 from zraft.client import keeper, leases
 from zraft.client.transactions import Put
-from zraft.errors import OutcomeUnknown, Unavailable, ZraftError
+from zraft.client.watches import Watch
+from zraft.errors import ClusterReplaced, Compacted, OutcomeUnknown, Unavailable, ZraftError
 from zraft.machines.kv.commands import LEASE_TIMES, Range
 from zraft.system.clock import boot_ms
 from zraft.wire import requests
@@ -141,6 +142,28 @@ def test_key_of_a_lost_lock_is_given_back_too(cluster: FakeStore, connect, monke
     cluster.wait_for(lambda: left(cluster) == (0, 0))
 
 
+def test_release_of_a_lost_lock_does_not_wait_for_the_cluster(cluster: FakeStore, connect) -> None:
+    lock = connect().lock("job", 2)
+    assert lock.acquire()
+    cluster.leader = None
+    assert lock.lost.wait(PATIENCE_S)
+    lock.release()
+    cluster.serve()
+    cluster.wait_for(lambda: left(cluster) == (0, 0))
+
+
+def test_lease_is_lost_when_another_cluster_answers(cluster: FakeStore, connect, monkeypatch) -> None:
+    """Long before its time is over: in the other cluster its keys may be gone."""
+
+    def refuse(_: bytes) -> None:
+        raise ClusterReplaced("another one")
+
+    lease = connect().lease(600)
+    monkeypatch.setattr(keeper.commands, "decode_times", refuse)
+    lease.renew_ms = 0.1
+    assert lease.lost.wait(PATIENCE_S)
+
+
 def test_loss_is_read_from_the_clock_and_stays(connect, monkeypatch: pytest.MonkeyPatch) -> None:
     """No thread has noticed anything."""
     client = connect()
@@ -151,6 +174,26 @@ def test_loss_is_read_from_the_clock_and_stays(connect, monkeypatch: pytest.Monk
         later.setattr(leases, "boot_ms", lambda: boot_ms() + 500_000)
         assert early.is_set() and lease.lost.wait()
     assert lock.lost.is_set() and lease.lost.is_set()
+
+
+def test_lease_that_was_seen_as_lost_is_not_renewed_again(cluster: FakeStore, connect, monkeypatch) -> None:
+    """Its holder has stopped, although the next keep-alive succeeds."""
+    client = connect()
+    lease, other = client.lease(2), client.lease(2)
+    with monkeypatch.context() as later:
+        later.setattr(leases, "boot_ms", lambda: boot_ms() + 2_000)
+        assert lease.lost.is_set()
+    cluster.wait_for(lambda: [other.number] in [numbers for _, numbers in cluster.kept_alive])
+
+
+def test_lease_that_has_ended_is_not_ended_again(cluster: FakeStore, connect) -> None:
+    client = connect()
+    with client.lock("job"), client.lease() as lease:
+        client.leases.end(lease.number)
+    sent = len(cluster.of(requests.Commands))
+    lease.revoke()
+    client.close()
+    assert len(cluster.of(requests.Commands)) == sent
 
 
 # -- asyncio -------------------------------------------------------------------------------------------------------------
@@ -184,6 +227,23 @@ def test_cancelled_wait_leaves_nothing_at_any_step(cluster: FakeStore, connect, 
         assert left(cluster) == (1, 1)
 
 
+def test_failure_of_a_watch_that_comes_while_it_is_read_is_raised(cluster: FakeStore, monkeypatch) -> None:
+    take = Watch.take
+
+    def take_and_fail(watch: Watch, timeout_s: float) -> object:
+        found = take(watch, timeout_s)
+        watch.end_with(Compacted("gone", 7))
+        return found
+
+    async def program() -> None:
+        async with AsyncClient(cluster.config) as client:
+            await anext(client.kv.watch("a"))
+
+    monkeypatch.setattr(Watch, "take", take_and_fail)
+    with pytest.raises(Compacted):
+        asyncio.run(program())
+
+
 def test_no_call_starts_a_thread(cluster: FakeStore, started: list[str]) -> None:
     async def one_of_each(client: AsyncClient, number: int) -> None:
         async with client.lease(600) as lease, client.lock("job", 600), client.kv.watch(f"w{number}") as changes:
@@ -214,14 +274,16 @@ def use(client: Client) -> None:
 
 
 @pytest.mark.parametrize("is_used", [False, True])
-def test_forgotten_client_is_freed_with_a_warning(cluster: FakeStore, is_used: bool) -> None:
+def test_forgotten_client_is_freed_with_a_warning(cluster: FakeStore, recwarn, is_used: bool) -> None:
     """At once: a program that opens one for each request does not wait for the garbage collector."""
     gc.collect()
     threads, descriptors = resources()
     gc.disable()
     try:
-        with pytest.warns(ResourceWarning, match="unclosed zraft client"):
-            use(Client(cluster.config)) if is_used else Client(endpoints=["ipc:///nowhere/zraft"])
+        recwarn.clear()
+        use(Client(cluster.config)) if is_used else Client(endpoints=["ipc:///nowhere/zraft"])
+        eventually("it warns", lambda: recwarn.list)
+        assert "unclosed zraft client" in str(recwarn.pop(ResourceWarning).message)
         eventually("its threads have ended", lambda: resources()[0] <= threads)
         eventually("its files are closed", lambda: resources()[1] <= descriptors)
     finally:
