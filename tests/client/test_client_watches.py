@@ -8,6 +8,7 @@ import pytest
 
 from zraft.client.watches import Watch, Watcher
 from zraft.machines.kv.commands import Change, KeyValue
+from zraft.system.host import this_process
 
 
 def change(revision: int) -> Change:
@@ -15,7 +16,7 @@ def change(revision: int) -> Change:
 
 
 def test_closed_watch_takes_in_nothing():
-    watcher = Watcher(SimpleNamespace(is_inherited=False, topology=None, header=None))
+    watcher = Watcher(SimpleNamespace(process=this_process(), topology=None, header=None))
     try:
         watch = watcher.watch(b"a", b"b", 1, previous=False)
         watch.add([change(1), change(2)], 3)
@@ -29,7 +30,7 @@ def test_closed_watch_takes_in_nothing():
 
 def test_change_that_comes_during_the_close_is_not_shown(monkeypatch: pytest.MonkeyPatch) -> None:
     """The thread of the node's answers must wait until the watch is closed."""
-    watcher = Watcher(SimpleNamespace(is_inherited=False, topology=None, header=None))
+    watcher = Watcher(SimpleNamespace(process=this_process(), topology=None, header=None))
     watch = watcher.watch(b"a", b"b", 1, previous=False)
     adding = threading.Thread(target=watch.add, args=([change(1)], 2))
     end_with: Callable[[Watch, Exception | None], None] = Watch.end_with
@@ -48,7 +49,7 @@ def test_change_that_comes_during_the_close_is_not_shown(monkeypatch: pytest.Mon
 
 
 def test_watch_pauses_after_few_long_values() -> None:
-    watcher = Watcher(SimpleNamespace(is_inherited=False, topology=None, header=None))
+    watcher = Watcher(SimpleNamespace(process=this_process(), topology=None, header=None))
     watch = watcher.watch(b"a", b"b", 1, previous=False)
     watch.add([Change(KeyValue(b"a", bytes(1 << 20), 1, 1, 1), False, None)] * 16, 2)
     for _ in range(9):

@@ -22,7 +22,7 @@ from zraft.client.eventloop import Alarm, EventLoop, Interrupted
 from zraft.client.session import Call, ClientSession, Result
 from zraft.client.topology import Topology
 from zraft.errors import TooLarge, Unavailable, ZraftError
-from zraft.system.host import may_run_handlers, this_process
+from zraft.system.host import halt_unless, may_run_handlers, this_process
 from zraft.wire import requests
 
 CLOSE_S = 0.2
@@ -49,7 +49,7 @@ class Connection:
 
     def __init__(self, topology: Topology | None, seeds: list[str], patience_s: float, timeout_s: float) -> None:
         self.timeout_s = timeout_s
-        self._process = this_process()
+        self.process = this_process()
         self.topology = topology
         """The cluster; None until it is known."""
         self.known = threading.Event()
@@ -106,7 +106,7 @@ class Connection:
         self.check_open()
         if len(call.payload) > requests.BATCH_BYTES_MAX - _BATCH_OVERHEAD_BYTES:
             raise TooLarge(f"the request has {len(call.payload):,} bytes; the limit is {requests.BATCH_BYTES_MAX:,}")
-        call.deadline, call.process = time.monotonic() + self.timeout_s, self._process
+        call.deadline, call.process = time.monotonic() + self.timeout_s, self.process
         return self._session.queue_of(call.machine, call.source)
 
     def check_open(self) -> None:
@@ -167,7 +167,7 @@ class Connection:
     @property
     def is_inherited(self) -> bool:
         """Whether this process is a fork of the one that has connected. It must not touch anything then."""
-        return self._process != this_process()
+        return self.process != this_process()
 
     def close(self, last_calls: Iterable[Call[Any]]) -> None:
         """Fail all calls, send the commands `last_calls`, close the session, and wait for the I/O thread to end."""
@@ -193,27 +193,24 @@ class Connection:
     # The I/O thread
 
     def _run(self) -> None:
+        halt_unless(self.process)
         try:
-            while not (self._is_stopping or self.is_inherited):  # Under gevent, this goes on in a forked process.
+            while not self._is_stopping:
                 with self._loop_lock:
                     self._run_while_busy()
                 if self._is_abandoned and not self._session.is_busy:
                     self._is_stopping = True
                 elif not self._session.is_busy:  # After the release, as in `perform`.
                     self._idle.acquire()
-            if not self.is_inherited:
-                with self._loop_lock:
-                    self._close_session()
+                    halt_unless(self.process)
+            with self._loop_lock:
+                self._close_session()
         finally:
-            if not self.is_inherited:
-                self._end()
-
-    def _end(self) -> None:
-        self._has_ended = True
-        self._session.close()
-        if self._loop is not None:
-            self._loop.close()
-        self._loop = self._alarm = None  # The alarm is closed with its last reference.
+            self._has_ended = True
+            self._session.close()
+            if self._loop is not None:
+                self._loop.close()
+            self._loop = self._alarm = None  # The alarm is closed with its last reference.
 
     def _run_while_busy(self) -> None:
         self._loop_thread = threading.get_ident()

@@ -25,6 +25,7 @@ from zraft.errors import ClusterReplaced, InvalidRequest, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Revoke, printable
 from zraft.system.clock import boot_ms
+from zraft.system.host import halt_unless
 from zraft.wire.requests import From
 
 SLEEP_MAX_MS = 1_000.0
@@ -197,7 +198,8 @@ class LeaseKeeper:
 
     def _run(self) -> None:
         woken = self._woken = Wakeup()
-        while not (self._is_closed or self._connection.is_inherited):  # Under gevent, this goes on in a forked process.
+        while not self._is_closed:
+            halt_unless(self._connection.process)
             while self._retries and self._retries[0][0] <= boot_ms():
                 self._retries.popleft()[1]()
             with self._lock:

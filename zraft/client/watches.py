@@ -35,7 +35,7 @@ from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, MACHINE, Change, KeyValue, News, Range
 from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
 from zraft.system.descriptors import Bell
-from zraft.system.host import this_process
+from zraft.system.host import halt_unless, this_process
 from zraft.text import one_line
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Connector
 from zraft.wire.requests import From, Outcome, Queries, Reply
@@ -507,10 +507,11 @@ class Watcher:
     # -- the thread ------------------------------------------------------------------------------------------------------
 
     def _run(self) -> None:
+        halt_unless(self._connection.process)
         connector = Connector("watch", 0)
         link: WatchLink | None = None
         turn = first_turn = first_node()
-        while not (self._is_closed or self._connection.is_inherited):
+        while not self._is_closed:
             topology = self._connection.topology
             request = None if topology is None else self._next_request()
             if request is None or topology is None:

@@ -18,6 +18,16 @@ def this_process() -> int:
     return len(_forks) << 32 | os.getpid()
 
 
+def halt_unless(process: int) -> None:
+    """Never return in another process than that one.
+
+    Other than a thread, a greenlet lives on after a fork. It must neither touch what belongs to the parent, nor end: `threading`
+    has forgotten it, and would print an error.
+    """
+    while this_process() != process:
+        threading.Event().wait()
+
+
 def may_run_handlers() -> bool:
     """Return whether a signal handler of the program can interrupt this thread. That of Python for Ctrl-C does not count."""
     if threading.get_ident() != threading.main_thread().ident:

@@ -190,7 +190,8 @@ class Channel(ConnectionWatch):
     def _has_moved(self) -> bool:
         names.renew(self.socket)
         self.read_reports()
-        self._is_moving = self.absent_since is not None
+        # Asking makes the socket drop its old connection. A send alone does that only every millisecond, and would use it.
+        self._is_moving = self.absent_since is not None or not sockets.is_connected(self.socket)
         return not self._is_moving
 
     @property

@@ -5,15 +5,15 @@ the waiting functions of the standard library. So under them ZeroMQ is only aske
 """
 
 import math
-import os
 import select
 import selectors
-import threading
 import time
 from collections.abc import Iterable
 from types import BuiltinFunctionType
 
 import zmq
+
+from zraft.system.host import halt_unless, this_process
 
 IN, OUT = int(zmq.POLLIN), int(zmq.POLLOUT)
 """Plain numbers: combining the flags of an enumeration takes microseconds."""
@@ -34,9 +34,10 @@ def readable(sources: Iterable[Source], timeout_s: float | None) -> dict[Source,
 
 
 def _wait_as_greenlet(sources: list[tuple[Source, int]], until: float) -> dict[Source, int]:
-    process = os.getpid()
+    process = this_process()
     time.sleep(0)  # A loop that always has work must let the others run too.
-    while os.getpid() == process:
+    while True:
+        halt_unless(process)
         # The descriptor of a socket only says that its state may have changed since it was last asked.
         ready: dict[Source, int] = dict(zmq.zmq_poll(sources, 0))
         if ready or (left_s := until - time.monotonic()) <= 0:
@@ -46,7 +47,3 @@ def _wait_as_greenlet(sources: list[tuple[Source, int]], until: float) -> dict[S
                 writes = isinstance(source, int) and flags == OUT
                 selector.register(source, selectors.EVENT_WRITE if writes else selectors.EVENT_READ)
             selector.select(None if left_s == math.inf else left_s)
-    while (
-        True
-    ):  # Unlike a thread, a greenlet lives on in a forked process. It must not touch the sockets of the parent.
-        threading.Event().wait()
