@@ -140,6 +140,14 @@ def test_full_standard_output_is_reported_with_exit_code_5(tmp_path):
             assert "internal error" not in done.stderr
 
 
+def test_full_standard_error_leaves_the_exit_code_alone(tmp_path):
+    with open("/dev/full", "w") as full:
+        assert (
+            subprocess.run([sys.executable, "-m", "zraft", "gett"], cwd=tmp_path, stderr=full, check=False).returncode
+            == 2
+        )
+
+
 @pytest.mark.parametrize(("closed", "code"), [(">&-", 0), ("2>&-", 0), (">&- 2>&-", 0), ("<&-", 0)])
 def test_closed_standard_streams_are_replaced(tmp_path, closed, code):
     script = tmp_path / "it.py"

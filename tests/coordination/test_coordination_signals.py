@@ -87,6 +87,16 @@ def test_program_that_is_interrupted_and_closes_nothing_leaves_the_line(app, cli
         assert len(client.kv.list("job/")) == 1
 
 
+def test_signal_that_does_not_wake_the_main_thread_is_handled(app: Clusters, client: Client) -> None:
+    program = """
+        with Client(CONFIG) as client, client.lock("job") as lock, client.kv.watch("a") as changes:
+            for wait in (client.lock("job").acquire, changes.__next__, lock.lost.wait):
+                threading.Timer(0.2, lambda: signal.raise_signal(signal.SIGINT)).start()
+                raises(KeyboardInterrupt, wait)
+    """
+    run(app, program)
+
+
 def test_holder_that_stood_still_knows_at_once(app: Clusters, client: Client) -> None:
     """No other thread runs before it asks. The loss is logged only in a program that has set up logging."""
     program = """

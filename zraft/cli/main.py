@@ -9,6 +9,7 @@ import os
 import sys
 import traceback
 from contextlib import suppress
+from typing import TextIO
 
 from zraft.cli import streams
 from zraft.errors import ZraftError
@@ -39,10 +40,18 @@ def run() -> None:
     if output.failure is not None:
         code = _unheard(output.failure)
     if code in (_BROKEN_PIPE, _UNWRITABLE):
-        # The interpreter flushes once more at exit, and would complain.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        _discard(sys.stdout)
+    try:
+        sys.stderr.flush()
+    except OSError:
+        _discard(sys.stderr)
     gc.freeze()  # Else the interpreter scans all objects several times as it exits.
     sys.exit(code)
+
+
+def _discard(stream: TextIO) -> None:
+    """Drop what a stream could not write. The interpreter flushes it once more at exit, and would change the exit code."""
+    os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
 def _guarded(arguments: list[str], output: streams.WholeOutput) -> int:

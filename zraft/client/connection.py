@@ -16,13 +16,14 @@ from collections import deque
 from collections.abc import Iterable
 from concurrent.futures import Future
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from zraft.client.eventloop import Alarm, EventLoop, Interrupted
 from zraft.client.session import Call, ClientSession, Result
 from zraft.client.topology import Topology
 from zraft.errors import TooLarge, Unavailable, ZraftError
-from zraft.system.host import halt_unless, may_run_handlers, this_process
+from zraft.system.host import halt_unless, may_run_handlers, this_process, wait_hearing_signals
 from zraft.wire import requests
 
 CLOSE_S = 0.2
@@ -138,11 +139,7 @@ class Connection:
     def wait(self, future: Future[Result], timeout_s: float | None = None) -> Result | None:
         """Return the result of a future; None if it has none in time."""
         self._check_outside_loop()
-        try:
-            future.exception(None if timeout_s is None else min(timeout_s, threading.TIMEOUT_MAX))
-        except TimeoutError:
-            return None
-        return future.result()
+        return future.result() if wait_hearing_signals(partial(_has_ended, future), timeout_s) else None
 
     def _check_outside_loop(self) -> None:
         if self.is_inside_loop:
@@ -256,6 +253,12 @@ class Connection:
     def _set_topology(self, topology: Topology) -> None:
         self.topology = topology
         self.known.set()
+
+
+def _has_ended(future: Future[Any], within_s: float) -> bool:
+    with suppress(TimeoutError):
+        future.exception(within_s)
+    return future.done()
 
 
 def closed_error() -> Unavailable:

@@ -17,7 +17,7 @@ from typing import NamedTuple, Protocol, Self
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import KeepAlive
 from zraft.system.clock import boot_ms
-from zraft.system.host import this_process
+from zraft.system.host import this_process, wait_hearing_signals
 
 RENEWALS = 5
 """How often a lease is kept alive within its time to live."""
@@ -50,7 +50,7 @@ class Loss(threading.Event):
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait until the lease may have ended; return False if that is not so in time."""
-        return self.is_set() or super().wait(timeout) or self.is_set()
+        return self.is_set() or wait_hearing_signals(super().wait, timeout) or self.is_set()
 
 
 class Keeper(Protocol):

@@ -17,6 +17,7 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import partial
 from math import inf
 from random import SystemRandom
 from types import TracebackType
@@ -35,7 +36,7 @@ from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, MACHINE, Change, KeyValue, News, Range
 from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
 from zraft.system.descriptors import Bell
-from zraft.system.host import halt_unless, this_process
+from zraft.system.host import halt_unless, this_process, wait_hearing_signals
 from zraft.text import one_line
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Connector
 from zraft.wire.requests import From, Outcome, Queries, Reply
@@ -167,7 +168,10 @@ class Watch:
         """Return the next change, or None if there is none in time; raises `Compacted` as ``next`` does."""
         self._check_process()
         with self._changed:
-            self._changed.wait_for(lambda: self._waiting or self.is_closed, timeout_s)
+            if not self._waiting and timeout_s != 0:
+                wait_hearing_signals(
+                    partial(self._changed.wait_for, lambda: self._waiting or self.is_closed), timeout_s
+                )
             if not self._waiting:
                 if self._failure is not None:
                     raise self._failure

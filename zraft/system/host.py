@@ -4,8 +4,13 @@ import _signal  # type: ignore[import-not-found]
 import os
 import signal
 import threading
+import time
+from collections.abc import Callable
+from math import inf
 
 _SIGNALS = [int(number) for number in signal.valid_signals()]
+HEARS_WITHIN_S = 0.5
+"""How late the main thread notices a signal that has not ended its sleep."""
 _forks: list[None] = []
 os.register_at_fork(after_in_child=lambda: _forks.append(None))
 
@@ -36,3 +41,17 @@ def may_run_handlers() -> bool:
     return any(
         handler is not signal.default_int_handler for handler in filter(callable, map(_signal.getsignal, _SIGNALS))
     )
+
+
+def wait_hearing_signals(wait: Callable[[float], object], timeout_s: float | None) -> bool:
+    """Call `wait` with a time limit until it returns something true; return False if `timeout_s` is over first.
+
+    A signal that comes just before a sleep, or that another thread gets, does not wake the main thread. Python would run its
+    handler only after the sleep, so that a program which waits for a lock could ignore Ctrl-C for ever.
+    """
+    until = inf if timeout_s is None else time.monotonic() + timeout_s
+    longest_s = HEARS_WITHIN_S if threading.get_ident() == threading.main_thread().ident else threading.TIMEOUT_MAX
+    while not wait(max(0.0, min(until - time.monotonic(), longest_s))):
+        if time.monotonic() >= until:
+            return False
+    return True
