@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from zraft.errors import InvalidRequest, OutcomeUnknown, SessionExpired, StoreFull, Unavailable, ZraftError
     from zraft.machines.machine import Applied, StateMachine
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"
 __all__ = [
     "Applied",
     "AsyncClient",

@@ -113,6 +113,14 @@ def test_reading_stops_at_the_limit(text: bytes, monkeypatch: pytest.MonkeyPatch
     assert file.tell() <= 1_001
 
 
+def test_two_empty_lines_before_a_write_need_a_third_part_that_is_ended() -> None:
+    condition = b'version("k") = "0"\n\n\n'
+    with pytest.raises(ConfigError, match="two empty lines follow the conditions"):
+        txntext.parts(io.BytesIO(condition + b"get k\nput k new\n"))
+    assert txntext.parts(io.BytesIO(condition + b"put k new\n\n"))[1:] == [[], ["put k new"]]
+    assert txntext.parts(io.BytesIO(condition + b"get k\n"))[1:] == [[], ["get k"]]
+
+
 def test_part_with_one_line_too_many_is_refused() -> None:
     with pytest.raises(TooManyOperations):
         txntext.parts(io.BytesIO(b"\n" + b"get a\n" * (OPERATIONS_MAX + 1)))

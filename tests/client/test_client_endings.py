@@ -68,13 +68,14 @@ def test_close_ends_the_waiting_and_leaves_the_line(cluster: FakeStore, connect)
         assert all(isinstance(each.exception(PATIENCE_S), ZraftError) for each in waits)
 
 
-def test_close_gives_back_a_lock_behind_many_calls(cluster: FakeStore, connect) -> None:
+def test_close_gives_back_a_lock_behind_many_calls(cluster: FakeStore, connect, caplog) -> None:
     client = connect()
     assert client.lock("job", 600).acquire()
     cluster.behaviour = lambda _, __, batch: SWALLOW if batch and b"slow" in batch.commands[0] else SERVE
     puts = [client.kv.submit_put("slow", b"") for _ in range(3_000)]
     client.close()
     assert left(cluster) == (0, 0) and all(put.exception(0) for put in puts)
+    assert "3000 commands that have no answer yet fail" in caplog.text
 
 
 def test_close_in_a_callback_gives_back_the_lock(cluster: FakeStore, connect) -> None:
@@ -106,6 +107,42 @@ def test_release_that_meets_an_outage_is_repeated(cluster: FakeStore, connect, c
     cluster.serve()
     cluster.wait_for(lambda: left(cluster) == (0, 0))
     assert "could not be ended, and that is tried again" in caplog.text
+
+
+@pytest.mark.parametrize("timeout_s", [0.2, 600])
+@pytest.mark.parametrize("what", ["lock", "lease"])
+def test_exception_leaves_a_block_as_it_is_in_an_outage(
+    cluster: FakeStore, connect, what: str, timeout_s: float
+) -> None:
+    async def program() -> None:
+        async with AsyncClient(cluster.config) as client:
+            with pytest.raises(TimeoutError):
+                async with (
+                    asyncio.timeout(None) as limit,
+                    client.lock("job", 600) if what == "lock" else client.lease(600),
+                ):
+                    client._part._caller.connection.timeout_s, cluster.leader = timeout_s, None
+                    limit.reschedule(0)
+                    await asyncio.Event().wait()
+            cluster.serve()
+            await asyncio.to_thread(cluster.wait_for, lambda: left(cluster) == (0, 0))
+
+    asyncio.run(program())
+    client = connect()
+    with pytest.raises(SystemExit), client.lock("job", 600) if what == "lock" else client.lease(600):
+        client._caller.connection.timeout_s, cluster.leader = timeout_s, None
+        raise SystemExit
+    cluster.serve()
+    cluster.wait_for(lambda: left(cluster) == (0, 0))
+
+
+def test_key_that_is_of_no_lock_is_named(connect, caplog) -> None:
+    client = connect()
+    with client.lock("job"):
+        assert not client.lock("job").acquire(0) and not caplog.text
+    client.kv.put("job/last", b"2026")
+    assert not client.lock("job").acquire(0.01)
+    assert caplog.text.count("lock job waits for the key job/last, which is not of its line") == 1
 
 
 def test_nobody_waits_behind_a_key_of_his_own(cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,10 +195,15 @@ def test_lease_is_lost_when_another_cluster_answers(cluster: FakeStore, connect,
     def refuse(_: bytes) -> None:
         raise ClusterReplaced("another one")
 
-    lease = connect().lease(600)
-    monkeypatch.setattr(keeper.commands, "decode_times", refuse)
-    lease.renew_ms = 0.1
-    assert lease.lost.wait(PATIENCE_S)
+    client = connect()
+    lease, held = client.lease(600), client.lock("job", 600)
+    with held, ThreadPoolExecutor(1) as thread:
+        waiting = thread.submit(client.lock("job", 600).acquire)
+        cluster.wait_for(lambda: len(cluster.store.space.entries) == 2)
+        monkeypatch.setattr(keeper.commands, "decode_times", refuse)
+        lease.renew_ms = 0.1
+        assert lease.lost.wait(PATIENCE_S) and held.lost.wait(PATIENCE_S)
+        assert isinstance(waiting.exception(PATIENCE_S), ClusterReplaced)
 
 
 def test_loss_is_read_from_the_clock_and_stays(connect, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,6 +1,7 @@
 """The Python reference names every method and error, with parameters that exist."""
 
 import inspect
+import itertools
 import re
 
 import pytest
@@ -44,7 +45,10 @@ def test_every_call_on_the_page_fits_its_signature() -> None:
     assert len(calls) > 50
     for noun, name, arguments in calls:
         parameters = inspect.signature(getattr(CLASSES[noun] if noun else transactions, name)).parameters
-        assert {re.sub(r"^\*|=.*", "", each) for each in arguments.split(", ") if each} <= parameters.keys(), name
+        shown = [re.sub(r"^\*|=.*", "", each) for each in arguments.split(", ")]
+        assert {*shown} - {""} <= parameters.keys(), name
+        positional = itertools.takewhile(bool, shown)
+        assert all(parameters[each].kind is not inspect.Parameter.KEYWORD_ONLY for each in positional), name
 
 
 def test_each_operation_of_the_store_has_its_twins() -> None:

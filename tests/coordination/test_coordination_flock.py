@@ -91,6 +91,12 @@ def test_lines_of_flock(client: Client, app: Clusters, words: str, code: int, sh
     assert run(app, f"SHELL=/bin/bash ZRAFT lock {words}") == (code, shown)
 
 
+def test_key_that_would_keep_a_job_from_ever_running_is_named(client: Client, app: Clusters) -> None:
+    client.kv.put("backup/last", b"2026")
+    code, shown = run(app, "ZRAFT lock -n backup echo ran")
+    assert code == 1 and shown.startswith("zraft: lock backup waits for the key backup/last") and shown.count("\n") == 1
+
+
 def test_lock_that_is_taken(client: Client, app: Clusters) -> None:
     """The options of flock give its exit code, and no message that cron would mail."""
     with client.lock("/var/lock/job"):

@@ -101,7 +101,8 @@ def test_processes_of_multiprocessing_count_under_a_lock(app: Clusters, client: 
 
         from zraft import DistDict
 
-        def count(client, data):
+        def count(client, data, missing):
+            assert missing is DistDict.MISSING
             with client:
                 for _ in range(10):
                     with client.lock("counter"):
@@ -112,7 +113,7 @@ def test_processes_of_multiprocessing_count_under_a_lock(app: Clusters, client: 
                 client.kv.put("n", b"0")
                 os.chdir("/")
                 context = multiprocessing.get_context("{method}")
-                workers = [context.Process(target=count, args=(client, DistDict(client, encoding="json"))) for _ in range(3)]
+                workers = [context.Process(target=count, args=(client, DistDict(client, encoding="json"), DistDict.MISSING)) for _ in range(3)]
                 [each.start() for each in workers], [each.join() for each in workers]
                 print([each.exitcode for each in workers], client.kv.get("n"))
     """

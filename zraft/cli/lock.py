@@ -1,5 +1,6 @@
 """``zraft lock``: runs a command while no other machine runs one for the same name."""
 
+import logging
 import os
 import shutil
 import signal
@@ -87,6 +88,9 @@ def lock(
     times = _checked_times(config, ttl, grace)
     if shutil.which(command[0]) is None:
         raise typer.Exit(_not_runnable(command[0]))
+    warnings = logging.StreamHandler()  # Of a key that keeps the lock taken for ever, even with -n.
+    warnings.setFormatter(logging.Formatter("zraft: %(message)s"))
+    logging.getLogger(Lock.__module__).addHandler(warnings)
     family.become_subreaper()  # Should the guard be killed, what it leaves behind is found here.
     runner = Runner(command, grace_ms=times.grace_ms)  # Its guard starts now, so that the command can begin at once.
     signals = SignalQueue(_awaited())  # Before the threads of the client begin.

@@ -68,7 +68,10 @@ _ORDERS = {
 
 
 def parts(file: BinaryIO) -> list[list[str]]:
-    """Return the lines of the three parts. The input may end after any line of the second or third one."""
+    """Return the lines of the three parts. The input may end after any line of the second or third one.
+
+    But writes after an empty second part must be ended by their empty line: more often, one empty line was meant.
+    """
     found: list[list[str]] = [[]]
     left = TEXT_BYTES_MAX
     while len(found) <= len(PARTS) and (raw := file.readline(left + 1)):
@@ -82,6 +85,11 @@ def parts(file: BinaryIO) -> list[list[str]]:
             raise TooManyOperations(f"a part of a transaction has at most {OPERATIONS_MAX} lines")
     if len(found) == 1:
         raise ConfigError("the input ends before the empty line after the conditions, so nothing was done")
+    if len(found) == len(PARTS) and found[0] and not found[1] and any(line.split()[0] != "get" for line in found[2]):
+        raise ConfigError(
+            "two empty lines follow the conditions, so the writes would happen if these are false; nothing was done; remove"
+            " one of them, or end the third part with an empty line too if that is meant"
+        )
     if len(found) > len(PARTS):
         _check_rest(file, left)
     return [*found, []][: len(PARTS)]

@@ -17,7 +17,7 @@ from typing import Any, Concatenate, Self, cast
 from zraft.client.caller import Caller
 from zraft.client.client import Client
 from zraft.client.kv import KeyValueClient
-from zraft.client.leases import Lease
+from zraft.client.leases import Lease, awaiting_end
 from zraft.client.locks import Election, Lock, Turn
 from zraft.client.operations import Parameters, Result, Wait, Work, described
 from zraft.client.session import Call
@@ -141,7 +141,7 @@ class AsyncClient:
 
     def lease(self, ttl_s: float = 10.0) -> "AsyncLease":
         """Return a lease that is kept alive; use it in an ``async with`` statement, or ``await`` it and revoke it later."""
-        return AsyncLease(functools.partial(_call, self._part.leases.grant, ttl_s))
+        return AsyncLease(self._part, ttl_s)
 
     def lock(self, name: str | bytes, ttl_s: float = 10.0) -> "AsyncLock":
         """Return a lock that one program holds at a time; use it in an ``async with`` statement, which waits in line."""
@@ -280,8 +280,8 @@ def _close_started(starting: asyncio.Task[Watch]) -> None:
 class AsyncLease:
     """A lease that is kept alive until `revoke`; `Lease` describes its attributes."""
 
-    def __init__(self, grant: Callable[[], Coroutine[Any, Any, Lease]]) -> None:
-        self._grant = grant
+    def __init__(self, client: Client, ttl_s: float) -> None:
+        self._caller, self._grant = client._caller, functools.partial(_call, client.leases.grant, ttl_s)
         self._granting = asyncio.Lock()
         self._lease: Lease | None = None
         self._is_revoked = False
@@ -318,10 +318,13 @@ class AsyncLease:
 
     async def revoke(self) -> None:
         """End the lease and remove its keys; the next ``await`` begins another one."""
+        await self._end(is_unwinding=False)
+
+    async def _end(self, *, is_unwinding: bool) -> None:
         async with self._granting:
             self._is_revoked = True
-        if self._lease is not None and (revoked := self._lease.submit_revoke()) is not None:
-            await asyncio.wrap_future(revoked)
+        if self._lease is not None:
+            await _perform(self._caller, awaiting_end(self._lease.submit_revoke(), is_unwinding=is_unwinding))
 
     async def __aenter__(self) -> Self:
         return await self._begin()
@@ -329,7 +332,7 @@ class AsyncLease:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await self.revoke()
+        await self._end(is_unwinding=error is not None)
 
 
 class _AsyncCandidate:
@@ -368,7 +371,8 @@ class AsyncLock(_AsyncCandidate):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         # A generator can be closed by another task than that which has begun the block.
-        await _call(self._part.end, self._blocks.pop(asyncio.current_task(), self._part.turn))
+        turn = self._blocks.pop(asyncio.current_task(), self._part.turn)
+        await _call(self._part.end, turn, is_unwinding=error is not None)
 
 
 class AsyncElection(_AsyncCandidate):

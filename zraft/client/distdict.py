@@ -23,6 +23,9 @@ class _Missing:
     def __repr__(self) -> str:
         return "MISSING"
 
+    def __reduce__(self) -> str:
+        return "MISSING"  # A copy is the same object.
+
 
 MISSING: Final = _Missing()
 """Stands for the absence of a value, because None is a value."""

@@ -47,7 +47,7 @@ class _ReportedRenewals(Renewals):
         if lease in self._leases:
             self.lost.add(lease)
             why = "it was not kept alive in time" if lease.valid_until_ms <= boot_ms() else "it was ended elsewhere"
-            name = self.names.get(lease)
+            name, why = self.names.get(lease), lease.cause or why
             _log.warning("%s is lost: %s", f"lock {printable(name)}" if name else f"lease {lease.number:x}", why)
         super()._lose(lease)
 
@@ -182,8 +182,10 @@ class LeaseKeeper:
                 self._submit(revoking(number), partial(self._revoked, number, None))
 
     def _revoked(self, number: int, first: Future[None] | None, call: Call[None]) -> None:
-        error = None if isinstance(call.exception(), InvalidRequest) else call.exception()  # It has run out, then.
-        if error is None or isinstance(error, ClusterReplaced):
+        is_gone = isinstance(
+            call.exception(), InvalidRequest | ClusterReplaced
+        )  # It has run out, or gone with its cluster.
+        if (error := None if is_gone else call.exception()) is None:
             self._given_back.pop(number, None)
         elif not self._is_closed:
             _log.info("lease %x could not be ended, and that is tried again: %s", number, error)
@@ -224,6 +226,7 @@ class LeaseKeeper:
         self._renewals.answered(None if error else call.result(), now, call.header.revision if call.header else 0)
         if isinstance(error, ClusterReplaced):
             for lease in [*self._renewals.names]:
+                lease.cause = str(error)
                 self._renewals.lose(lease)
         elif error is not None:
             _log.info("a keep-alive has failed, and is repeated: %s", error)

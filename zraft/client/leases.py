@@ -10,10 +10,13 @@ is lost before anything is removed.
 import threading
 import weakref
 from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
+from contextlib import suppress
 from types import TracebackType
 from typing import NamedTuple, Protocol, Self
 
+from zraft.client.operations import Program, Wait
+from zraft.errors import ZraftError
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import KeepAlive
 from zraft.system.clock import boot_ms
@@ -25,6 +28,9 @@ EARLY_MS_PER_S = 1_000 / RENEWALS / 2
 """A lease that is half due comes along with one that is due. So leases fall into step, and one request renews them all."""
 AGAIN_MS = 200.0
 """How long to wait after a keep-alive that has failed."""
+UNWINDING_S = 0.5
+"""How long a ``with`` block that ends by an exception waits for its lease to end. That goes on, and raises nothing: an error of
+its own would replace a cancellation or `SystemExit`, and a loop that retries errors would go on."""
 CLOCK_DRIFT_MAX = 0.1
 """How wrong the rate of a clock may be, as in `hooks.clock_drift_max`."""
 
@@ -96,6 +102,8 @@ class Lease:
         self.on_renewal: Callable[[], None] | None = None
         self.turn: object = None
         """The turn of a lock that the lease stands for."""
+        self.cause = ""
+        """The message of the `ClusterReplaced` for which it is lost, if it is."""
         self.owner: object = None
         """What must last as long as the lease is kept alive: its client."""
         self.on_news: Callable[[], None] | None = None
@@ -152,7 +160,19 @@ class Lease:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.revoke()
+        if error is None:
+            self.revoke()
+        elif (revoked := self.submit_revoke()) is not None:
+            wait([revoked], UNWINDING_S)
+
+
+def awaiting_end(revoked: Future[None] | None, *, is_unwinding: bool = False) -> Program[None]:
+    """Wait for what `Lease.submit_revoke` has returned."""
+    if revoked is not None and is_unwinding:
+        with suppress(ZraftError):  # It is logged, and repeated.
+            yield Wait(revoked, UNWINDING_S)
+    elif revoked is not None:
+        yield Wait(revoked)
 
 
 class Renewals:

@@ -10,6 +10,8 @@ the lock protects, and refuse lower ones there: then a program that has lost its
 `Place` decides, and uses no thread, socket or clock. `Turn` drives it with the steps of a program, and the simulator in virtual time.
 """
 
+import logging
+import re
 import threading
 import time
 from abc import ABC, abstractmethod
@@ -25,18 +27,22 @@ from zraft.client.caller import Caller
 from zraft.client.future import Wakeup
 from zraft.client.kv import KeyValueClient
 from zraft.client.leaseclient import LeaseClient
-from zraft.client.leases import Lease, Loss
+from zraft.client.leases import Lease, Loss, awaiting_end
 from zraft.client.lockholders import with_note
 from zraft.client.operations import Program, Wait, operation, steps
 from zraft.client.transactions import Compare, Get, Nested, Put, end_of_prefix, raw
 from zraft.client.watches import Watch
 from zraft.errors import ClusterReplaced, Compacted, InvalidRequest, Unavailable
-from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, TransactionResult
+from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, TransactionResult, printable
 from zraft.system.clock import boot_ms
 from zraft.system.host import this_process
 
 LOOK_S = 0.5
 """How often a call that waits for another one of the same object looks whether that is lost."""
+_STRANGER = (
+    "lock %s waits for the key %s, which is not of its line; each key below %s keeps it taken, so choose another name"
+)
+_log = logging.getLogger(__name__)
 
 
 class Place(ABC):
@@ -102,6 +108,8 @@ class Place(ABC):
 
     def check_lease(self, now_ms: float, *, has_key: bool = True) -> None:
         """Raise `Unavailable` if the place in the line is lost."""
+        if self.lease.cause:
+            raise ClusterReplaced(self.lease.cause)
         if not has_key or self.lease.lost.is_set() or self.lease.valid_until_ms <= now_ms:
             raise Unavailable("the place in the line was lost: no node answered for too long, or its key was deleted")
 
@@ -165,7 +173,8 @@ class Place(ABC):
                 self.lease.lose()
         except Compacted:  # This program was out of touch.
             self._read_own_key()
-        except ClusterReplaced:
+        except ClusterReplaced as error:
+            self.lease.cause = str(error)
             self.lease.lose()
 
     def _read_own_key(self) -> None:
@@ -238,6 +247,8 @@ class Turn(Place):
     def __init__(self, caller: Caller, name: str | bytes, lease: Lease) -> None:
         super().__init__(name, lease)
         self._caller, self._kv = caller, KeyValueClient(caller)
+        self._stranger = b""
+        """The last key that it has warned of."""
 
     def wait(self, attempt: _Attempt) -> Program[bool]:
         """Wait until all who came before have gone; return False if the attempt ends first.
@@ -248,6 +259,9 @@ class Turn(Place):
             The lease was lost while waiting, or the key was deleted.
         """
         while not self.has_turn((yield from steps(self._kv.read)(self.looking())), boot_ms()):
+            if not re.fullmatch(rb"[0-9a-f]+", self.behind.removeprefix(self.line)) and self.behind != self._stranger:
+                self._stranger = self.behind
+                _log.warning(_STRANGER, printable(self.line[:-1]), printable(self.behind), printable(self.line))
             if not attempt.prepare_sleep():
                 return False
             with self.watch_before(attempt.woken.ring):
@@ -342,13 +356,12 @@ class _Candidate:
                 attempt.woken.ring()
 
     @operation
-    def end(self, turn: Turn | None) -> Program[None]:
-        """End a turn, so that the next one comes; do nothing if it has ended."""
+    def end(self, turn: Turn | None, *, is_unwinding: bool = False) -> Program[None]:
+        """End a turn, so that the next one comes; do nothing if it has ended. For `is_unwinding`, see `UNWINDING_S`."""
         if turn is None or (attempt := self._turns.pop(turn, None)) is None:
             return
         try:
-            if (ended := turn.end()) is not None:
-                yield Wait(ended)
+            yield from awaiting_end(turn.end(), is_unwinding=is_unwinding)
         finally:
             self._give_place(attempt)
 
@@ -360,7 +373,7 @@ class _Candidate:
                 return True
             if self._turns and self.lost.is_set() and not first.in_block:
                 # Its holder may still look at `lost` and `token`, so that no other call may replace them.
-                raise Unavailable("this object has lost its turn, and not given it back; release it first")
+                raise Unavailable("this object has lost its turn, and not given it back; release it first, or resign")
             if not may_wait:
                 return False
             yield attempt.sleep(LOOK_S)
@@ -387,8 +400,7 @@ class _Candidate:
             turn.leave()
             raise
         self.behind = turn.behind
-        if (left := turn.leave()) is not None:
-            yield Wait(left)
+        yield from awaiting_end(turn.leave())
         return None
 
     def _transact(self, parts: Nested) -> Program[TransactionResult]:
@@ -427,7 +439,7 @@ class Lock(_Candidate):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         # A generator can be closed by another thread than that which has begun the block.
-        self.end(self._blocks.pop(threading.get_ident(), self.turn))
+        self.end(self._blocks.pop(threading.get_ident(), self.turn), is_unwinding=error is not None)
 
 
 class Election(_Candidate):

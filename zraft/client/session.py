@@ -645,6 +645,8 @@ class ClientSession:
 
     def fail_calls(self) -> None:
         """Fail every call, since the client is closed. Later commands are applied after these, if those are at all."""
+        if count := len(self.writes) + len(self._writing.waiting() if self._writing else ()):
+            _log.warning("the client is closed, so %d commands that have no answer yet fail", count)
         if self._writing:
             unknown = self._writing.unresolved > 0
             _fail_all(self._writing.waiting(), lambda: _closed_under_way_error() if unknown else _closed_error())
