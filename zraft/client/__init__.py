@@ -8,6 +8,8 @@
 3. `route` chooses the node to ask, and `topology` knows the nodes and their endpoints.
 4. `eventloop` has the sockets, and `connection` chooses the thread that serves them.
 
+`leases`, `keeper` and `watches` keep leases alive and follow changes, each with one thread for the whole client; `locks` builds on them.
+
 Other modules send requests of their own, outside the client's session:
 
 * `leaderrequest` asks the leader, for `members`, `backup` and hook pauses.
