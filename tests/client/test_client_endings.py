@@ -210,11 +210,12 @@ def test_loss_is_read_from_the_clock_and_stays(connect, monkeypatch: pytest.Monk
     """No thread has noticed anything."""
     client = connect()
     lock, lease = client.lock("job", 600), client.lease(600)
-    early = lock.lost
+    early, election = lock.lost, client.election("boss", 600)
+    assert election.campaign(b"me")
     assert not early.is_set() and lock.acquire() and not early.wait(0)
     with monkeypatch.context() as later:
         later.setattr(leases, "boot_ms", lambda: boot_ms() + 500_000)
-        assert early.is_set() and lease.lost.wait()
+        assert early.is_set() and lease.lost.wait() and not election.proclaim(b"still")
     assert lock.lost.is_set() and lease.lost.is_set()
 
 

@@ -456,7 +456,7 @@ class Election(_Candidate):
     @operation
     def proclaim(self, value: bytes) -> Program[bool]:
         """Replace the value that the others see; return False if this program does not lead."""
-        turn = self.turn
+        turn = None if self.lost.is_set() else self.turn
         return turn is not None and (yield from self._transact(proclaiming(turn, value))).succeeded
 
     @operation
