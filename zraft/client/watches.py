@@ -412,7 +412,10 @@ class WatchQueries:
 
 
 class Watcher:
-    """All watches of one client, and the thread that asks for their changes."""
+    """All watches of one client, and the thread that asks for their changes.
+
+    That thread shares no lock with those who begin and end watches, since a signal handler may interrupt them and wait for it.
+    """
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -424,11 +427,11 @@ class Watcher:
         """Woken by the next answer."""
         self._answer_by = inf
         """When to leave the node, unless it has answered the queries that were replaced."""
-        self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
+        self._watches: weakref.WeakValueDictionary[int, Watch] = weakref.WeakValueDictionary()
         """One that the program has forgotten, as in a loop that it has left, vanishes from here."""
-        self._lock = threading.RLock()
-        self._bell: Bell
-        """Made with the thread."""
+        self._starting = threading.RLock()
+        self._bell: Bell | None = None
+        """Wakes the thread, while there is one."""
         self._thread: threading.Thread | None = None
         self._is_closed = False
 
@@ -440,34 +443,31 @@ class Watcher:
     def watch(self, start: bytes, end: bytes, first: int, **options: Any) -> Watch:
         """Watch a range of keys from revision `first` on; an empty `end` is the end of all keys. The options are those of `Watch`."""
         made = Watch(self, start, end, first, **options)
-        with self._lock:
-            if self._is_closed:
+        self._check.watch_begins(is_first=not self._watches)
+        self._watches[id(made)] = made
+        with self._starting:
+            if self._is_closed:  # Only now: `close` ends the watches that it finds.
                 raise closed_error()
-            self._check.watch_begins(is_first=not self._watches)
-            self._watches.add(made)
             if self._thread is None:
                 self._bell = Bell()
-                self._thread = threading.Thread(target=self._run, name="zraft-watches", daemon=True)
+                self._thread = threading.Thread(target=self._run, args=(self._bell,), name="zraft-watches", daemon=True)
                 self._thread.start()
         self.wake()
         return made
 
     def remove(self, watch: Watch) -> None:
         """Forget a watch."""
-        with self._lock:
-            self._watches.discard(watch)
+        self._watches.pop(id(watch), None)
 
     def wake(self) -> None:
         """Have the thread look at the watches again."""
-        with self._lock:
-            self._queries.is_outdated = True
+        self._queries.is_outdated = True
         self.ask_again()
 
     def ask_again(self) -> None:
         """Have the thread replace its query."""
-        with self._lock:
-            if not self._is_closed:
-                self._bell.ring()
+        if (bell := self._bell) is not None:
+            bell.ring()
 
     def catch_up(self, watch: Watch) -> Program[int]:
         """Ask for progress until a watch has come to the store's present revision; see `Watch.progress`."""
@@ -485,12 +485,9 @@ class Watcher:
 
     def close(self) -> None:
         """End all watches, and have the thread end."""
-        with self._lock:
-            if self._thread is not None and not self._is_closed:
-                self._is_closed = True
-                self._bell.ring()
-            self._is_closed, watches = True, [*self._watches]
-        for watch in watches:
+        self._is_closed = True
+        self.ask_again()
+        for watch in self._present():
             watch.end_with(None)
 
     def join(self) -> None:
@@ -498,19 +495,20 @@ class Watcher:
         if self._thread is not None and self._thread is not threading.current_thread():
             self._thread.join(FIRST_ANSWER_MAX_S)
 
+    def _present(self) -> list[Watch]:
+        return [watch for each in self._watches.valuerefs() if (watch := each()) is not None]
+
     def _end_all(self, why: str) -> None:
-        with self._lock:
-            watches = [*self._watches]
-            self._watches.clear()
-        if watches:
+        if watches := self._present():
             _log.warning("all watches end: %s", why)
         for watch in watches:
+            self.remove(watch)
             watch.end_with(ClusterReplaced(why))
         self.wake()
 
     # -- the thread ------------------------------------------------------------------------------------------------------
 
-    def _run(self) -> None:
+    def _run(self, bell: Bell) -> None:
         halt_unless(self._connection.process)
         connector = Connector("watch", 0)
         link: WatchLink | None = None
@@ -519,31 +517,28 @@ class Watcher:
             topology = self._connection.topology
             request = None if topology is None else self._next_request()
             if request is None or topology is None:
-                self._sleep(None if topology is not None else AGAIN_S)
+                _sleep(bell, None if topology is not None else AGAIN_S)
                 continue
             self._check.advance()
             if link is None:
                 endpoints = [*topology.endpoints.values()]
                 connector.set_cluster(topology.cluster_id)
-                link = WatchLink(connector, endpoints[turn % len(endpoints)], self._bell)
+                link = WatchLink(connector, endpoints[turn % len(endpoints)], bell)
             if not self._ask(link, request):
                 link.close()
                 self._queries.disconnected()
                 self._check.is_needed = True
                 link, turn, self._answer_by = None, turn + 1, inf
                 if not (turn - first_turn) % len(topology.endpoints):
-                    self._sleep(AGAIN_S)
+                    _sleep(bell, AGAIN_S)
         connector.close()
-        with self._lock:
-            self._bell.close()
+        self._bell = None  # It is closed with its last reference.
 
     def _next_request(self) -> Queries | None:
         queries = self._queries
-        with self._lock:
-            watches = [*self._watches] if queries.must_regroup(len(self._watches)) else None
+        if queries.must_regroup(len(self._watches)):
             queries.is_outdated = False
-        if watches is not None:
-            queries.regroup(watches)
+            queries.regroup(self._present())
         return queries.ask()
 
     def _ask(self, link: WatchLink, request: Queries) -> bool:
@@ -576,9 +571,10 @@ class Watcher:
             self._answer_by = inf
         return reply
 
-    def _sleep(self, timeout_s: float | None) -> None:
-        if readable([self._bell.fileno()], timeout_s):
-            hear(self._bell)
+
+def _sleep(bell: Bell, timeout_s: float | None) -> None:
+    if readable([bell.fileno()], timeout_s):
+        hear(bell)
 
 
 def revision_call() -> Call[int]:
