@@ -103,7 +103,7 @@ def test_node_exits_after_first_failed_sync(cluster: Cluster) -> None:
             order.touch()
             wait_for(f"{node} has failed", lambda order=order: not order.exists() or None)
             why = failed(cluster, node)
-            assert why.startswith("cannot write ")
+            assert why.startswith(("cannot write ", "cannot prepare a segment "))  # Whichever syncs first.
             assert "Input/output error; find the cause" in why
             ledger.await_more(20)
             cluster.say("start", node)
