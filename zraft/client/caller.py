@@ -104,7 +104,7 @@ class Caller:
 
     def submit(self, call: Call[Result]) -> Future[Result]:
         """Send a call, and return its future at once."""
-        return self._own().connection.submit(call)
+        return (self._by_process.get(this_process()) or self._own()).connection.submit(call)
 
     def wait(self, future: Future[Result]) -> Result:
         """Wait for a future of this client and return its result."""

@@ -104,11 +104,12 @@ class Connection:
 
     def _admit(self, call: Call[Any]) -> deque[Call[Any]]:
         """Begin the time of a call, and return its queue."""
-        self.check_open()
+        if self._is_stopping:
+            raise closed_error()
         if len(call.payload) > requests.BATCH_BYTES_MAX - _BATCH_OVERHEAD_BYTES:
             raise TooLarge(f"the request has {len(call.payload):,} bytes; the limit is {requests.BATCH_BYTES_MAX:,}")
         call.deadline, call.process = time.monotonic() + self.timeout_s, self.process
-        return self._session.queue_of(call.machine, call.source)
+        return self._session.writes if call.source is None else self._session.queue_of(call.machine, call.source)
 
     def check_open(self) -> None:
         """Raise `Unavailable` if the client is closed."""

@@ -315,10 +315,8 @@ class ClientSession:
         """Set the nodes of the cluster, and its name for error messages. Nothing can be sent before this."""
         self.route = Route(nodes, self._patience_s, cluster)
 
-    def queue_of(self, machine: str, source: From | None) -> deque[Call[Any]]:
-        """Return the queue for a call."""
-        if source is None:
-            return self.writes
+    def queue_of(self, machine: str, source: From) -> deque[Call[Any]]:
+        """Return the queue for a query."""
         if source != From.LEADER:
             return self._reading_any.queue
         return self._keep_alives.queue if machine == LEASE_TIMES else self._reading.queue
