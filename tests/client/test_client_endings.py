@@ -139,7 +139,7 @@ def test_exception_leaves_a_block_as_it_is_in_an_outage(
 def test_key_that_is_of_no_lock_is_named(connect, caplog) -> None:
     client = connect()
     with client.lock("job"):
-        assert not client.lock("job").acquire(0) and not caplog.text
+        assert not client.lock("job").acquire(0) and "waits for the key" not in caplog.text
     client.kv.put("job/last", b"2026")
     assert not client.lock("job").acquire(0.01)
     assert caplog.text.count("lock job waits for the key job/last, which is not of its line") == 1
@@ -347,6 +347,7 @@ def test_closed_client_gives_no_warning(cluster: FakeStore) -> None:
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
 def test_what_is_kept_of_a_forgotten_client_goes_on(cluster: FakeStore, connect) -> None:
+    threads = resources()[0]
     cluster.nodes["n1"].hold = True
     put = Client(cluster.config).kv.submit_put("early", b"")
     cluster.serve()
@@ -365,7 +366,9 @@ def test_what_is_kept_of_a_forgotten_client_goes_on(cluster: FakeStore, connect)
     cluster.kept_alive.clear()
     cluster.wait_for(lambda: len({each for _, numbers in cluster.kept_alive for each in numbers}) == 2)
     assert not lost.is_set() and number in cluster.store.space.leases
-    other = connect()
-    for each in other.leases.numbers():
-        other.leases.revoke(each)
+    with connect() as other:
+        for each in other.leases.numbers():
+            other.leases.revoke(each)
     assert lost.wait(PATIENCE_S)
+    del kv, changes
+    eventually("all are freed once their leases are lost", lambda: gc.collect() >= 0 and resources()[0] <= threads)

@@ -150,12 +150,16 @@ def test_each_change_is_logged_once(cluster: FakeCluster, connect: Connect, capl
     cluster.wait_for(lambda: len(cluster.seen) > seen + 6)
     cluster.leader = "n2"
     put.result()
-    assert sorted((level, text.partition(" (the")[0].partition(";")[0]) for level, text in lines(caplog)) == [
-        ("INFO", "n2 has refused a request (does not lead)"),
-        ("INFO", "n2 leads, after n1"),
-        ("INFO", "n3 has refused a request (does not lead)"),
-        ("WARNING", "n1 is not connected"),
-    ]
+    logged = [(level, text.partition(" (the")[0].partition(";")[0]) for level, text in lines(caplog)]
+    for line in (
+        "n2 has refused a request (does not lead)",
+        "n3 has refused a request (does not lead)",
+        "n2 leads, after n1",
+    ):
+        assert logged.count(("INFO", line)) == 1, logged
+    # The put may be sent before the client knows that the connection has broken, which is a change of its own.
+    of_n1 = [line for line in logged if line[1].startswith("n1 ")]
+    assert {level for level, _ in of_n1} == {"WARNING"} and len({*of_n1}) == len(of_n1), logged
 
 
 @pytest.mark.usefixtures("brisk")
