@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility.released_versions import unpack
+from tests.promises.promises_bridge import Bridge
 from tests.promises.promises_hosts import Host, Network, network_of, this_host
 from tests.promises.promises_rig import Cluster, Place
 
@@ -62,3 +63,8 @@ def here(place: Place) -> Iterator[Host]:
 def network(here: Host) -> Iterator[Network]:
     with network_of(here) as made:
         yield made
+
+
+@pytest.fixture
+def bridge(here: Host) -> Bridge:
+    return Bridge(here)

@@ -1,0 +1,158 @@
+"""Machines on a bridge, made of namespaces, with a network that can be cut.
+
+A process holds each namespace, also that of the bridge. So nothing has a name on this machine, nothing is left when the
+processes have ended, and several tests can use the same addresses at once.
+"""
+
+import importlib
+import itertools
+import json
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+
+from tests.networktools import needs_root_and
+from tests.promises.promises_hosts import Host
+from tests.promises.promises_rig import PATIENCE_S
+
+needs_bridge = needs_root_and("ip", "nft", "unshare", "nsenter", untested="machines on a bridge are")
+_FILTER = """
+table bridge cuts {
+    set lost { type ifname . ifname; }
+    chain forward { type filter hook forward priority 0; ether type ip iifname . oifname @lost drop; }
+}
+"""
+"""Lets ARP pass, so that a cut in one direction does not become one in both."""
+
+
+class Machine(Host):
+    """A host on the bridge, with mounts of its own. Its commands start in `directory`."""
+
+    def __init__(self, here: Host, name: str) -> None:
+        self.name = name
+        self.address = ""
+        self.directory = here.place.path / name
+        self.directory.mkdir(mode=0o700)
+        self.pid = _hold(here, "--net", "--mount", f"--wd={self.directory}")
+        """Of the process that holds its namespaces."""
+        super().__init__(here.place, here._ending, ["nsenter", f"--target={self.pid}", "--net", "--mount", "--wd"])
+
+    def __repr__(self) -> str:
+        return f"{self.name} at {self.address}"
+
+    def move(self, address: str) -> None:
+        """Replace its address, and announce the new one."""
+        steps = ("address flush dev line", f"address add {address}/24 dev line", "link set line up")
+        self.run("ip", "-batch", "-", given="\n".join(("link set lo up", "link set line down", *steps, "")))
+        self.address = address
+
+    def processes(self) -> dict[int, str]:
+        """Return the processes that run on it, with their command lines."""
+        own = _network_of(self.pid)
+        return {pid: line for pid, line in self.place.remains().items() if pid != self.pid and _network_of(pid) == own}
+
+    @contextmanager
+    def repeating(self, steps: Callable[..., Iterable[Any]], *arguments: Any) -> Iterator[list[Any]]:
+        """Run a generator of a test module in a process on this machine, until the end of the block.
+
+        The yielded list grows by what the generator yields. Arguments and results travel as JSON. An exception of the
+        generator fails the test.
+        """
+        words = ("-m", __name__, steps.__module__, steps.__name__, json.dumps(arguments))
+        process = self.start(sys.executable, *words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE)  # fmt: skip
+        results: list[Any] = []
+        errors: list[str] = []
+        readers = [
+            threading.Thread(target=results.extend, args=(map(json.loads, process.stdout),), daemon=True),
+            threading.Thread(target=errors.extend, args=(process.stderr,), daemon=True),
+        ]
+        for reader in readers:
+            reader.start()
+        try:
+            yield results
+            process.stdin.close()
+            process.wait(3 * PATIENCE_S)
+        finally:
+            process.kill()
+            for reader in readers:
+                reader.join()
+            sys.stderr.writelines(errors)
+        assert process.returncode == 0, "".join(errors)
+
+
+class Bridge:
+    """Connects machines with addresses in 10.0.0.0/24."""
+
+    def __init__(self, here: Host) -> None:
+        self._here = here
+        self._switch = here.under("nsenter", f"--target={_hold(here, '--net')}", "--net")
+        self.machines: list[Machine] = []
+        for command, given in (("ip -batch -", "link add name switch up type bridge\n"), ("nft -f -", _FILTER)):
+            if refusal := self._switch.run(*command.split(), given=given, code=None):
+                pytest.skip(f"NO BRIDGE CAN BE MADE HERE: {refusal}")
+
+    def machine(self, name: str, address: str | None = None) -> Machine:
+        """Add a machine; unless given, the addresses are 10.0.0.1, 10.0.0.2 and so on."""
+        made = Machine(self._here, name)
+        self.machines.append(made)
+        cable = f"link add name {_port(made)} up master switch type veth peer name line netns {made.pid}"
+        self._switch.run("ip", *cable.split())
+        made.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/conf/line/arp_notify")
+        made.move(address or f"10.0.0.{len(self.machines)}")
+        return made
+
+    def cut_one_way(self, senders: Iterable[Machine], receivers: Iterable[Machine]) -> None:
+        """Lose all packets from these machines to those, in addition to earlier cuts."""
+        self._lose(itertools.product(senders, receivers))
+
+    def cut(self, half: Iterable[Machine], other: Iterable[Machine]) -> None:
+        """Lose all packets between two groups. Machines in neither group still reach both."""
+        pairs = list(itertools.product(half, other))
+        self._lose([*pairs, *(pair[::-1] for pair in pairs)])
+
+    def heal(self) -> None:
+        """End all cuts."""
+        self._switch.run("nft", "flush set bridge cuts lost")
+
+    def _lose(self, pairs: Iterable[tuple[Machine, ...]]) -> None:
+        elements = ", ".join(f"{_port(sender)} . {_port(receiver)}" for sender, receiver in pairs)
+        self._switch.run("nft", f"add element bridge cuts lost {{ {elements} }}")
+
+
+def _hold(here: Host, *namespaces: str) -> int:
+    """Start a process that keeps new namespaces until the test ends, also if the test is killed; return its id."""
+    holder = here.start("unshare", *namespaces, "sh", "-c", "echo held; read _", stdin=subprocess.PIPE, stdout=subprocess.PIPE)  # fmt: skip
+    if (said := holder.stdout.readline()) != "held\n":
+        pytest.skip(f"NO NAMESPACE CAN BE MADE HERE: {said}")
+    return holder.pid
+
+
+def _port(machine: Machine) -> str:
+    return f"port{machine.pid}"
+
+
+def _network_of(pid: int) -> str | None:
+    try:
+        return os.readlink(f"/proc/{pid}/ns/net")
+    except (FileNotFoundError, ProcessLookupError):
+        return None
+
+
+def _repeat(module: str, name: str, arguments: str) -> None:
+    """Print what a generator yields, until standard input ends."""
+    reader = threading.Thread(target=os.read, args=(0, 1), daemon=True)
+    reader.start()
+    for result in getattr(importlib.import_module(module), name)(*json.loads(arguments)):
+        print(json.dumps(result), flush=True)
+        if not reader.is_alive():
+            break
+
+
+if __name__ == "__main__":
+    _repeat(*sys.argv[1:])

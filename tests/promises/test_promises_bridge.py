@@ -1,0 +1,53 @@
+"""The bridge of the tests loses the packets that it is told to lose, and no others."""
+
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+import pytest
+
+from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
+from tests.promises.promises_rig import LIMIT_S, wait_for
+
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_bridge]
+
+
+def greetings() -> Iterator[list[str]]:
+    """Greet the first addresses again and again; yield the addresses whose greetings have come in the meantime."""
+    with socket.socket(type=socket.SOCK_DGRAM) as line:
+        line.bind(("", 7))
+        line.settimeout(0.1)
+        while True:
+            heard = set()
+            try:
+                for number in range(1, 5):
+                    line.sendto(b"", (f"10.0.0.{number}", 7))
+                for _ in range(20):
+                    heard.add(line.recvfrom(1)[1][0][-1])
+            except OSError:
+                yield sorted(heard)
+
+
+def test_bridge_cuts_heals_and_moves(bridge: Bridge):
+    a, b, c = map(bridge.machine, "abc")
+    with ExitStack() as stack:
+        heard = {each: stack.enter_context(each.repeating(greetings)) for each in (a, b, c)}
+
+        def hears(machine: Machine, numbers: str) -> None:
+            known = len(heard[machine])
+            wait_for(f"{machine} hears {numbers}", lambda: heard[machine][known:][-3:] == [list(numbers)] * 3)
+
+        hears(a, "123")
+        assert len(a.processes()) == 1
+        bridge.cut([a], [b, c])
+        hears(a, "1")
+        hears(b, "23")
+        bridge.heal()
+        bridge.cut_one_way([a], [b])
+        hears(a, "123")
+        hears(b, "23")
+        c.move("10.0.0.4")
+        hears(a, "124")
+    a.replace_file("/etc/hosts", "only here\n")
+    assert [each.run("cat", "/etc/hosts") == "only here\n" for each in (a, b)] == [True, False]
+    assert a.run("pwd") == f"{a.directory}\n"
