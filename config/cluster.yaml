@@ -54,6 +54,25 @@ nodes:
   - {id: n4, peer: "tcp://127.0.0.1:7104", client: "tcp://127.0.0.1:7204", events: "tcp://127.0.0.1:7304"}
   - {id: n5, peer: "tcp://127.0.0.1:7105", client: "tcp://127.0.0.1:7205", events: "tcp://127.0.0.1:7305"}
 
+security:
+  # The file with the secret that all nodes share: zraft secret create FILE. With it, every tcp endpoint is encrypted,
+  # and only nodes and clients with a key are let in. null: plain text. See `zraft help security`.
+  secret_file: null
+  # Only in the file of a client, which zraft key create writes: its secret key.
+  key: null
+  # Only there too: the public keys of the cluster, with blanks between them.
+  cluster_keys: null
+
+discovery:
+  # Instead of a list of nodes: a host name that has the addresses of all nodes. See `zraft help containers`.
+  dns: null
+  # How many nodes found a cluster together, 1 to 9. Voters are never removed automatically below this number.
+  expect: 3
+  # Each node listens on this port for peers, on the next one for clients, and on the one after for monitors.
+  port: 7100
+  # How long a member is gone before it is removed, if no newcomer replaces it.
+  remove_after_ms: 60000
+
 membership:
   # When a new node gets a vote. It joins as a learner: it receives the log but does not vote.
   # `auto`: the leader promotes it once it has caught up. `manual`: it waits for `zraft member promote`.

@@ -66,14 +66,14 @@ RAFT_ORDER = [
 ]
 """A module of `raft/` may import those in the rows above its own."""
 
-ROOT_MODULES = {"errors", "text", "files", "logwriter", "signals", "system"}
+ROOT_MODULES = {"errors", "text", "files", "keys", "logwriter", "signals", "system"}
 """Every package may import these; they import nothing of zraft but `errors` and `system`."""
 ABOVE_ALL = {"", "__main__", "requests", "events", "linux"}
 """The public names, `python -m zraft`, and the modules kept for programs that import them by their old names."""
 LAYERS = [
     {"raft"},
     {"wire", "config"},
-    {"storage", "hooks", "machines"},
+    {"storage", "hooks", "machines", "discovery"},
     {"replica", "client"},
     {"node", "simulation", "cluster"},
     {"monitor"},
@@ -88,15 +88,16 @@ MAY_IMPORT = {
     "storage": "raft.types raft.messages raft.ready",
     "machines": "raft.types config wire",
     "hooks": "raft.types config wire",
-    "replica": "raft config.endpoints wire storage.writequeue machines hooks",
-    "node": "raft config wire storage machines hooks replica",
-    "simulation": "raft wire storage machines hooks replica"
+    "discovery": "raft.types config wire",
+    "replica": "raft config.endpoints wire storage.writequeue machines hooks discovery.survey",
+    "node": "raft config wire storage machines hooks discovery replica",
+    "simulation": "raft wire storage machines hooks discovery replica"
     " client.operations client.session client.transactions client.leases client.locks client.watches",
-    "client": "raft.types config wire machines.*.commands machines.*.records machines.kv.rangeindex",
+    "client": "raft.types config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex",
     "cluster": "raft.types config wire storage machines hooks client",
     "monitor": "raft.types config wire client cluster",
     "gateway": "raft.types config wire machines.*.commands machines.*.records client cluster monitor",
-    "cli": "raft.types config wire storage machines hooks replica node simulation client cluster monitor gateway",
+    "cli": "raft.types config wire storage machines hooks discovery replica node simulation client cluster monitor gateway",
 }
 """What a package may import besides itself and the modules at the root."""
 NO_SOCKETS = {"raft", "config", "storage", "machines", "replica", "simulation"}

@@ -19,7 +19,7 @@ To understand the code, read the packages in this order. Each has a docstring wi
 12. `gateway`: HTTP for a cluster: page, API, metrics and probes.
 13. `cli`: the command ``zraft``.
 
-`config` has all options and their defaults. The modules next to this one (`errors`, `text`, `files`, `logwriter`,
+`config` has all options and their defaults. The modules next to this one (`errors`, `text`, `files`, `keys`, `logwriter`,
 `signals`) are small tools for all packages. Only `system` knows the operating system.
 """
 
@@ -30,11 +30,20 @@ if TYPE_CHECKING:
     from zraft.client.asynchronous import AsyncClient
     from zraft.client.client import Client
     from zraft.client.distdict import DistDict
-    from zraft.errors import InvalidRequest, OutcomeUnknown, SessionExpired, StoreFull, Unavailable, ZraftError
+    from zraft.errors import (
+        AccessDenied,
+        InvalidRequest,
+        OutcomeUnknown,
+        SessionExpired,
+        StoreFull,
+        Unavailable,
+        ZraftError,
+    )
     from zraft.machines.machine import Applied, StateMachine
 
 __version__ = "0.7.0"
 __all__ = [
+    "AccessDenied",
     "Applied",
     "AsyncClient",
     "Client",
@@ -54,7 +63,16 @@ _HOMES = {
     "Client": "zraft.client.client",
     "DistDict": "zraft.client.distdict",
     **dict.fromkeys(
-        ("InvalidRequest", "OutcomeUnknown", "SessionExpired", "StoreFull", "Unavailable", "ZraftError"), "zraft.errors"
+        (
+            "AccessDenied",
+            "InvalidRequest",
+            "OutcomeUnknown",
+            "SessionExpired",
+            "StoreFull",
+            "Unavailable",
+            "ZraftError",
+        ),
+        "zraft.errors",
     ),
     **dict.fromkeys(("Applied", "StateMachine"), "zraft.machines.machine"),
 }

@@ -13,6 +13,7 @@ code  meaning, the same for every command
 4     outcome unknown: the command may or may not have happened
 5     storage has failed or is damaged, or nodes differ
 6     the store is full; nothing was changed
+7     access denied: the key is missing, unknown or too weak
 130   interrupted by Ctrl-C
 ====  =======================================================
 """
@@ -113,6 +114,19 @@ class StoreFull(ZraftError):
 
     exit_code = 6
     code = "store_full"
+
+
+class AccessDenied(ZraftError):
+    """The role or the prefix of the client's key does not allow the request. Nothing was changed."""
+
+    exit_code = 7
+    code = "access_denied"
+
+
+class KeyRefused(AccessDenied):
+    """The nodes do not let the client in: its key is missing, unknown, revoked, or for another cluster."""
+
+    code = "key_refused"
 
 
 class ConfigError(ZraftError):

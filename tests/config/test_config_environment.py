@@ -10,6 +10,11 @@ from zraft.hooks import programs
 SAMPLES = {
     "cluster.name": ("other", "other"),
     "cluster.id": ("00000000000000ff", "00000000000000ff"),
+    "security.secret_file": ("/etc/secret", "/etc/secret"),
+    "discovery.dns": ("node", "node"),
+    "discovery.expect": ("5", 5),
+    "discovery.port": ("8000", 8_000),
+    "discovery.remove_after_ms": ("5000", 5_000),
     "membership.promote": ("manual", "manual"),
     "election.timeout_lower_ms": ("700", 700),
     "election.timeout_upper_ms": ("2000", 2_000),
@@ -54,7 +59,12 @@ def value(loaded: config.Config, key: str) -> object:
 
 
 def test_every_option_has_a_sample():
-    assert SAMPLES.keys() == OPTIONS.keys()
+    assert SAMPLES.keys() | {"security.key", "security.cluster_keys"} == OPTIONS.keys()
+
+
+def test_the_keys_of_a_client_have_variables(load):
+    found = load(env={"ZRAFT_SECURITY_KEY": "00" * 32, "ZRAFT_SECURITY_CLUSTER_KEYS": f"{'00' * 32} {'ff' * 32}"})
+    assert (found.security.key, found.security.cluster_keys) == (f"{'A' * 43}=", f"{'A' * 43}= {'/' * 42}8=")
 
 
 @pytest.mark.parametrize("key", SAMPLES)

@@ -113,7 +113,7 @@ def _frame(
     """Raft as ZeroMQ actors: one leader, one log, and scripts that follow them.
 
     Exit codes: 0 done; 1 not found, or a condition that is false; 2 usage or configuration; 3 unavailable;
-    4 outcome unknown; 5 storage failed or damaged, or nodes differ; 6 the store is full.
+    4 outcome unknown; 5 storage failed or damaged, or nodes differ; 6 the store is full; 7 access denied.
     """
     check_libzmq()
 

@@ -14,6 +14,7 @@ Read the modules in this order:
 * `endpoints`: checks endpoints and makes paths absolute.
 * `validation`: checks values against each other.
 * `nodelist`: adds nodes to a configuration file and removes them.
+* `secret`: the secret file, and the keys that a configuration gives to a process.
 """
 
 from zraft.config.environment import HOOK_VARIABLES, OTHER_VARIABLES, VARIABLES, read_env_file
@@ -21,6 +22,7 @@ from zraft.config.loading import apply_container_port, apply_join, apply_priorit
 from zraft.config.schema import (
     Cluster,
     Config,
+    Discovery,
     Election,
     Events,
     Heartbeat,
@@ -32,6 +34,7 @@ from zraft.config.schema import (
     Membership,
     Monitor,
     Node,
+    Security,
     Sessions,
     Storage,
     Supervisor,
@@ -43,6 +46,7 @@ __all__ = [
     "VARIABLES",
     "Cluster",
     "Config",
+    "Discovery",
     "Election",
     "Events",
     "Heartbeat",
@@ -54,6 +58,7 @@ __all__ = [
     "Membership",
     "Monitor",
     "Node",
+    "Security",
     "Sessions",
     "Storage",
     "Supervisor",

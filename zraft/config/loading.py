@@ -54,7 +54,7 @@ def load(
     warnings = _put_environment(settings, env)
     _put_overrides(settings, overrides or {})
     unread = document.value is None and document.mistakes
-    if "nodes" not in settings.sources and not unread:
+    if "nodes" not in settings.sources and not unread and settings.values["discovery.dns"] is None:
         settings.mistakes.append(f"{shown}: nodes: missing; list at least one node with id, peer, client and events")
     settings.mistakes.extend(validation.mistakes(settings))
     if settings.mistakes:

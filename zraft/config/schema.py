@@ -48,6 +48,35 @@ class Node(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """``http://host:port`` at which its gateway can be reached; ``zraft cluster up`` runs that gateway too."""
 
 
+class Security(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Encryption. Nodes have `secret_file`; a client has that too, or the other two from ``zraft key create``."""
+
+    secret_file: str | None = None
+    """The file with the secret that all nodes share. With it, every tcp endpoint speaks CURVE."""
+    key: str | None = None
+    """The secret key of a client."""
+    cluster_keys: str | None = None
+    """The public keys of the cluster, with blanks between them."""
+
+    def __repr__(self) -> str:
+        return (
+            f"Security(secret_file={self.secret_file!r}, key={self.key and '...'}, cluster_keys={self.cluster_keys!r})"
+        )
+
+
+class Discovery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Nodes that are found by a name, instead of a list."""
+
+    dns: str | None = None
+    """The host name that has the addresses of all nodes."""
+    expect: Annotated[int, msgspec.Meta(ge=1, le=9)] = 3
+    """How many nodes found a cluster, and how many voters it keeps at least."""
+    port: Annotated[int, msgspec.Meta(ge=1, le=65_533)] = 7_100
+    """Each node listens on this port for peers, on the next for clients, and on the one after for monitors."""
+    remove_after_ms: Milliseconds = 60_000
+    """How long a member is gone before it is removed, if no newcomer replaces it."""
+
+
 class Membership(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How nodes join."""
 
@@ -233,6 +262,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Settings that are allowed but probably unintended, one line each; set by `load`."""
     origins: dict[str, str] = {}
     """The variable or flag that set each option, ``nodes`` or ``machines``; none for those set by file or default."""
+    security: Security = Security()
+    discovery: Discovery = Discovery()
 
     @property
     def cluster_id(self) -> int:

@@ -7,6 +7,7 @@ from typing import Any
 from zraft.config import endpoints
 from zraft.config.schema import HookProgram
 from zraft.config.settings import Settings
+from zraft.keys import read_key
 
 LEVELS = ("TRACE", "DEBUG", "INFO", "SUCCESS", "WARNING", "ERROR", "CRITICAL")
 PROMOTE = ("auto", "manual")
@@ -27,6 +28,7 @@ def mistakes(settings: Settings) -> Iterator[str]:
     yield from _cluster(value, at)
     yield from _timing(settings)
     yield from _hooks(settings)
+    yield from _keys(value, at)
     if (level := value["log.level"].upper()) not in LEVELS:
         yield f"{at['log.level']}: log.level: must be one of {', '.join(LEVELS)}, not {value['log.level']!r}"
     value["log.level"] = level
@@ -49,21 +51,44 @@ def warnings(settings: Settings) -> Iterator[str]:
             f" of {heartbeat} ms; one late heartbeat may start an election: use {RATIO_MIN * heartbeat} or more"
         )
     yield from _hook_warnings(settings)
-    if len(nodes) % 2 == 0:
+    if nodes and len(nodes) % 2 == 0:
         yield (
             f"{at['nodes']}: nodes: {len(nodes)} nodes survive no more failures than {len(nodes) - 1}; an odd number is"
             " better"
         )
+    if value["security.secret_file"] is None and value["security.key"] is None:
+        yield from _plain_text(settings)
+
+
+def _plain_text(settings: Settings) -> Iterator[str]:
     exposed = [
-        f"{node['id']} {node[name]}" for node in nodes for name in _ENDPOINTS if not endpoints.is_private(node[name])
+        f"{node['id']} {node[name]}"
+        for node in settings.nodes or []
+        for name in _ENDPOINTS
+        if not endpoints.is_private(node[name])
     ]
-    if exposed:
+    key, name = ("nodes" if exposed else "discovery.dns"), settings.values["discovery.dns"]
+    if exposed or name:
         more = f" and {len(exposed) - 1} more" if len(exposed) > 1 else ""
         yield (
-            f"{at['nodes']}: nodes: {exposed[0]}{more} can be reached from other machines, and messages are neither"
-            " encrypted nor authenticated: any process that reaches it can vote, read and write; use it only in a"
-            " network that you trust"
+            f"{settings.sources[key]}: {key}: {exposed[0] if exposed else name}{more} can be reached from other machines, and"
+            " messages are neither encrypted nor authenticated: any process that reaches it can vote, read and write; use it"
+            " only in a network that you trust, or set security.secret_file"
         )
+
+
+def _keys(value: dict[str, Any], at: dict[str, str]) -> Iterator[str]:
+    """Check the keys of a client, and bring them into base64."""
+    for key, other in (("security.key", "security.cluster_keys"), ("security.cluster_keys", "security.key")):
+        if value[key] is None:
+            continue
+        if value[other] is None:
+            yield f"{at[key]}: {key}: needs {other} too; use the whole file that zraft key create has written"
+        try:
+            words = [value[key]] if key == "security.key" else value[key].split() or [""]
+            value[key] = " ".join(map(read_key, words))
+        except ValueError as error:
+            yield f"{at[key]}: {key}: {error}; use the file as zraft key create has written it"
 
 
 def endpoints_used_twice(

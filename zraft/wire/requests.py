@@ -275,6 +275,8 @@ class Outcome(IntEnum):
     """The session is not in the replicated state; this request applied nothing."""
     INVALID = 4
     """The request can never succeed; `message` says why."""
+    DENIED = 5
+    """Nothing was changed: the client's key does not allow the request; `message` says why."""
 
 
 class Answer(IntEnum):

@@ -1,0 +1,100 @@
+"""The secret file of the nodes, and the keys that a configuration gives to a process.
+
+The file has one secret key a line, and comments after ``#``. A node listens with the first key, and accepts all of them.
+"""
+
+import os
+import stat
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+from zraft.config.environment import read_text
+from zraft.config.loading import load
+from zraft.config.schema import Config
+from zraft.errors import ConfigError
+from zraft.keys import KeyPair, Keyring, fingerprint, pair_of
+
+KEYS_MAX = 4
+"""Of a secret file. Whoever connects tries one after the other."""
+_HEAD = "# The secret of a zraft cluster. Whoever has this file can read and change all data, and have scripts run.\n"
+
+
+def read_secret(path: str | Path) -> tuple[KeyPair, ...]:
+    """Return the keys of a secret file; raise `ConfigError` if it has none, or anything else."""
+    pairs = []
+    for number, line in enumerate(read_text(Path(path), "the secret file").removeprefix("\ufeff").splitlines(), 1):
+        words = line.split()
+        if words and (words[0] != "#" and (not words[0].startswith("#") or len(words[0]) == _Z85_LETTERS)):
+            try:
+                pairs.append(pair_of(words[0] if words[1:2] in ([], ["#"]) else line))
+            except ValueError as error:
+                raise ConfigError(f"{path}:{number}: {error}; {_CURE}") from None
+    if not pairs:
+        raise ConfigError(f"{path}: the secret file has no key; {_CURE}")
+    if len({*pairs}) > KEYS_MAX:
+        raise ConfigError(f"{path}: the secret file has {len(pairs)} keys, and may have {KEYS_MAX}; remove old ones")
+    return tuple(dict.fromkeys(pairs))
+
+
+_CURE = "copy the file from a node, or make one for a new cluster: zraft secret create FILE"
+_Z85_LETTERS = 40
+"""Such a key may begin like a comment."""
+
+
+def write_secret(path: str | Path, pairs: Sequence[KeyPair]) -> None:
+    """Create or replace a secret file; raises like `write_private`."""
+    write_private(path, _HEAD + "".join(f"{pair.secret}  # {fingerprint(pair.public)}\n" for pair in pairs))
+
+
+def write_private(path: str | Path, text: str) -> None:
+    """Create a file that only its owner can read, or replace one and keep its owner and mode; atomically.
+
+    Raises
+    ------
+    ConfigError
+        It cannot be written.
+    """
+    from zraft.files import replace_text, why_unwritable  # noqa: PLC0415 - most commands only read
+
+    file = Path(os.path.realpath(path))
+    try:
+        before = file.stat() if file.exists() else None
+        replace_text(file, text, 0o600 if before is None else stat.S_IMODE(before.st_mode))
+        if before is not None and os.geteuid() == 0:
+            os.chown(file, before.st_uid, before.st_gid)
+    except FileNotFoundError:
+        raise ConfigError(f"{path}: there is no directory {file.parent}; make it") from None
+    except OSError as error:
+        raise ConfigError(f"{path}: cannot be written: {why_unwritable(error)}") from error
+
+
+def exposure(path: str | Path) -> str:
+    """Return a warning if all users can read a secret file; otherwise an empty text."""
+    is_open = os.stat(path).st_mode & stat.S_IROTH
+    return (
+        f"{path}: other users can read the secret file; unless a container sets its mode: chmod 600 {path}"
+        if is_open
+        else ""
+    )
+
+
+def keyring_of(config: Config) -> Keyring | None:
+    """Return the keys with which a client or a command connects; None for plain text.
+
+    A client's own key comes before the secret. Raises `ConfigError` if the secret file cannot be used.
+    """
+    security = config.security
+    if security.key is not None and security.cluster_keys is not None:
+        read = None if "security.key" in config.origins else partial(_of_client_file, config.path)
+        source = config.origins.get("security.key", config.path)
+        return Keyring(pair_of(security.key), tuple(security.cluster_keys.split()), source, read)
+    return None if security.secret_file is None else _of_secret_file(security.secret_file)
+
+
+def _of_client_file(path: str) -> Keyring | None:
+    return keyring_of(load(path))
+
+
+def _of_secret_file(path: str) -> Keyring:
+    return Keyring.of_secret(read_secret(path), path, partial(_of_secret_file, path))
