@@ -120,7 +120,7 @@ def test_damaged_snapshot_is_refused(shared: Clusters) -> None:
     shared.run("snapshot", "save", "good")
     data = bytearray((shared.place / "good").read_bytes())
     keys = json.loads(shared.run("snapshot", "inspect", "good", "--json").stdout)
-    assert list(keys["machines"]) == ["catalog", "escort", "history", "kv", "requires-zraft-0.2"]
+    assert list(keys["machines"]) == ["catalog", "escort", "history", "kv", "requires-zraft-0.2", "zraft/keys"]
     assert keys["bytes"] + 512 < len(data) <= keys["bytes"] + 2_048
     for offset, why in (
         (3, "no snapshot of format 1"),

@@ -125,7 +125,7 @@ def await_healthy(cluster: Clusters, node: str) -> None:
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     ("commit", "last_words"),
-    [(FIRST, "requires-zraft-0.2"), (SECOND, "has feature level 3"), (THIRD, "has feature level 3")],
+    [(FIRST, "requires-zraft-0.2"), (SECOND, "has feature level 4"), (THIRD, "has feature level 4")],
 )
 def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
     with old_cluster("zu", commit) as (cluster, _):

@@ -151,7 +151,7 @@ def test_watch_that_keeps_asking_gets_a_long_revision(cluster: VirtualCluster, m
 
 def test_snapshot_of_the_leader_ends_a_paused_entry() -> None:
     cluster = VirtualCluster(snapshot_bytes=4_000).start()
-    cluster.until(lambda: levels(cluster) == [3, 3, 3], "all nodes have level 3")
+    cluster.until(lambda: levels(cluster) == [4, 4, 4], "all nodes have level 4")
     leader = cluster.settled()
     slow = next(node for node in cluster.running if node is not leader)
     slow_down(slow, 50)

@@ -67,7 +67,7 @@ class Quirky:
 
 def started(count: int = 3, **options: object) -> VirtualCluster:
     made = VirtualCluster(count, mount=lambda: {"own": Quirky()}, **options).start()
-    made.until(lambda: levels(made)[:count] == [3] * count, "all nodes have level 3")
+    made.until(lambda: levels(made)[:count] == [4] * count, "all nodes have level 4")
     made.settled()
     return made
 

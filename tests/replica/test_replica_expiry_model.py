@@ -41,7 +41,7 @@ class Model:
 
     def __init__(self, seed: int) -> None:
         self.random, self.cluster = Random(seed), VirtualCluster(seed=seed).start()
-        self.cluster.until(lambda: levels(self.cluster) == [3, 3, 3], "all nodes have level 3")
+        self.cluster.until(lambda: levels(self.cluster) == [4, 4, 4], "all nodes have level 4")
         self.leader = self.cluster.settled()
         self.session = self.cluster.open_session(self.leader)
         self.deadlines: dict[int, Deadline] = {}

@@ -21,7 +21,7 @@ LEASE = 0x1234
 @pytest.fixture
 def cluster() -> VirtualCluster:
     made = VirtualCluster().start()
-    made.until(lambda: levels(made) == [3, 3, 3], "all nodes have level 3")
+    made.until(lambda: levels(made) == [4, 4, 4], "all nodes have level 4")
     return made
 
 

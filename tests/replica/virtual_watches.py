@@ -19,7 +19,7 @@ ALL = [(b"", b"")]
 @pytest.fixture
 def cluster() -> VirtualCluster:
     made = VirtualCluster().start()
-    made.until(lambda: levels(made) == [3, 3, 3], "all nodes have level 3")
+    made.until(lambda: levels(made) == [4, 4, 4], "all nodes have level 4")
     made.settled()
     return made
 

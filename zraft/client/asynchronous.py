@@ -99,6 +99,11 @@ class AsyncClient:
         return _Awaited(self._part.escort)
 
     @property
+    def keys(self) -> Any:
+        """The keys of the clients of an encrypted cluster."""
+        return _Awaited(self._part.keys)
+
+    @property
     def members(self) -> Any:
         """The members of the cluster."""
         return _Awaited(self._part.members)

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from zraft.client.catalog import CatalogClient
     from zraft.client.escort import EscortClient
     from zraft.client.history import HistoryClient
+    from zraft.client.keys import KeysClient
 
 Result = TypeVar("Result")
 PATIENCE_LOWER_S = 0.3
@@ -131,6 +132,13 @@ class Client:
         from zraft.client.escort import EscortClient  # noqa: PLC0415
 
         return EscortClient(self._caller)
+
+    @functools.cached_property
+    def keys(self) -> "KeysClient":
+        """The keys of the clients of an encrypted cluster."""
+        from zraft.client.keys import KeysClient  # noqa: PLC0415
+
+        return KeysClient(self._caller)
 
     @property
     def watcher(self) -> Watcher:

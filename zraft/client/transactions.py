@@ -8,6 +8,7 @@ import msgspec
 from zraft.errors import InvalidRequest, TooManyOperations
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Condition, Field, Operation, Range, Relation, Remove, Transaction, Write
+from zraft.machines.kv.commands import end_of_prefix as end_of_prefix  # noqa: PLC0414 - programs import it from here
 
 FIELDS = {
     "value": Field.VALUE,
@@ -108,12 +109,6 @@ def raw(key: str | bytes) -> bytes:
         return key.encode("utf-8", "surrogateescape")
     except UnicodeEncodeError as error:
         raise InvalidRequest(f"a key that UTF-8 cannot hold: {error}; client.kv takes it as bytes") from error
-
-
-def end_of_prefix(prefix: bytes) -> bytes:
-    """Return the first key after all that begin with `prefix`; empty if there is no such key."""
-    kept = prefix.rstrip(b"\xff")
-    return kept[:-1] + bytes([kept[-1] + 1]) if kept else b""
 
 
 def number(value: int, name: str) -> int:

@@ -17,6 +17,7 @@ level  version  data format  what begins with it
 1      0.2.0    2            history, transactions and leases in the key-value store; `Membership.http`
 2      0.3.0    3            limits for a transaction as a whole; any printable text as a topic's name
 3      0.6.0    4            a quota; larger transactions; deferred commands; refusals with codes
+4      0.8.0    5            keys of clients and tokens; owners of sessions and leases
 =====  =======  ===========  ===========================================================================
 
 A log is replayed at the levels at which it was written. So the rules of each level stay, with the texts of their refusals.
@@ -31,7 +32,10 @@ MACHINE = "requires-zraft-0.2"
 """The name under which the command is in the log, and the level in a snapshot."""
 WHOLE_TRANSACTIONS = TOPIC_TEXTS = 2
 QUOTA = DEFERRING = CODES = 3
+KEYS = 4
 """The level at which each of these begins."""
+MACHINES_FROM = {"zraft/keys": KEYS}
+"""The level at which a newer machine begins. Below it, the machine is in no entry, snapshot or comparison of states."""
 encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(int).decode
 

@@ -1,6 +1,7 @@
 """The state machines of a node: those built into zraft, and those that the configuration names.
 
-For a new built-in state machine, add a line to `DESCRIBERS` and to `builtin_machines`.
+For a new built-in state machine, add a line to `DESCRIBERS` and to `builtin_machines`, and its level to
+`featurelevel.MACHINES_FROM`.
 """
 
 import importlib
@@ -19,6 +20,8 @@ from zraft.machines.escort.store import Escort
 from zraft.machines.failures import SHOWN_MAX, describe_error, reraise_ctrl_c
 from zraft.machines.history import commands as history
 from zraft.machines.history.store import History
+from zraft.machines.keys import commands as keys
+from zraft.machines.keys.store import Keys
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
@@ -29,6 +32,7 @@ DESCRIBERS: Mapping[str, Callable[[bytes], str]] = {
     catalog.MACHINE: catalog.describe,
     escort.MACHINE: escort.describe,
     history.MACHINE: history.describe,
+    keys.MACHINE: keys.describe,
     featurelevel.MACHINE: featurelevel.describe,
 }
 """For each built-in machine, and for the feature level, the function that describes one of its commands on one line; never raises."""
@@ -74,6 +78,7 @@ def builtin_machines(
         catalog.MACHINE: Catalog(quota=store.quota),
         escort.MACHINE: Escort(),
         history.MACHINE: History(),
+        keys.MACHINE: Keys(),
     }
 
 

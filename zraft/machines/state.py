@@ -38,6 +38,7 @@ import msgspec
 from zraft.errors import AnswerTooLong, ConfigError, InvalidRequest, StorageError, StoreFull, ZraftError
 from zraft.machines import failures, featurelevel
 from zraft.machines.digest import digest_of
+from zraft.machines.keys.store import Keys
 from zraft.machines.kv.keyspace import KeySpace
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied, Errand, Evolving, Lease, Numbering, Observer, Proactive, StateMachine
@@ -135,6 +136,8 @@ class Machines:
         self._store = next((each for each in machines.values() if isinstance(each, KeyValueStore)), None)
         self._pausing = {name: each for name, each in machines.items() if type(each) is KeyValueStore}
         """The machines that can pause within a command or query."""
+        self.keys = next((each for each in machines.values() if isinstance(each, Keys)), Keys())
+        """The keys of clients."""
         self.sessions = SessionTable(answers_bytes_max)
         self._ttl_ms, self._count_max = ttl_ms, count_max
         self._on_failure = on_failure
@@ -358,6 +361,10 @@ class Machines:
         """Return whether a machine of that name is mounted."""
         return name in self._machines
 
+    def has_begun(self, name: str) -> bool:
+        """Return whether all nodes know a machine of that name, if this one does."""
+        return self.feature_level >= featurelevel.MACHINES_FROM.get(name, 0)
+
     @property
     def space(self) -> KeySpace | None:
         """The entries of the key-value store; None if there is no such machine."""
@@ -423,7 +430,7 @@ class Machines:
         limits = (self.sessions.ttl_ms, self.sessions.count_max)
         replicated = (self.leader, self.membership, *limits, copy(self.lease_state), self.log_bytes)
         head = SnapshotHead(self.index, self.term, self.time_ms, *replicated)
-        parts = [(name, machine.snapshot()) for name, machine in self._machines.items()]
+        parts = [(name, machine.snapshot()) for name, machine in self._machines.items() if self.has_begun(name)]
         if self.feature_level:
             parts.append((featurelevel.MACHINE, iter([featurelevel.encode(self.feature_level)])))
         parts.sort(key=itemgetter(0))
@@ -433,7 +440,7 @@ class Machines:
         """Return the digest of the snapshot of each of these machines, or of all; that takes as long as a snapshot."""
         found, failed = {}, []
         for name, machine in sorted(self._machines.items()):
-            if names and name not in names:
+            if (names and name not in names) or not self.has_begun(name):
                 continue
             try:
                 found[name] = digest_of(machine.snapshot())

@@ -28,7 +28,7 @@ class Clock(Protocol):
         """Return milliseconds of a clock that never jumps and includes time while suspended."""
 
     def wall_ms(self) -> int:
-        """Return milliseconds since 1970, for display only; no decision depends on them."""
+        """Return milliseconds since 1970, for display and for the end of tokens; Raft never depends on them."""
 
 
 class Network(Protocol):

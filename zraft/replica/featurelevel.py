@@ -60,11 +60,12 @@ class LevelRaiser:
         hold them up for longer than an election timeout.
         """
         role = self._raft.role
-        if self._machines.feature_level or not isinstance(role, Leader):
-            return False
+        return not self._machines.feature_level and isinstance(role, Leader) and self._awaits_answers(role, 1, now)
+
+    def _awaits_answers(self, role: Leader, level: int, now: float) -> bool:
         if self._term != self._raft.term:
             self._term, self._led_from = self._raft.term, now
-        is_old = any(role.progress[peer].is_too_old(1) for peer in self._raft.peers)
+        is_old = any(role.progress[peer].is_too_old(level) for peer in self._raft.peers)
         return not is_old and now < self._led_from + self._raft.settings.election_timeout_upper_ms
 
     def propose(self, now: float) -> None:
@@ -99,6 +100,15 @@ class LevelRaiser:
             answer + self._reason(*_NEEDS[answer]).encode() if answer in _NEEDS else answer for answer in result.value
         ]
         return Result(result.outcome, answers, result.message)
+
+    def too_early(self, machine: str, now: float) -> Result:
+        """Return the refusal of commands for a machine that has not begun: an older node would stop at their entry."""
+        level, role = featurelevel.MACHINES_FROM[machine], self._raft.role
+        if not isinstance(role, Leader):
+            return Result(Outcome.REFUSED, message="this node does not lead")
+        if not self._raft.is_established or not self._lagging(level) or self._awaits_answers(role, level, now):
+            return Result(Outcome.REFUSED, message=AGREEING)
+        return Result(Outcome.INVALID, message=self._reason(level, "this needs zraft 0.8"))
 
     def _reason(self, level: int, words: str) -> str:
         lagging = self._lagging(level) if isinstance(self._raft.role, Leader) else []

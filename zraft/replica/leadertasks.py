@@ -13,6 +13,7 @@ from random import Random
 
 import msgspec
 
+from zraft.machines.keys import commands as keys
 from zraft.machines.machine import Errand
 from zraft.machines.state import OWN_SESSION, Machines
 from zraft.raft.core import Raft
@@ -75,6 +76,15 @@ class LeaderTasks:
             self._propose_due(time_ms, now)
         elif self._round_due_at(leader, self._due_ms) <= now:
             self._round_asked = self._raft.read_index(ROUND, now)
+
+    def forget_expired(self, wall_ms: int, now: float) -> None:
+        """Propose to forget the tokens that have expired. That is no errand, since it is due by the wall clock."""
+        if wall_ms < self._machines.keys.next_end_ms or self._established() is None:
+            return
+        if self._under_way.get(keys.MACHINE, 0) <= self._raft.log.last_applied:
+            data = _encode(Batch(OWN_SESSION, 0, keys.MACHINE, [keys.encode(keys.Forget(wall_ms))]))
+            id = self._raft.propose(EntryKind.COMMAND, data, now)
+            self._under_way[keys.MACHINE] = 0 if id is None else id.index
 
     def confirmed(self, reads: list[ReadReady]) -> list[ReadReady]:
         """Handle the round started here; return the reads of other modules."""

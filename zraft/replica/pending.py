@@ -15,6 +15,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from zraft.machines.keys import commands as keys
 from zraft.machines.kv.commands import CHANGES, LEASE_TIMES, MACHINE
 from zraft.machines.state import Machines, Result, answer_all
 from zraft.machines.work import Work
@@ -111,6 +112,8 @@ class PendingRequests:
         Sends the replies.
     addresses
         Endpoints of the nodes.
+    wall_ms
+        The wall clock, by which tokens expire.
     """
 
     def __init__(
@@ -119,7 +122,9 @@ class PendingRequests:
         machines: Machines,
         network: Network,
         addresses: Addresses | None = None,
+        wall_ms: Callable[[], int] = lambda: 0,
     ) -> None:
+        self._wall_ms = wall_ms
         self._raft = raft
         self._machines = machines
         self._network = network
@@ -327,6 +332,14 @@ class PendingRequests:
         if not self._machines.has(batch.machine):
             self._refuse(client, request.id, Outcome.INVALID, f"no machine {batch.machine!r} is mounted")
             return
+        if not self.levels.is_done and not self._machines.has_begun(batch.machine):
+            refusal = self.levels.too_early(batch.machine, now)
+            self._refuse(client, request.id, Outcome(refusal.outcome), refusal.message)
+            return
+        if batch.machine == keys.MACHINE:
+            stamped = [keys.stamped(command, self._wall_ms()) for command in batch.commands]
+            batch = msgspec.structs.replace(batch, commands=stamped)
+            data = _encode(batch)
         self._propose(client, request.id, EntryKind.COMMAND, data, now, batch=batch)
 
     def _session_change(self, client: bytes, request: int, closes: int, now: float) -> None:

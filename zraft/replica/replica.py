@@ -134,7 +134,9 @@ class Replica:
         self._first_new_index = self.raft.log.last_index + 1
         """Entries before this index were recovered; their events were published by an earlier process."""
         self._addresses = addresses or Addresses({})
-        self.pending = PendingRequests(self.raft, machines, environment.network, self._addresses)
+        self.pending = PendingRequests(
+            self.raft, machines, environment.network, self._addresses, environment.clock.wall_ms
+        )
         self._leader_tasks = LeaderTasks(self.raft, machines, environment.random)
         self._levels = self.pending.levels
         outside = (environment.disk, environment.network, environment.clock)
@@ -302,6 +304,8 @@ class Replica:
         if not self._levels.is_done:
             self._levels.propose(self._now)
         self.pending.expiry.propose(self._now, is_late)
+        if self._machines.keys.next_end_ms:
+            self._leader_tasks.forget_expired(self._environment.clock.wall_ms(), self._now)
 
     def _carry_out(self, ready: Ready, is_late: IsLate) -> None:
         """Carry out `ready` in the order of its fields. Safety depends on this order."""

@@ -485,6 +485,12 @@ EMPTY_KEY = "the key is empty; give it at least one byte"
 _KEY_SHOWN_MAX = 64
 
 
+def end_of_prefix(prefix: bytes) -> bytes:
+    """Return the first key after all that begin with `prefix`; empty if there is no such key."""
+    kept = prefix.rstrip(b"\xff")
+    return kept[:-1] + bytes([kept[-1] + 1]) if kept else b""
+
+
 def why_invalid(key: bytes, value: bytes, key_bytes_max: int, value_bytes_max: int) -> str | None:
     """Return why the store refuses this key or value, or None if it accepts them."""
     if not key:
