@@ -135,6 +135,9 @@ class VirtualNode:
         """Return no warnings."""
         return []
 
+    def survey(self) -> None:
+        """Return no survey: the nodes are listed."""
+
     def unfit(self) -> str:
         """Return why the node should not lead, if a test has set a reason."""
         return self.cluster.unfit.get(self.id, "")

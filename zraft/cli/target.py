@@ -2,6 +2,7 @@
 
 import os
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 
 from zraft import config
@@ -51,6 +52,17 @@ def find_path(option: str | Path | None) -> Path:
         f"no cluster here (neither {' nor '.join(map(str, candidates))}): start one with zraft cluster up, or name one"
         " with --config FILE"
     )
+
+
+def load_config(option: str | Path | None, *, overrides: Mapping[str, object] | None = None) -> Config:
+    """Load the configuration as it is written, without asking any node. With ZRAFT_DISCOVERY_DNS only a file that is named counts."""
+    return config.load(None if _has_no_file(option) else find_path(option), overrides=overrides)
+
+
+def _has_no_file(option: str | Path | None) -> bool:
+    if option or os.environ.get("ZRAFT_CONFIG") or not os.environ.get("ZRAFT_DISCOVERY_DNS"):
+        return False
+    return not os.environ.get("ZRAFT_DIR") or _is_missing(run_directory() / FILE)
 
 
 def find_coming(option: str | Path | None) -> Config | None:

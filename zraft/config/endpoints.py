@@ -21,6 +21,7 @@ _TCP = re.compile(
 )
 _LISTENER = re.compile(r"(?P<host>\*|[0-9.]+|\[[0-9A-Fa-f:.]+(?:%[A-Za-z0-9._-]+)?\])(?::(?P<port>[0-9]{1,5}))?")
 _HOST_NAME = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?)*\.?")
+_OF_MEMBER = re.compile(rf"tcp://[A-Za-z0-9._-]{{1,64}}@{_HOST_NAME.pattern}:(?P<port>[0-9]{{1,5}})")
 _IPC = "ipc://"
 
 
@@ -101,7 +102,9 @@ def on_this_machine(text: str) -> str:
 
 
 def is_canonical(text: str) -> bool:
-    """Return whether `text` is an endpoint as `endpoint` returns it, with the same meaning in every process."""
+    """Return whether `text` has the same meaning in every process: as `endpoint` returns it, or of a node that is found by a name."""
+    if found := _OF_MEMBER.fullmatch(text):
+        return 1 <= int(found["port"]) <= _PORT_MAX
     if text.startswith(_IPC):
         path = text.removeprefix(_IPC)
         if not path.startswith("/") or len(os.fsencode(path)) > SOCKET_PATH_BYTES_MAX:

@@ -19,7 +19,7 @@ _MISTAKES_MAX = 50
 
 
 def load(
-    path: str | Path,
+    path: str | Path | None,
     *,
     text: str | None = None,
     env: Mapping[str, str] | None = None,
@@ -30,7 +30,7 @@ def load(
     Parameters
     ----------
     path
-        The YAML file.
+        The YAML file; None if variables say everything.
     text
         Text to use instead of the file's content; the file need not exist then.
     env
@@ -44,9 +44,11 @@ def load(
         With one line for each mistake.
     """
     env = os.environ if env is None else env
-    shown = str(path)
-    file = Path(os.path.realpath(Path(path).parent)) / Path(path).name
-    document = read(read_text(Path(path), "the configuration") if text is None else text)
+    shown = "the environment" if path is None else str(path)
+    file = Path(os.path.realpath(Path(shown).parent)) / Path(shown).name
+    if text is None:
+        text = "{}" if path is None else read_text(Path(path), "the configuration")
+    document = read(text)
     settings = Settings(env)
     settings.mistakes.extend(f"{shown}:{line}: {why}" for line, why in document.mistakes)
     _put_defaults(settings, Layer(shown, file.parent, strict=True))
@@ -60,7 +62,7 @@ def load(
     if settings.mistakes:
         raise ConfigError(*_truncate(settings.mistakes))
     warnings.extend(validation.warnings(settings))
-    return settings.config(str(file), tuple(warnings))
+    return settings.config("" if path is None else str(file), tuple(warnings))
 
 
 def apply_container_port(config: Config, node_id: NodeId, *, env: Mapping[str, str] | None = None) -> Config:

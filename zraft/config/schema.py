@@ -257,7 +257,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     machines: dict[str, str] = {}
     """The user's state machines: the name under which each is mounted, and its class as ``package.module:Class``."""
     path: str = ""
-    """Absolute path of the configuration file; set by `load`."""
+    """Absolute path of the configuration file, or empty without one; set by `load`."""
     warnings: tuple[str, ...] = ()
     """Settings that are allowed but probably unintended, one line each; set by `load`."""
     origins: dict[str, str] = {}

@@ -16,6 +16,12 @@ class Sighting(msgspec.Struct, frozen=True):
     hello: dict[str, Any] = {}
     """The whole answer."""
 
+    @property
+    def members(self) -> dict[NodeId, str]:
+        """The members that the node knows, with their client endpoints."""
+        found = self.hello.get("nodes")
+        return found if self.cluster_id and isinstance(found, dict) else {}
+
 
 class Survey(msgspec.Struct, frozen=True):
     """The addresses of the name, and who has answered there."""

@@ -2,18 +2,19 @@
 
 import time
 from collections.abc import Callable, Collection, Mapping
-from functools import lru_cache
+from functools import lru_cache, partial
 
 import zmq
 from loguru import logger
 
 from zraft.config import Config
 from zraft.config.endpoints import is_canonical
+from zraft.discovery.members import endpoints_of
 from zraft.node.heartbeats import HeartbeatLane
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.types import Endpoints, Membership, NodeId
-from zraft.replica.members import Addresses
+from zraft.replica.members import Addresses, FoundAddresses
 from zraft.wire import addressing, names, sockets
 from zraft.wire.sockets import Socket
 
@@ -199,8 +200,10 @@ class PeerMembership:
         listed = {node.id: Endpoints(node.peer, node.client, node.events) for node in config.nodes}
         urls = {node.id: node.http for node in config.nodes if node.http is not None}
         self.addresses = Addresses(listed, [node.id for node in config.nodes if node.join], urls)
+        if config.discovery.dns is not None:
+            self.addresses = FoundAddresses(listed, partial(endpoints_of, config), names.present)
         self.clients: dict[NodeId, str] = {}
-        """The client endpoint of every member; changed in place."""
+        """The client endpoint that every member has now; changed in place."""
         self._id = node_id
         self._links = links
         self._log = log
@@ -222,7 +225,6 @@ class PeerMembership:
         self._seen = current
         endpoints = self.addresses.of(current)
         self.clients.clear()
-        self.clients.update({node: at.client for node, at in endpoints.items()})
         peers = {node: at.peer for node, at in endpoints.items() if node != self._id}
         self._links.connect(peers)
         self._peers, self._addresses = peers, None
@@ -233,6 +235,8 @@ class PeerMembership:
         """Connect to peers whose address has changed, and tell `on_change`. Called about once a second."""
         links = self._links
         links.renew()
+        if self._seen is not None:
+            self.clients.update({node: at.client for node, at in self.addresses.shown(self._seen).items()})
         found = {node: address for node in self._peers if (address := names.numeric(links.endpoint(node), 0))}
         if found != self._addresses:
             self._addresses = found

@@ -21,6 +21,8 @@ from loguru import logger
 from zraft import __version__
 from zraft.config import Config
 from zraft.config import Node as NodeConfig
+from zraft.discovery.survey import Survey
+from zraft.discovery.surveyor import surveyor_of
 from zraft.errors import StorageError, ZraftError
 from zraft.files import LockWatch
 from zraft.hooks.foreignprocesses import ForeignProcessWatch
@@ -46,6 +48,7 @@ from zraft.signals import StopSignals
 from zraft.storage.segments import LOCK_NAME
 from zraft.system.clock import CLOCK
 from zraft.system.descriptors import is_readable
+from zraft.wire import names
 from zraft.wire.codec import new_boot_id
 from zraft.wire.counters import Counters
 from zraft.wire.events import Event, Publisher
@@ -156,6 +159,7 @@ class Node:
         self._event_file = bootstrap.event_file(config, node_id)
         self._counters = NodeCounters(node_id, SILENT_INTERVALS * config.heartbeat.interval_ms / 1_000)
         self._addressee = Addressee(node_id, self._clock.now_ms, logger.warning)
+        self._surveyor = None if config.discovery.dns is None else surveyor_of(config)
         self._transport = self._new_transport(listening or self._me)
         self._peer_membership = PeerMembership(
             config, node_id, self._transport.links, logger.log, self._send_peers_to_guard
@@ -358,6 +362,7 @@ class Node:
             return
         self._next_status_at = max(now - STATUS_SLACK_MS, self._next_status_at) + STATUS_EVERY_MS
         self._peer_membership.disconnect_removed(self._replica.raft)
+        self.survey()  # The surveys go on as long as they are asked for.
         self._peer_membership.renew_addresses()
         if self._replica.raft.leader is None:
             self._transport.check_own_address()
@@ -403,7 +408,12 @@ class Node:
                 "value_bytes_max": config.limits.value_bytes_max,
                 "key_bytes_max": config.limits.key_bytes_max,
             },
+            **({} if self._surveyor is None else {"discovery": config.discovery.dns}),
         }
+
+    def survey(self) -> Survey | None:
+        """Return who answers at the addresses of the cluster's name; None without discovery, and before the first look-up."""
+        return None if self._surveyor is None else self._surveyor.look()
 
     def warnings(self) -> list[str]:
         """Return the problems that the replica does not know of."""
@@ -421,7 +431,7 @@ class Node:
         disk_answers = self._disk.oldest_pending_ms(now) < patience
         guard_answers = self._guard.ready and self._guard.silent_ms(now) < 2 * STATUS_EVERY_MS
         return {
-            "endpoint": self._me.client,
+            "endpoint": names.present(self._me.client),
             "http": self._me.http,
             "version": __version__,
             "python": bootstrap.python_version(),

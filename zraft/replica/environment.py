@@ -10,6 +10,7 @@ from typing import Any, Protocol
 
 import msgspec
 
+from zraft.discovery.survey import Survey
 from zraft.raft.types import Index, NodeId
 from zraft.replica.budget import Budget
 from zraft.storage.writequeue import WriteQueue
@@ -111,6 +112,9 @@ class Host(Protocol):
 
     def hello(self) -> dict[str, Any]:
         """Return what a client must know of the cluster: its name, id, endpoints and limits."""
+
+    def survey(self) -> Survey | None:
+        """Return who answers at the addresses of the cluster's name; None without discovery, and before the first look-up."""
 
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that concern the process."""

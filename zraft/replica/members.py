@@ -6,7 +6,7 @@ membership left again.
 """
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 import msgspec
 
@@ -195,7 +195,7 @@ class MembershipRequests:
         raft, current = self._raft, self._raft.memberships.current
         leaving = [node for node in current.outgoing if node not in (*current.voters, *current.learners)]
         groups = (("voter", current.voters), ("leaving", leaving), ("learner", current.learners))
-        endpoints = self._addresses.of(current)
+        endpoints = self._addresses.shown(current)
         return Members(
             leader=raft.id,
             term=raft.term,
@@ -269,6 +269,10 @@ class Addresses:
         found = {node: self._one(node, membership) for node in members or self._listed}
         return {node: at for node, at in found.items() if at is not None}
 
+    def shown(self, membership: Membership) -> dict[NodeId, Endpoints]:
+        """Return the same for clients and people."""
+        return self.of(membership)
+
     def http_of(self, node: NodeId, membership: Membership) -> str | None:
         """Return where the gateway of a node can be reached, if that is known."""
         listed = self._http.get(node)
@@ -279,3 +283,34 @@ class Addresses:
         if node in self._joined:
             return listed
         return membership.endpoints.get(node, listed)
+
+
+class FoundAddresses(Addresses):
+    """Endpoints of nodes that are found by a name. They follow from the id, whatever the membership says.
+
+    Parameters
+    ----------
+    listed
+        The nodes of the configuration.
+    endpoints_of
+        Returns the endpoints of a node.
+    present
+        Returns an endpoint with the address that it has now.
+    """
+
+    def __init__(
+        self,
+        listed: Mapping[NodeId, Endpoints],
+        endpoints_of: Callable[[NodeId], Endpoints],
+        present: Callable[[str], str],
+    ) -> None:
+        super().__init__(listed)
+        self._endpoints_of, self._present = endpoints_of, present
+
+    def shown(self, membership: Membership) -> dict[NodeId, Endpoints]:
+        """Return where the members are now."""
+        found = self.of(membership).items()
+        return {node: Endpoints(*map(self._present, msgspec.structs.astuple(at))) for node, at in found}
+
+    def _one(self, node: NodeId, membership: Membership) -> Endpoints | None:
+        return self._endpoints_of(node)

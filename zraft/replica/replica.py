@@ -426,7 +426,7 @@ class Replica:
 
     def endpoints(self) -> dict[NodeId, Endpoints]:
         """Return the endpoints of all current members."""
-        return self._addresses.of(self.raft.memberships.current)
+        return self._addresses.shown(self.raft.memberships.current)
 
     # -- status --------------------------------------------------------------------------------------------------------
 

@@ -443,6 +443,9 @@ class Process:
         """Return the warnings about messages for other nodes."""
         return self._addressee.warnings()
 
+    def survey(self) -> None:
+        """Return no survey: the nodes are listed."""
+
     def unfit(self) -> str:
         """Return no reason against leadership: every simulated node is fit to lead."""
         return ""

@@ -3,6 +3,9 @@
 ZeroMQ would look a name up in its only I/O thread, at each attempt to connect. While a name server is silent, that stops all connections of
 the process. So `connect` gives it an address instead. Names are looked up in threads of their own, and the last address that was found stays
 in use while a name server does not answer.
+
+In a cluster that is found by one name, ``tcp://ID@NAME:PORT`` means that address of the name at which the node ID answers. A `Finder`
+asks for it.
 """
 
 import os
@@ -11,6 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import ExitStack, suppress
+from typing import Protocol
 from weakref import WeakKeyDictionary
 
 import zmq
@@ -33,6 +37,17 @@ _HEAD_START_S, _LAST_PROBE_S = 0.1, 1.0
 """Of a host with several addresses: how long one is tried before the next is too, and how long the last one is."""
 _NAMED = re.compile(r"tcp://(?P<host>[^\[\]]*[^\[\]0-9.:][^\[\]]*):(?P<port>[0-9]+)")
 """An endpoint with a host name. Addresses consist of digits and dots, or stand in brackets."""
+_NODE_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
+
+
+class Finder(Protocol):
+    """Asks who answers at the addresses of a name, and tells `place`."""
+
+    def look(self) -> object:
+        """Go on asking for some seconds; return at once."""
+
+    def recent(self) -> object:
+        """Wait until `place` has been told how things are at present."""
 
 
 class _Host:
@@ -83,6 +98,30 @@ class _Host:
         _running.pop(self, None)
         for ended in _waiting.copy():
             ended.set()
+
+
+class _Member(_Host):
+    """A node among the addresses of a name."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self.is_new = False
+
+    @property
+    def complaint(self) -> str:
+        return f"it answers at no address of the name {self.name.partition('@')[2]}"
+
+    @property
+    def finders(self) -> list[Finder]:
+        return finders.get(self.name.partition("@")[2], [])
+
+    def look_up(self, port: str, wait_s: float = 0.0) -> None:
+        for finder in self.finders:
+            finder.look()
+
+
+def _host(name: str) -> _Host:
+    return _hosts.get(name) or _hosts.setdefault(name, (_Member if "@" in name else _Host)(name))
 
 
 def _wait_for(is_true: Callable[[], bool], within_s: float) -> None:
@@ -147,6 +186,8 @@ os.register_at_fork(after_in_child=_running.clear)  # Their threads stay with th
 _waiting: set[threading.Event] = set()
 """Set at the end of each look-up."""
 _hosts: dict[str, _Host] = {}
+finders: dict[str, list[Finder]] = {}
+"""By name; one for each key with which this process connects."""
 _connections: "WeakKeyDictionary[zmq.Socket[bytes], _Connection]" = WeakKeyDictionary()
 _mistaken: "WeakKeyDictionary[zmq.Socket[bytes], float]" = WeakKeyDictionary()
 """Sockets that have reached the wrong node, and when to connect each again."""
@@ -175,6 +216,29 @@ def with_address(endpoint: str, address: str) -> str:
     return f"tcp://{f'[{address}]' if ':' in address else address}:{endpoint.rpartition(':')[2]}"
 
 
+def is_node_name(text: str) -> bool:
+    """Return whether a node can have this id."""
+    return _NODE_NAME.fullmatch(text) is not None
+
+
+def endpoint_of(node: str, name: str, port: int) -> str:
+    """Return the endpoint of a node that is found by a name."""
+    return f"tcp://{node}@{name}:{port}"
+
+
+def place(node: str, name: str, addresses: Collection[str]) -> None:
+    """Record at which addresses of a name a node is. The one that is in use stays first."""
+    host = _host(f"{node}@{name}")
+    host.addresses = tuple(dict.fromkeys([*(each for each in host.addresses if each in addresses), *addresses]))
+
+
+def present(endpoint: str) -> str:
+    """Return an endpoint for people and other programs: that of a node that is found by a name has its address, if it is known."""
+    host = _hosts.get(host_name(endpoint) or "")
+    known = host.addresses if isinstance(host, _Member) else ()
+    return with_address(endpoint, known[0]) if known else endpoint
+
+
 def prepare(endpoints: Iterable[str]) -> None:
     """Start to look up all host names in `endpoints` that are not known yet."""
     for endpoint in endpoints:
@@ -188,6 +252,8 @@ def wait_for_most(endpoints: Collection[str]) -> None:
     """
     prepare(endpoints)
     hosts = [_hosts[name] for name in map(host_name, endpoints) if name is not None]
+    for finder in {each for host in hosts if isinstance(host, _Member) for each in host.finders}:
+        finder.recent()
 
     def is_over() -> bool:
         return all(host.was_awaited or not host.is_new for host in hosts)
@@ -198,7 +264,7 @@ def wait_for_most(endpoints: Collection[str]) -> None:
     _wait_for(lambda: is_over() or are_most_known(), SLOW_ANSWER_S)
     _wait_for(is_over, LAST_ANSWERS_S)
     for host in hosts:
-        host.was_awaited = True
+        host.was_awaited = not isinstance(host, _Member)  # One without an address is merely down.
 
 
 def failures() -> list[str]:
@@ -211,10 +277,10 @@ def numeric(endpoint: str, wait_s: float = FIRST_WAIT_S) -> str | None:
     name = host_name(endpoint)
     if name is None:
         return endpoint
-    host = _hosts.setdefault(name, _Host(name))
+    host = _host(name)
     if not host.addresses or host.is_new:
         host.look_up(endpoint.rpartition(":")[2], wait_s)
-    return with_address(endpoint, host.addresses[0]) if host.addresses else None
+    return next((with_address(endpoint, address) for address in host.addresses), None)
 
 
 def connect(socket: "zmq.Socket[bytes]", endpoint: str, wait_s: float = FIRST_WAIT_S) -> None:
@@ -252,7 +318,7 @@ def renew(socket: "zmq.Socket[bytes]") -> None:
     connection = _connections.get(socket)
     if socket in _mistaken and time.monotonic() >= _mistaken[socket]:
         del _mistaken[socket]
-        _move(socket, socket.get_string(zmq.LAST_ENDPOINT) if connection is None else _endpoints(connection)[0])
+        _move(socket, socket.get_string(zmq.LAST_ENDPOINT) if connection is None else _first_endpoint(connection))
     if connection is None:
         return
     host, before = connection.host, connection.endpoint
@@ -263,27 +329,29 @@ def renew(socket: "zmq.Socket[bytes]") -> None:
     if not is_connected:
         host.look_up(connection.port)
     endpoints = _endpoints(connection)
-    if not endpoints or before in (endpoints if is_connected else endpoints[:1]):
-        return
-    _move(socket, endpoints[0])
+    first = next(iter(endpoints), None)
+    if before != first and not (is_connected and before in endpoints):
+        _move(socket, first)
 
 
-def _move(socket: "zmq.Socket[bytes]", endpoint: str) -> None:
-    """End the connection of a socket, if it has one, and connect it to an endpoint with an address."""
-    if before := socket.get_string(zmq.LAST_ENDPOINT):
+def _move(socket: "zmq.Socket[bytes]", endpoint: str | None) -> None:
+    """End the connection of a socket, if it has one, and connect it to an endpoint with an address, if there is one."""
+    connection = _connections.get(socket)
+    if before := socket.get_string(zmq.LAST_ENDPOINT) if connection is None else connection.endpoint:
         socket.disconnect(before)
-    if socket in _connections:
-        _connections[socket].endpoint = endpoint
-    socket.set(zmq.IPV6, int("[" in endpoint))
-    socket.connect(endpoint)
+    if connection is not None:
+        connection.endpoint = endpoint
+    if endpoint is not None:
+        socket.set(zmq.IPV6, int("[" in endpoint))
+        socket.connect(endpoint)
 
 
 def moved_to(endpoint: str, bound: str) -> str:
     """Return where an endpoint is now, if its host name no longer means the address in `bound`; else empty. It does not wait."""
     name = host_name(endpoint)
-    if name is None:
+    if name is None or "@" in name:
         return ""
-    host = _hosts.setdefault(name, _Host(name))
+    host = _host(name)
     host.look_up(endpoint.rpartition(":")[2])
     known = [with_address(endpoint, address) for address in host.addresses]
     return known[0] if known and bound not in known else ""
@@ -299,3 +367,7 @@ def missing_address(socket: "zmq.Socket[bytes]") -> str:
 
 def _endpoints(connection: _Connection) -> list[str]:
     return [with_address(f":{connection.port}", address) for address in connection.host.addresses]
+
+
+def _first_endpoint(connection: _Connection) -> str | None:
+    return next(iter(_endpoints(connection)), None)

@@ -1,0 +1,133 @@
+"""Who answers at the addresses of a name, while those change and the name server fails."""
+
+import time
+
+import pytest
+
+from tests.awaiting import eventually
+from tests.discovery.named_rig import CLUSTER, NAME, address
+from zraft import config
+from zraft.config.endpoints import is_canonical
+from zraft.discovery import surveyor
+from zraft.discovery.members import endpoints_of
+from zraft.wire import names
+
+
+@pytest.fixture
+def surveys(name, monkeypatch):
+    monkeypatch.setattr(surveyor, "EVERY_S", 0.05)
+    monkeypatch.setattr(surveyor, "HURRIED_EVERY_S", 0.05)
+    return surveyor.surveyor_of(config.load(None))
+
+
+def shows(surveys, nodes, failure=""):
+    """Wait for a survey with these nodes, by address, and return it."""
+
+    def found():
+        survey = surveys.look()
+        seen = survey and {at: each and each.node for at, each in survey.answers.items()}
+        return seen == {address(host): node for host, node in nodes.items()} and survey.failure == failure and survey
+
+    return eventually(lambda: f"{nodes} {failure!r}, not {surveys.newest}", found, 15)
+
+
+def place_of(node):
+    return names.numeric(endpoints_of(config.load(None), node).client)
+
+
+def test_a_survey_says_who_answers_at_each_address(name, surveys):
+    name.has(1, 2, 3)
+    with name.greeter(1, "a"), name.greeter(2, "b", 0, waiting="for a third"):
+        survey = shows(surveys, {1: "a", 2: "b", 3: None})
+        assert surveys.wait(survey, 15).number > survey.number
+    first, second, _ = survey.answers.values()
+    assert (first.cluster_id, second.cluster_id, second.hello["waiting"]) == (CLUSTER, 0, "for a third")
+    assert [place_of(node) for node in "abc"] == [name.endpoint(1), name.endpoint(2), None]
+
+
+def test_a_name_that_comes_later_is_found(name, surveys):
+    shows(surveys, {}, "Name or service not known")
+    with name.greeter(1, "a"):
+        name.has(1)
+        shows(surveys, {1: "a"})
+
+
+def test_the_last_addresses_are_asked_while_the_name_server_is_silent(name, surveys):
+    name.has(1, 2)
+    with name.greeter(1, "a"):
+        shows(surveys, {1: "a", 2: None})
+        name.is_silent()
+        shows(surveys, {1: "a", 2: None}, surveyor.NO_ANSWER)
+    with name.greeter(2, "a"):
+        shows(surveys, {1: None, 2: "a"}, surveyor.NO_ANSWER)
+        assert place_of("a") == name.endpoint(2)
+        name.has(2)
+        shows(surveys, {2: "a"})
+
+
+def test_looking_never_waits(name, surveys):
+    name.is_silent()
+    began = time.monotonic()
+    assert (surveys.look(), place_of("a"), surveys.wait(None, 0.05)) == (None, None, None)
+    assert time.monotonic() - began < names.SLOW_ANSWER_S / 2
+
+
+def test_a_silent_node_keeps_its_place_until_another_answers_there(name, surveys):
+    name.has(1)
+    with name.greeter(1, "a"):
+        shows(surveys, {1: "a"})
+    name.has(2)
+    shows(surveys, {2: None})
+    assert place_of("a") == name.endpoint(1)
+    name.has(1)
+    with name.greeter(1, "b"):
+        shows(surveys, {1: "b"})
+    assert (place_of("a"), place_of("b")) == (None, name.endpoint(1))
+
+
+def test_a_node_with_two_addresses_stays_at_the_one_in_use(name, surveys):
+    name.has(2)
+    with name.greeter(1, "a"), name.greeter(2, "a"):
+        shows(surveys, {2: "a"})
+        name.has(1, 2)
+        shows(surveys, {1: "a", 2: "a"})
+    assert place_of("a") == name.endpoint(2)
+
+
+def test_an_answer_that_is_always_late_counts(name, surveys, monkeypatch):
+    monkeypatch.setattr(surveyor, "ROUND_TRIP_MAX_S", 0.02)
+    monkeypatch.setattr(surveyor, "HURRIED_EVERY_S", 0.2)
+    name.has(1)
+    shows(surveys, {1: None})
+    with name.greeter(1, "a", delay_s=0.08):
+        shows(surveys, {1: "a"})
+
+
+def test_a_name_with_too_many_addresses_is_a_failure(name, surveys):
+    name.has(*range(1, 66))
+    shows(surveys, {}, "it has 65 addresses, and a cluster may have 64")
+
+
+def test_an_answer_without_a_valid_id_is_none(name, surveys):
+    name.has(1, 2)
+    with name.greeter(1, "\x1b[2J"), name.greeter(2, "b"):
+        survey = shows(surveys, {1: None, 2: "b"})
+        assert surveys.wait(survey, 15).answers[address(1)] is None
+
+
+def test_the_surveys_end_when_nobody_asks_and_begin_again(name, surveys, monkeypatch):
+    monkeypatch.setattr(surveyor, "IDLE_S", 0.1)
+    monkeypatch.setattr(surveyor, "RECENT_S", 0.1)
+    name.has(1)
+    with name.greeter(1, "a"), name.greeter(2, "b"):
+        shows(surveys, {1: "a"})
+        eventually("the end of the thread", lambda: not surveys._threads and not surveys.is_recent, 15)
+        name.has(2)
+        assert list(surveys.recent().answers) == [address(2)]
+
+
+def test_the_endpoints_of_a_member_may_enter_the_log(name):
+    at = endpoints_of(config.load(None), "a.1")
+    assert at.events == f"tcp://a.1@{NAME}:{name.port + 2}"
+    assert is_canonical(at.peer)
+    assert not any(map(is_canonical, ("tcp://@x:1", "tcp://a@:1", "tcp://a@x:70000", "tcp://a@b@x:1")))

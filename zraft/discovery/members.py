@@ -1,0 +1,18 @@
+"""The endpoints of nodes that are found by a name. They never change: `wire.names` knows where each node is at present."""
+
+from zraft.config import Config, Node
+from zraft.raft.types import Endpoints, NodeId
+from zraft.wire.names import endpoint_of
+
+
+def endpoints_of(config: Config, node: NodeId) -> Endpoints:
+    """Return the endpoints of a node, for a configuration with `discovery.dns`."""
+    name, port = config.discovery.dns, config.discovery.port
+    assert name is not None, "the nodes are listed"
+    return Endpoints(*(endpoint_of(node, name, port + offset) for offset in range(3)))
+
+
+def node_of(config: Config, node: NodeId, *, join: bool = False) -> Node:
+    """Return the same as an entry of the configuration."""
+    at = endpoints_of(config, node)
+    return Node(node, at.peer, at.client, at.events, join=join)

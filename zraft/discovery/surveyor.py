@@ -1,0 +1,302 @@
+"""Looks the name of a cluster up, and asks each address who answers there.
+
+That takes time, so a thread does it: about once a second, as long as somebody wants to know. It tells `wire.names` where each node
+is, and the sockets of the process follow. The look-up has a thread of its own, so a silent name server does not stop the questions.
+"""
+
+import threading
+import time
+from collections.abc import Callable, Collection, Iterable
+from contextlib import closing
+from math import inf
+
+import zmq
+
+from zraft.config import Config
+from zraft.config.secret import keyring_of
+from zraft.discovery.survey import Sighting, Survey
+from zraft.keys import Keyring
+from zraft.raft.types import NodeId
+from zraft.system.host import halt_unless, this_process
+from zraft.wire import names
+from zraft.wire.link import FIRST_ANSWER_MAX_S, ROUND_TRIP_MAX_S, Channel, Connector
+from zraft.wire.requests import Hello, Outcome
+from zraft.wire.waiting import IN, OUT, Source, wait
+
+EVERY_S = 1.0
+"""Time between the beginnings of two surveys."""
+HURRIED_EVERY_S, HURRY_S = 0.2, 10.0
+"""The same while something is missing, and for how long after the last change."""
+IDLE_S = 3.0
+"""How long the surveys go on when nobody asks for them."""
+RECENT_S = 2.0
+"""Up to this age a survey describes the present."""
+LAST_ANSWERS_S = 0.1
+"""How long the first survey waits for the rest, once most members of a cluster have answered. A command waits for it."""
+ADDRESSES_MAX = 64
+"""Each takes a connection."""
+NO_ANSWER = "the name server does not answer"
+_CHECK_S = 0.1
+
+
+class Surveyor:
+    """Makes the surveys of one name. All threads of a process share it; get it from `surveyor_at`."""
+
+    def __init__(self, name: str, port: int, keyring: Keyring | None) -> None:
+        self.name, self.port, self.keyring = name, port, keyring
+        self.newest: Survey | None = None
+        self._made_at = self._wanted_until = -inf
+        self._look_ups = _LookUps(name)
+        self._places: dict[NodeId, tuple[str, ...]] = {}
+        """Where each node has answered last, unless another one has since."""
+        self._threads: dict[int, threading.Thread] = {}
+        """By process. No lock guards this: a fork would copy it locked."""
+        self._waiting: set[threading.Event] = set()
+
+    def __reduce__(self) -> tuple[Callable[..., "Surveyor"], tuple[str, int, Keyring | None]]:
+        return surveyor_at, (self.name, self.port, self.keyring)
+
+    def look(self) -> Survey | None:
+        """Return the newest survey at once, and have more made for some seconds."""
+        self._wanted_until, process = time.monotonic() + IDLE_S, this_process()
+        if process not in self._threads:
+            thread = threading.Thread(target=self._run, args=(process,), name=f"survey-{self.name}", daemon=True)
+            if self._threads.setdefault(process, thread) is thread and (failure := _start(thread)):
+                del self._threads[process]
+                self._publish(dict.fromkeys(self._look_ups.addresses), failure)
+        return self.newest
+
+    def wait(self, after: Survey | None, timeout_s: float) -> Survey | None:
+        """Wait for a newer survey than `after`; return the newest one, also if the time is over first."""
+        until, made = time.monotonic() + timeout_s, threading.Event()
+        self._waiting.add(made)
+        try:
+            while self.look() is after and (left_s := until - time.monotonic()) > 0:
+                made.wait(min(left_s, HURRIED_EVERY_S))
+        finally:
+            self._waiting.discard(made)
+        return self.newest
+
+    @property
+    def is_recent(self) -> bool:
+        """Whether the newest survey describes the present."""
+        return time.monotonic() < self._made_at + RECENT_S
+
+    def recent(self) -> Survey:
+        """Return a survey of the present. The first one waits some seconds for a slow name server."""
+        before, is_recent = self.newest, self.is_recent
+        found = self.look() if is_recent else self.wait(before, names.SLOW_ANSWER_S + 2 * FIRST_ANSWER_MAX_S)
+        return found or Survey(0, {}, NO_ANSWER)
+
+    def stop(self) -> None:
+        """End the surveys until the next one is wanted, and wait until their sockets are closed."""
+        self._wanted_until = -inf
+        if (thread := self._threads.get(this_process())) is not None:
+            thread.join()
+
+    def _run(self, process: int) -> None:
+        halt_unless(process)
+        try:
+            with closing(_Questions(self.port + 1, self.keyring)) as questions:
+                self._survey_while_wanted(questions, process)
+        except zmq.ZMQError as error:  # Such as too many open files.
+            self._publish(dict.fromkeys(self._look_ups.addresses), f"its addresses cannot be asked: {error.strerror}")
+            time.sleep(EVERY_S)
+        finally:
+            halt_unless(process)
+            del self._threads[process]
+
+    def _survey_while_wanted(self, questions: "_Questions", process: int) -> None:
+        changed_at = time.monotonic()
+        while (began := time.monotonic()) < self._wanted_until:
+            before = self.newest
+            failure = self._look_ups.renew()
+            halt_unless(process)
+            survey = self._publish(questions.ask(self._look_ups.addresses, is_first=not self.is_recent), failure)
+            if before is None or _outline(before) != _outline(survey):
+                changed_at = began
+            until = began + (EVERY_S if _is_complete(survey) or began > changed_at + HURRY_S else HURRIED_EVERY_S)
+            while (left_s := min(until, self._wanted_until) - time.monotonic()) > 0:
+                questions.listen(left_s)
+
+    def _publish(self, answers: dict[str, Sighting | None], failure: str) -> Survey:
+        self._place(answers)
+        survey = self.newest = Survey(self.newest.number + 1 if self.newest else 1, answers, failure)
+        self._made_at = time.monotonic()
+        for made in self._waiting.copy():
+            made.set()
+        return survey
+
+    def _place(self, answers: dict[str, Sighting | None]) -> None:
+        """Tell `names` where the nodes are. A silent node may be where it was, even if the name no longer has that address."""
+        found: dict[NodeId, tuple[str, ...]] = {}
+        for address, each in answers.items():
+            if each is not None:
+                found[each.node] = (*found.get(each.node, ()), address)
+        left = {node: tuple(each for each in at if not answers.get(each)) for node, at in self._places.items()}
+        for node, addresses in (left | found).items():
+            if node in found or addresses != self._places[node]:
+                names.place(node, self.name, addresses)
+        self._places = {node: addresses for node, addresses in (left | found).items() if addresses}
+
+
+_surveyors: dict[tuple[str, int, str | None], Surveyor] = {}
+
+
+def surveyor_at(name: str, port: int, keyring: Keyring | None) -> Surveyor:
+    """Return the surveyor of this process for a name, the first of the three ports of its nodes, and a key."""
+    made = Surveyor(name, port, keyring)
+    found = _surveyors.setdefault((name, port, None if keyring is None else keyring.own.public), made)
+    if found is made:
+        names.finders.setdefault(name, []).append(made)
+    elif keyring is not None and found.keyring is not None:
+        found.keyring.servers = keyring.servers
+    return found
+
+
+def surveyor_of(config: Config) -> Surveyor:
+    """Return the surveyor for a configuration with `discovery.dns`; raises like `keyring_of`."""
+    assert config.discovery.dns is not None, "the nodes are listed"
+    return surveyor_at(config.discovery.dns, config.discovery.port, keyring_of(config))
+
+
+def _outline(survey: Survey) -> object:
+    return survey.failure, {at: each and (each.node, each.cluster_id) for at, each in survey.answers.items()}
+
+
+def _is_complete(survey: Survey) -> bool:
+    """Return whether each address has a node of a cluster, and each member has an address."""
+    found = survey.answers.values()
+    seen = {each.node for each in found if each is not None}
+    return not survey.failure and all(each and each.cluster_id and seen >= each.members.keys() for each in found)
+
+
+def _start(thread: threading.Thread) -> str:
+    """Start a thread; return why that has failed."""
+    try:
+        thread.start()
+    except RuntimeError:
+        return "the limit of processes and threads is reached"
+    return ""
+
+
+class _LookUps:
+    """The look-ups of a name, one at a time."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self.addresses: tuple[str, ...] = ()
+        """Those of the last look-up that has succeeded."""
+        self._running: tuple[int, threading.Thread, list[tuple[str, ...] | str]] | None = None
+        """Process, thread, and the place for its addresses or its failure."""
+        self._asked_at = -inf
+
+    def renew(self) -> str:
+        """Look the name up, and return why that has failed. A late answer serves the next call, if that comes soon."""
+        is_outdated = time.monotonic() > self._asked_at + IDLE_S
+        if self._running is None or self._running[0] != this_process() or (self._running[2] and is_outdated):
+            outcome: list[tuple[str, ...] | str] = []
+            thread = threading.Thread(target=self._run, args=(outcome,), name=f"lookup-{self._name}", daemon=True)
+            if failure := _start(thread):
+                return failure
+            self._running = this_process(), thread, outcome
+            thread.join(ROUND_TRIP_MAX_S if self.addresses else names.SLOW_ANSWER_S)
+        self._asked_at, outcome = time.monotonic(), self._running[2]
+        if not outcome:
+            return NO_ANSWER
+        self._running = None
+        if isinstance(outcome[0], str):
+            return outcome[0]
+        if len(outcome[0]) > ADDRESSES_MAX:
+            return f"it has {len(outcome[0])} addresses, and a cluster may have {ADDRESSES_MAX}"
+        self.addresses = outcome[0]
+        return ""
+
+    def _run(self, outcome: list[tuple[str, ...] | str]) -> None:
+        try:
+            outcome.append(names.look_up(self._name))
+        except OSError as error:
+            outcome.append(error.strerror or str(error))
+
+
+class _Contact(Channel):
+    """The connection to one address."""
+
+    is_due = False
+    """Whether a question is to be sent."""
+    silent_since: float | None = None
+    """When the first question without an answer was due."""
+    answer: Sighting | None = None
+    """The newest one that no survey has yet."""
+
+    def advance(self) -> None:
+        """Send the question if there is a connection, and read the answers."""
+        self.is_due |= self.take_reports() and self.silent_since is not None
+        if self.is_due and self.send(Hello(0)):
+            self.is_due = False
+        for reply in self.replies():
+            hello = reply.result
+            if reply.outcome == Outcome.DONE and isinstance(hello, dict) and _is_name(hello.get("node")):
+                self.answer, self.silent_since = Sighting(hello["node"], self.cluster_id, hello), None
+
+
+def _is_name(node: object) -> bool:
+    return isinstance(node, str) and names.is_node_name(node)
+
+
+class _Questions:
+    """The connections to the client ports at the addresses of a name. They are kept, since a handshake takes milliseconds."""
+
+    def __init__(self, port: int, keyring: Keyring | None) -> None:
+        self._port = port
+        self._connector = Connector("surveyor", 0)
+        self._contacts: dict[str, _Contact] = {}
+
+    def close(self) -> None:
+        self._connector.close()
+
+    def ask(self, addresses: Collection[str], *, is_first: bool) -> dict[str, Sighting | None]:
+        """Return who answers at each address. An answer that was too late for the last call counts, if no newer one comes."""
+        began = time.monotonic()
+        self._connect(addresses, began)
+        contacts = self._contacts.values()
+        for contact in contacts:
+            contact.is_due, contact.silent_since = True, contact.silent_since or began
+        until = began + ROUND_TRIP_MAX_S
+        while any(each.silent_since for each in contacts) and (left_s := until - time.monotonic()) > 0:
+            self.listen(left_s)
+            if is_first and _has_majority(each.answer for each in contacts):
+                until = min(until, time.monotonic() + LAST_ANSWERS_S)
+            elif is_first and until <= time.monotonic() < began + FIRST_ANSWER_MAX_S:  # The network may be slow.
+                until = time.monotonic() + max(each.until_silent_s() if each.silent_since else 0 for each in contacts)
+        answers = {address: self._contacts[address].answer for address in addresses}
+        for contact in contacts:
+            contact.answer = None
+        return answers
+
+    def listen(self, timeout_s: float) -> None:
+        """Wait a moment for answers and connections, and handle them."""
+        sources: list[tuple[Source, int]] = []
+        for each in self._contacts.values():
+            sources += [(each.socket, IN | (OUT if each.is_due else 0)), (each.monitor, IN)]
+        if sources:
+            wait(sources, min(timeout_s, _CHECK_S))
+        else:
+            time.sleep(min(timeout_s, _CHECK_S))
+        for each in self._contacts.values():
+            each.advance()
+
+    def _connect(self, addresses: Collection[str], now: float) -> None:
+        """Have one connection for each address. A silent one is replaced: the machine at its end may have lost that address."""
+        for address, contact in list(self._contacts.items()):
+            if address not in addresses or now > (contact.silent_since or now) + FIRST_ANSWER_MAX_S:
+                self._contacts.pop(address).close()
+        for address in addresses:
+            if address not in self._contacts:
+                self._contacts[address] = _Contact(self._connector, names.with_address(f":{self._port}", address))
+
+
+def _has_majority(answers: Iterable[Sighting | None]) -> bool:
+    """Return whether most members of some cluster are among those that have answered."""
+    found = {each.node: each for each in answers if each is not None}
+    return any(2 * len(each.members.keys() & found) > len(each.members) for each in found.values())
