@@ -70,8 +70,8 @@ discovery:
   expect: 3
   # Each node listens on this port for peers, on the next one for clients, and on the one after for monitors.
   port: 7100
-  # How long a member is gone before it is removed, if no newcomer replaces it.
-  remove_after_ms: 60000
+  # How long a member is gone before it is removed, if no newcomer replaces it. Until then it counts as a failed voter.
+  remove_after_ms: 10000
 
 membership:
   # When a new node gets a vote. It joins as a learner: it receives the log but does not vote.

@@ -25,6 +25,7 @@ from zraft.raft.messages import Message
 from zraft.raft.state import Settings
 from zraft.raft.types import Entry, Index, Membership, NodeId, Role, Term
 from zraft.replica.environment import Environment
+from zraft.replica.pilot import Discovery
 from zraft.replica.replica import Replica
 from zraft.storage.datadirectory import start_from
 from zraft.storage.wal import Storage
@@ -112,6 +113,7 @@ class VirtualNode:
             log=lambda level, line: self.lines.append((level, line)),
             snapshot_bytes=cluster.snapshot_bytes,
             differences=self.differences,
+            discovery=cluster.discovery,
         )
         self.up = True
         self.replica.turn()
@@ -223,6 +225,8 @@ class VirtualCluster:
         office: bool = False,
     ) -> None:
         self.office = office
+        self.discovery: Discovery | None = None
+        """Set before the start, if members are to join and leave by themselves."""
         self.unfit: dict[NodeId, str] = {}
         """By node: the reason why it should not lead."""
         self.mount = mount

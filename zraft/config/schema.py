@@ -73,7 +73,7 @@ class Discovery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How many nodes found a cluster, and how many voters it keeps at least."""
     port: Annotated[int, msgspec.Meta(ge=1, le=65_533)] = 7_100
     """Each node listens on this port for peers, on the next for clients, and on the one after for monitors."""
-    remove_after_ms: Milliseconds = 60_000
+    remove_after_ms: Milliseconds = 10_000
     """How long a member is gone before it is removed, if no newcomer replaces it."""
 
 

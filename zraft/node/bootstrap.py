@@ -6,6 +6,7 @@ import secrets
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Protocol
 
 from loguru import logger
@@ -13,6 +14,8 @@ from loguru import logger
 from zraft import __version__
 from zraft.config import Config, Node
 from zraft.config.endpoints import is_private
+from zraft.discovery.members import endpoints_of
+from zraft.discovery.survey import Survey
 from zraft.errors import ConfigError, StorageError, Unavailable
 from zraft.hooks.healthcheck import CheckSettings, HealthCheck
 from zraft.hooks.programs import check_hooks
@@ -25,6 +28,7 @@ from zraft.raft.core import Raft
 from zraft.raft.state import Settings
 from zraft.raft.types import NodeId, Recovered
 from zraft.replica.environment import Clock
+from zraft.replica.pilot import Discovery
 from zraft.storage.datadirectory import refuse_if_unfinished, start_from
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.wal import Storage
@@ -57,6 +61,16 @@ def open_storage(config: Config, node_id: NodeId) -> Storage:
         segment_bytes=config.storage.segment_bytes,
         new_disk_id=lambda: secrets.token_hex(16),
         progress=every_second(logger.info),
+    )
+
+
+def discovery(config: Config, survey: Callable[[], Survey | None]) -> Discovery | None:
+    """Return how members join and leave by themselves; None if the nodes are listed."""
+    settings, is_manual = config.discovery, config.membership.promote == "manual"
+    if settings.dns is None:
+        return None
+    return Discovery(
+        config.cluster_id, settings.expect, settings.remove_after_ms, is_manual, survey, partial(endpoints_of, config)
     )
 
 

@@ -251,7 +251,9 @@ class PeerMembership:
         is_member = self._id in current.members
         if is_member is self._is_member:
             return
-        if not current.voters:
+        if not is_member and isinstance(self.addresses, FoundAddresses):
+            self._log("INFO", "not a member at present; the leader adds this node, unless a command has removed it")
+        elif not current.voters:
             self._log("INFO", f"not a member of a cluster yet; add this node with zraft member add {self._id}")
         elif not is_member:
             self._log("WARNING", "removed from the cluster; this node can be stopped")

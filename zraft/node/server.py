@@ -252,6 +252,7 @@ class Node:
             snapshot_bytes=config.storage.snapshot_bytes,
             addresses=self._peer_membership.addresses,
             differences=self._event_file.differences,
+            discovery=bootstrap.discovery(config, self.survey),
         )
         replica.lease_holder.take_over_leases(self._past)
         bootstrap.check_repairable(replica.raft, self._storage)

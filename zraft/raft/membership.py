@@ -20,6 +20,9 @@ from msgspec import UNSET
 
 from zraft.raft.types import Endpoints, Entry, EntryKind, Index, Membership, NodeId, decode_membership
 
+BARRED_MAX = 64
+"""How many barred nodes a membership records; the oldest are forgotten first."""
+
 
 class Memberships:
     """The memberships in this node's log, oldest first, each with the index of its entry.
@@ -93,7 +96,8 @@ class Memberships:
 
 
 def _roles(membership: Membership) -> tuple[object, ...]:
-    return membership.voters, membership.outgoing, membership.learners, membership.manual, membership.replacing
+    groups = membership.voters, membership.outgoing, membership.learners
+    return *groups, membership.manual, membership.replacing, membership.barred
 
 
 class Refused(Exception):
@@ -123,6 +127,8 @@ class Change(msgspec.Struct, frozen=True):
     """Members that have lost their data: they become learners, and their new data directory will be registered."""
     remove: tuple[NodeId, ...] = ()
     """Members that leave."""
+    bar: tuple[NodeId, ...] = ()
+    """Nodes that must not join by themselves, until a change adds them."""
 
 
 def target_membership(current: Membership, change: Change) -> Membership:
@@ -147,6 +153,7 @@ def target_membership(current: Membership, change: Change) -> Membership:
     manual = {*current.manual, *change.demote} | ({*change.add} if change.manual else set())
     kept = {*voters, *learners}
     replacing = {new: old for new, old in {**current.replacing, **change.replacing}.items() if old in voters}
+    barred = tuple(node for node in dict.fromkeys((*(current.barred or ()), *change.bar)) if node not in kept)
     return Membership(
         voters=voters,
         learners=learners,
@@ -155,6 +162,7 @@ def target_membership(current: Membership, change: Change) -> Membership:
         replacing={new: old for new, old in replacing.items() if new in learners},
         endpoints={node: at for node, at in {**current.endpoints, **change.add}.items() if node in kept},
         http={node: url for node, url in {**(current.http or {}), **change.http}.items() if node in kept} or UNSET,
+        barred=barred[-BARRED_MAX:] or UNSET,
     )
 
 

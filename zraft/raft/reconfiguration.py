@@ -62,6 +62,8 @@ class Reconfiguration:
         """What is known about each follower (paper figure 2, nextIndex and matchIndex)."""
         self.lost: set[NodeId] = set()
         """Nodes that answered from another data directory than the registered one; they do not count."""
+        self.replaceable: tuple[NodeId, ...] = ()
+        """Set by the caller: voters that are gone. Each promotion of a learner removes one, unless it answers again."""
         self._leaving: dict[NodeId, _Departure] = {}
         """Removed nodes that may not know of their removal yet."""
         self._catch_up_rounds: dict[NodeId, _CatchUpRound] = {}
@@ -220,9 +222,13 @@ class Reconfiguration:
         ready = tuple(node for node in current.learners if node not in current.manual and self._is_ready(node))
         if not ready or self._state.memberships.open_change(self._state.log.commit_index):
             return
-        goal = target_membership(current, Change(promote=ready))
+        gone = [node for node in self.replaceable if node in current.voters and not self.answers(node)]
+        replaced = dict(zip([node for node in ready if node not in current.replacing], gone, strict=False))
+        goal = target_membership(current, Change(promote=ready, remove=tuple(replaced.values())))
         if self._why_no_quorum(goal):
             return  # Try again later: the future voters must answer now.
+        for new, old in replaced.items():
+            self._state.note("replaced", new=new, old=old)
         self._state.note("membership_change", voters=goal.voters, learners=goal.learners)
         self._change_to(enter_joint(current, goal))
 

@@ -117,6 +117,8 @@ class Membership(msgspec.Struct, frozen=True):
     with."""
     http: dict[NodeId, str] | msgspec.UnsetType = msgspec.UNSET
     """URLs of the gateways of these nodes. It is left out if there are none, since older versions do not know it."""
+    barred: tuple[NodeId, ...] | msgspec.UnsetType = msgspec.UNSET
+    """Nodes that a request has removed, and that must not join by themselves; the oldest first. Left out like `http`."""
 
     @property
     def members(self) -> tuple[NodeId, ...]:

@@ -11,7 +11,7 @@ Read in this order:
 3. `pending`: client requests until they are answered. `members` answers those about the membership, `backup` those for
    backups.
 4. `compaction`: when to take a snapshot, and how snapshots move.
-5. `leadertasks`: what a leader proposes without a client request.
+5. `leadertasks`: what a leader proposes without a client request; `pilot`: members that join and leave by themselves.
 6. `scriptlease`: which node may run the `leader` script.
 7. `addressee`: which messages are meant for this node.
 8. `comparison`: whether this node has the state of the others; then `checksums`, `referee` and `verification`.

@@ -35,6 +35,7 @@ _LINES: dict[str, tuple[str, str]] = {
     "strange": ("WARNING", "dropped invalid message from {source}: {reason}"),
     "membership": ("INFO", "registering data directories of {registered}"),
     "membership_change": ("INFO", "changing membership: voters {voters}; learners {learners}"),
+    "replaced": ("INFO", "{new} replaces {old}, which is gone"),
     "snapshot_sent": ("INFO", "sending snapshot to {target}: last index {index}, {size} bytes"),
     "snapshot_installed": ("INFO", "installed snapshot from {source}, last index {index}"),
     "disk_stalled": ("ERROR", "disk stalled: transferring leadership to {target}"),

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 import msgspec
 
 from zraft.config.endpoints import is_canonical, url
+from zraft.machines import featurelevel
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.membership import Change, NotYet, Refused
@@ -44,9 +45,12 @@ class MembershipRequests:
         Sends the replies.
     addresses
         Endpoints of the nodes.
+    bars
+        Whether nodes join by themselves, so that those which a request removes must be recorded.
     """
 
-    def __init__(self, raft: Raft, network: Network, addresses: "Addresses") -> None:
+    def __init__(self, raft: Raft, network: Network, addresses: "Addresses", *, bars: bool = False) -> None:
+        self._bars = bars
         self._raft = raft
         self._network = network
         self._addresses = addresses
@@ -132,7 +136,11 @@ class MembershipRequests:
             promote=tuple(node for node in request.promote if node not in current.voters),
             renew=tuple(node for node in request.renew if self._has_lost_data(node, leader)),
             remove=tuple(node for node in request.remove if node in members),
+            bar=tuple(node for node in request.remove if node not in (current.barred or ()) and self._may_bar(leader)),
         )
+
+    def _may_bar(self, leader: Leader) -> bool:
+        return self._bars and not any(each.is_too_old(featurelevel.KEYS) for each in leader.progress.values())
 
     def _has_joined(self, joining: Joining) -> bool:
         """Return whether a node has joined already, in the requested way."""

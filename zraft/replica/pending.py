@@ -114,6 +114,8 @@ class PendingRequests:
         Endpoints of the nodes.
     wall_ms
         The wall clock, by which tokens expire.
+    bars
+        Whether nodes that a request removes are kept from joining by themselves.
     """
 
     def __init__(
@@ -123,6 +125,8 @@ class PendingRequests:
         network: Network,
         addresses: Addresses | None = None,
         wall_ms: Callable[[], int] = lambda: 0,
+        *,
+        bars: bool = False,
     ) -> None:
         self._wall_ms = wall_ms
         self._raft = raft
@@ -146,7 +150,7 @@ class PendingRequests:
         """Requests received while this node was a candidate: client, request and batch."""
         self.deadline = inf
         """When to refuse them if the election is still undecided."""
-        self._membership_requests = MembershipRequests(raft, network, addresses or Addresses({}))
+        self._membership_requests = MembershipRequests(raft, network, addresses or Addresses({}), bars=bars)
         self._backups = Backups(raft, machines, network)
         self.expiry = Expiry(raft, machines)
         """Counts the time of leases, and answers questions about it."""

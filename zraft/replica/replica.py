@@ -32,6 +32,7 @@ from zraft.replica.leadertasks import ROUND, LeaderTasks
 from zraft.replica.logtext import Describer
 from zraft.replica.members import Addresses
 from zraft.replica.pending import PendingRequests
+from zraft.replica.pilot import Discovery, Pilot
 from zraft.replica.scriptlease import LeaseHolder
 from zraft.replica.verification import Verifier
 from zraft.wire.comparison import Difference, Inquiry, Report
@@ -91,6 +92,8 @@ class Replica:
         Endpoints of the nodes.
     differences
         What an earlier process has recorded of how this node differs from others.
+    discovery
+        For a cluster that is found by a name: its members join and are removed by themselves.
     """
 
     _rounds_lost = 0, -ROUNDS_LOST_EVERY_MS
@@ -119,6 +122,7 @@ class Replica:
         heartbeats: bool = False,
         addresses: Addresses | None = None,
         differences: Iterable[Difference] = (),
+        discovery: Discovery | None = None,
     ) -> None:
         self._environment = environment
         now = environment.clock.now_ms()
@@ -135,8 +139,9 @@ class Replica:
         """Entries before this index were recovered; their events were published by an earlier process."""
         self._addresses = addresses or Addresses({})
         self.pending = PendingRequests(
-            self.raft, machines, environment.network, self._addresses, environment.clock.wall_ms
+            self.raft, machines, environment.network, self._addresses, environment.clock.wall_ms, bars=bool(discovery)
         )
+        self._pilot = None if discovery is None else Pilot(self.raft, discovery, log)
         self._leader_tasks = LeaderTasks(self.raft, machines, environment.random)
         self._levels = self.pending.levels
         outside = (environment.disk, environment.network, environment.clock)
@@ -209,7 +214,7 @@ class Replica:
         """Handle a request from a client."""
         match request:
             case Hello():
-                hello = {"node": self.raft.id, "leader": self.raft.leader, **self._host.hello()}
+                hello = self.hello()
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, hello, self.raft.leader))
             case StatusRequest():
                 status = msgspec.to_builtins(self.status(request.log, request.until))
@@ -226,6 +231,12 @@ class Replica:
                 self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
             case _:
                 self.pending.request(client, request, batch, self._now)
+
+    def hello(self) -> dict[str, Any]:
+        """Return the answer to a `Hello`."""
+        hello = {"node": self.raft.id, "leader": self.raft.leader, **self._host.hello()}
+        barred = self.raft.memberships.current.barred
+        return hello | {"barred": barred} if barred else hello
 
     def _distrust(self, request: Any) -> str:
         """Return why this node must not answer a read or begin a backup; empty if it may, and for other requests."""
@@ -274,6 +285,8 @@ class Replica:
         self.pending.handle_early(self._now)
         if self._led:
             self._propose(is_late)
+        if self._pilot is not None:
+            self._pilot.turn(self._now)
         self._verifier.turn(self._now)
         while not self.busy and (ready := self.raft.ready()) is not None:
             self._carry_out(ready, is_late)

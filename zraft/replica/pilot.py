@@ -1,0 +1,214 @@
+"""Lets the nodes that answer at the name of the cluster join, and removes members that are gone.
+
+The name gives hints, never a quorum: each decision is an ordinary change of the membership, which the core may refuse.
+A wrong hint costs little, since a node that was removed here joins again when it answers.
+
+A member is *gone* if it is silent, and the address at which it answered last is missing from the name or answers with
+another id. Only a look-up that has succeeded and includes the leader can show that.
+"""
+
+from collections.abc import Callable, Iterable
+from math import inf
+
+import msgspec
+
+from zraft.discovery.survey import Sighting, Survey
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.raft.membership import Change, Refused
+from zraft.raft.types import Endpoints, NodeId
+from zraft.wire.requests import MEMBERS_MAX
+
+LOOK_EVERY_MS = 100
+"""How often to ask for a newer survey."""
+STALE_MS = 10_000
+"""After how long without a newer one the last survey counts as failed."""
+
+
+class Discovery(msgspec.Struct, frozen=True):
+    """What a node knows of a cluster that is found by a name."""
+
+    cluster_id: int
+    expect: int
+    """No voter is removed if fewer would remain."""
+    remove_after_ms: int
+    """How long a member is gone before it is removed, if no newcomer replaces it."""
+    manual: bool
+    """Whether newcomers stay learners until a request promotes them."""
+    survey: Callable[[], Survey | None]
+    """Returns the newest survey, without blocking."""
+    endpoints_of: Callable[[NodeId], Endpoints]
+
+
+class Pilot:
+    """Follows the surveys; as leader, begins at most one change of the membership for each.
+
+    Parameters
+    ----------
+    raft
+        The Raft core of the node.
+    discovery
+        The settings, and the source of surveys.
+    log
+        Called with level and line, for the node's log.
+    """
+
+    def __init__(self, raft: Raft, discovery: Discovery, log: Callable[[str, str], None]) -> None:
+        self._raft = raft
+        self._discovery = discovery
+        self._log = log
+        self._look_at = -inf
+        self._number: int | None = None
+        """That of the last survey."""
+        self._surveyed_at = -inf
+        """When it came."""
+        self._addresses: dict[NodeId, set[str]] = {}
+        """Where each member answered last, without the addresses that have answered with another id since."""
+        self._voters_then: dict[NodeId, int] = {}
+        """How many voters there were when each member answered last. More than that have taken its place."""
+        self._leader: Leader | None = None
+        """This node's role at the last survey, if it led."""
+        self._gone_since: dict[NodeId, float] = {}
+        """The members that are gone, the longest first."""
+        self._is_barred = False
+        """Whether the leader keeps this node out, as last logged."""
+
+    def turn(self, now: float) -> None:
+        """Act on the newest survey, if it is new."""
+        if now < self._look_at:
+            return
+        self._look_at = now + LOOK_EVERY_MS
+        role = self._raft.role
+        leader = role if isinstance(role, Leader) else None
+        if leader is not self._leader or now > self._surveyed_at + STALE_MS:
+            self._leader = leader
+            self._doubt()
+        survey = self._discovery.survey()
+        if survey is None or survey.number == self._number:
+            return
+        self._number, self._surveyed_at = survey.number, now
+        sightings = [each for each in survey.answers.values() if each is not None]
+        self._remember(survey)
+        self._say_if_barred(sightings)
+        if leader is not None:
+            self._find_gone(leader, survey, now)
+            self._change(leader, sightings, now)
+
+    def _remember(self, survey: Survey) -> None:
+        """Record where the members answer. Followers do that too, since each may be the next leader."""
+        current = self._raft.memberships.current
+        found: dict[NodeId, set[str]] = {}
+        for address, sighting in survey.answers.items():
+            if sighting is not None:
+                found.setdefault(sighting.node, set()).add(address)
+        taken = {address for addresses in found.values() for address in addresses}
+        known = {node: addresses - taken for node, addresses in self._addresses.items() if node in current.members}
+        self._addresses = known | found
+        count = len(current.voters)
+        self._voters_then = {
+            node: count if node in found else self._voters_then.get(node, count) for node in current.members
+        }
+
+    def _say_if_barred(self, sightings: list[Sighting]) -> None:
+        """Log why this node is not added. Its own log cannot tell: it may have been down when it was removed."""
+        own = self._raft.id
+        for each in sightings:
+            if each.cluster_id != self._discovery.cluster_id or each.hello.get("leader") != each.node:
+                continue
+            barred = each.hello.get("barred")
+            is_barred = isinstance(barred, list | tuple) and own in barred
+            if is_barred and not self._is_barred:
+                advice = f"this node can be stopped, or added again: zraft member add {own}"
+                self._log("WARNING", f"stays out of the cluster, since zraft member remove has removed it; {advice}")
+            self._is_barred = is_barred
+
+    # -- who is gone ---------------------------------------------------------------------------------------------------
+
+    def _doubt(self) -> None:
+        """Count no member as gone, so that its time starts again."""
+        self._gone_since = {}
+        if self._leader is not None:
+            self._leader.reconfiguration.replaceable = ()
+
+    def _find_gone(self, leader: Leader, survey: Survey, now: float) -> None:
+        found = {each.node for each in survey.answers.values() if each is not None}
+        if survey.failure or self._raft.id not in found:
+            if self._gone_since:
+                why = survey.failure or "this node is not among its addresses"
+                self._log("WARNING", f"removing no member while the look-up of the name is doubtful: {why}")
+            self._doubt()
+            return
+        unanswered = {address for address, each in survey.answers.items() if each is None}
+        gone = [
+            node
+            for node in self._raft.peers
+            # A member that this node has never seen may be at any address that does not answer.
+            if node not in found
+            and not self._addresses.get(node, unanswered) & unanswered
+            and self._is_silent(leader, node, now)
+        ]
+        self._say_who_is_gone(gone)
+        kept = {node: since for node, since in self._gone_since.items() if node in gone}
+        self._gone_since = kept | {node: now for node in gone if node not in kept}
+        voters = self._raft.memberships.current.voters
+        has_enough = len(voters) >= self._discovery.expect
+        leader.reconfiguration.replaceable = tuple(node for node in self._gone_since if node in voters and has_enough)
+
+    def _is_silent(self, leader: Leader, node: NodeId, now: float) -> bool:
+        progress = leader.progress[node]
+        patience_ms = self._raft.settings.election_timeout_upper_ms
+        if progress.snapshot is not None and progress.offset:
+            patience_ms += self._discovery.remove_after_ms  # It answers nothing while it loads a snapshot.
+        return now > max(progress.heard_at, leader.timer_from) + patience_ms
+
+    def _say_who_is_gone(self, gone: list[NodeId]) -> None:
+        voters, expect = self._raft.memberships.current.voters, self._discovery.expect
+        for node in self._gone_since:
+            if node not in gone and node in self._raft.peers:
+                self._log("INFO", f"{node} no longer counts as gone: it answers, or the name has its address again")
+        for node in gone:
+            if node not in self._gone_since:
+                plan = f"it will be removed in {self._discovery.remove_after_ms / 1_000:g} s"
+                if node in voters and len(voters) <= expect:
+                    plan = f"it stays a voter until a newcomer replaces it, since discovery.expect is {expect}"
+                self._log("WARNING", f"{node} is gone: it is silent, and at no address of the name; {plan}")
+
+    # -- changes -------------------------------------------------------------------------------------------------------
+
+    def _change(self, leader: Leader, sightings: list[Sighting], now: float) -> None:
+        """Begin the first change that is due, and that the core accepts. The next survey tries the others."""
+        ours = sorted({each.node for each in sightings if each.cluster_id == self._discovery.cluster_id})
+        for change, sentence in (*self._renewals(leader, ours), *self._removals(now), *self._joinings(ours)):
+            try:
+                self._raft.change_membership(change, now)
+            except Refused as refused:
+                self._log("DEBUG", f"not yet {sentence}: {refused}")
+            else:
+                self._log("INFO", sentence)
+                return
+
+    def _renewals(self, leader: Leader, answering: list[NodeId]) -> Iterable[tuple[Change, str]]:
+        for node in answering:
+            if node in leader.reconfiguration.lost:
+                yield Change(renew=(node,)), f"making {node} a learner until it has the data again that it has lost"
+
+    def _removals(self, now: float) -> Iterable[tuple[Change, str]]:
+        voters = self._raft.memberships.current.voters
+        for node, since in self._gone_since.items():
+            if node in voters and len(voters) <= self._discovery.expect:
+                continue
+            if now >= since + self._discovery.remove_after_ms:
+                yield Change(remove=(node,)), f"removing {node}, which has been gone for {(now - since) / 1_000:.0f} s"
+            elif node in voters and len(voters) > self._voters_then[node]:
+                yield Change(remove=(node,)), f"removing {node}, which is gone, since a newcomer has taken its place"
+
+    def _joinings(self, answering: list[NodeId]) -> Iterable[tuple[Change, str]]:
+        current = self._raft.memberships.current
+        out = {*current.members, *(current.barred or ())}
+        room = max(0, MEMBERS_MAX - len(current.members))
+        new = [node for node in answering if node not in out][:room]
+        if new:
+            change = Change(
+                add={node: self._discovery.endpoints_of(node) for node in new}, manual=self._discovery.manual
+            )
+            yield change, f"adding {', '.join(new)} as learner: found at the name of the cluster"
