@@ -1,0 +1,20 @@
+# An image with zraft and its gateway. In the clone of zraft: docker build --file config/docker/Dockerfile --tag zraft .
+FROM python:3.12-slim AS build
+WORKDIR /source
+COPY pyproject.toml README.md LICENSE ./
+COPY scripts/leader.sh scripts/follower.sh scripts/
+COPY config/cluster.yaml config/
+COPY zraft zraft
+RUN python -m venv /opt/zraft && /opt/zraft/bin/pip install --no-cache-dir '.[gateway]'
+
+FROM python:3.12-slim
+COPY --from=build /opt/zraft /opt/zraft
+# A new named volume gets the owner of the directory on which it is mounted.
+RUN useradd --uid 10001 --user-group --create-home --home-dir /home/zraft zraft \
+    && install -d -o zraft -g zraft -m 0700 /var/lib/zraft /etc/zraft/secret /etc/zraft/gateway
+ENV PATH=/opt/zraft/bin:$PATH
+USER 10001:10001
+WORKDIR /home/zraft
+# Peers, clients, monitors; the gateway.
+EXPOSE 7100 7101 7102 2379
+CMD ["zraft", "node", "run"]
