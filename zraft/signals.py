@@ -7,7 +7,7 @@ import os
 import signal
 from collections.abc import Iterable
 from types import FrameType
-from typing import Self
+from typing import Any, Self
 
 from zraft.system.descriptors import pipe
 
@@ -36,12 +36,21 @@ class StopSignals:
         self.alone = False
         """Whether `ALONE` was received; only after `catch_alone`."""
         self._fd, self._waker = pipe()
+        self._before: dict[int, Any] = {}
 
     def catch(self, also: Iterable[int] = ()) -> None:
         """Start to catch the signals, and those in `also`."""
         signal.set_wakeup_fd(self._waker, warn_on_full_buffer=False)
         for number in (*STOPPING, *also):
-            signal.signal(number, lambda number, _frame: self.numbers.append(number))
+            self._before[number] = signal.signal(number, lambda number, _frame: self.numbers.append(number))
+
+    def close(self) -> None:
+        """Give the signals back to their earlier handlers. `numbers` has all that have come until then."""
+        for number, handler in self._before.items():
+            signal.signal(number, handler)
+        signal.set_wakeup_fd(-1)
+        os.close(self._fd)
+        os.close(self._waker)
 
     def catch_alone(self) -> None:
         """Start to catch `ALONE` too; only nodes use it."""

@@ -28,7 +28,7 @@ from zraft.wire.requests import Outcome, Reply
 NAME = "nodes.test"
 CLUSTER = 0xC1
 ROOT = Path(__file__).parents[2]
-_ANSWERS = "LC_NAME_SERVER"
+_ANSWERS, _LISTEN = "LC_NAME_SERVER", "LC_LISTEN"
 
 
 def address(host):
@@ -131,6 +131,10 @@ class Name:
             words = ("node", node, address(host), founders)
             self.nodes[node] = self.start(*words, output=node, ZRAFT_CLUSTER_ID=f"{cluster_id:016x}")
 
+    def start_replica(self, host, *words: str, **variables: str) -> subprocess.Popen:
+        """Start ``zraft node run`` at one address; its output is named after `host`."""
+        return self.start("node", "run", *words, output=str(host), **{_LISTEN: address(host)}, **variables)
+
     def kill_nodes(self, *nodes: str) -> None:
         for node in nodes:
             self.nodes[node].kill()
@@ -159,4 +163,8 @@ if __name__ == "__main__":
     from zraft.cli.main import run
 
     names.look_up = look_up
-    sys.exit(_run_node(*sys.argv[2:]) if sys.argv[1] == "node" else run())
+    if _LISTEN in os.environ:
+        from zraft.node import identical
+
+        identical.all_addresses = lambda: os.environ[_LISTEN]
+    sys.exit(_run_node(*sys.argv[2:]) if sys.argv[1] == "node" and sys.argv[2] != "run" else run())

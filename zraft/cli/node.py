@@ -13,7 +13,7 @@ from zraft import config
 from zraft.cli import streams
 from zraft.cli.options import ConfigFile
 from zraft.cli.requirements import check_file_limit, check_system
-from zraft.cli.target import find_path
+from zraft.cli.target import find_path, load_config, places
 from zraft.config.validation import LEVELS
 from zraft.errors import TRY_AGAIN, ConfigError, TemporaryStorageError
 from zraft.storage.failures import lacks_memory, out_of_memory
@@ -35,10 +35,25 @@ def _interval(seconds: float | None) -> float | None:
     return seconds
 
 
+def _listed_node(settings: config.Config, option: Path | None, node: str | None) -> str:
+    """Return the node that the command means; of a configuration with one node, ``--id`` need not name it."""
+    known = [each.id for each in settings.nodes]
+    if not known:
+        raise ConfigError("--id: nodes that are found by discovery.dns choose their ids themselves; leave it out")
+    path = settings.path and find_path(option)
+    if node is None and len(known) > 1:
+        raise ConfigError(f"Missing option '--id': the nodes of {path} are {', '.join(known)}")
+    if node is not None and node not in known:
+        raise ConfigError(f"{path}: there is no node {node!r} in it; its nodes are {', '.join(known)}")
+    return node or known[0]
+
+
 @app.command()
 def run(
     *,
-    node: Annotated[str, typer.Option("--id", metavar="NODE", help="Id of the node in the configuration.")],
+    node: Annotated[
+        str | None, typer.Option("--id", metavar="NODE", help="Id of the node, if the configuration lists several.")
+    ] = None,
     config_file: ConfigFile = None,
     join: Annotated[bool, typer.Option("--join", help="Without data, wait to be added: zraft member add.")] = False,
     verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Log at level DEBUG.")] = False,
@@ -57,7 +72,7 @@ def run(
 ) -> None:
     """Run a node until SIGTERM.
 
-    A leader transfers leadership before it stops.
+    A leader transfers leadership before it stops. With discovery.dns, the node finds the others by that name, and needs no id.
     """
     streams.reader_wait_s = 1.0  # A node must exit to be started again. Its log has the reason too.
     if supervised is not None:
@@ -65,15 +80,23 @@ def run(
     check_system()
     check_file_limit()
     level = log_level or ("DEBUG" if verbose else None)
-    path = find_path(config_file)
-    settings = config.load(path, overrides={"log.level": level, "log.json": log_json})
-    known = [each.id for each in settings.nodes]
-    if node not in known:
-        raise ConfigError(f"{path}: there is no node {node!r} in it; its nodes are {', '.join(known)}")
-    settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
+    if node is None and not (
+        config_file or os.environ.get("ZRAFT_DISCOVERY_DNS") or any(map(Path.exists, places(None)))
+    ):
+        raise ConfigError(
+            "Missing option '--id', or ZRAFT_DISCOVERY_DNS for identical replicas; see zraft node run --help"
+        )
+    settings = load_config(config_file, overrides={"log.level": level, "log.json": log_json})
+    if node is not None or settings.discovery.dns is None:
+        node = _listed_node(settings, config_file, node)
+        settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
     os.environ.setdefault("LOGURU_AUTOINIT", "False")  # Else loguru adds a sink that we would have to remove.
-    from zraft.node import logsinks, server  # noqa: PLC0415 - only now, after the checks and that variable
+    from zraft.node import identical, logsinks, server  # noqa: PLC0415 - only now, after the checks and that variable
 
+    directory = None
+    if node is None:
+        directory = identical.take_directory(settings)
+        node = directory.identity.node
     logsinks.configure(settings, node, file=log_file, quiet=quiet)
     if supervised is None:
         logsinks.say_warnings(settings)  # The supervisor logs them once for all of its nodes.
@@ -83,10 +106,13 @@ def run(
             sys.path.insert(0, os.getcwd())
     gc.disable()  # Until the event loop runs: the recovered state stays, and scanning it as it grows takes time.
     try:
-        listening = config.listening(settings, node)
-        code = server.run(
-            settings, node, listening=listening, status_every_s=status_every, watches_lock=supervised is None
-        )
+        if directory is not None:
+            code = identical.run(settings, directory, join=join, status_every_s=status_every)
+        else:
+            listening = config.listening(settings, node)
+            code = server.run(
+                settings, node, listening=listening, status_every_s=status_every, watches_lock=supervised is None
+            )
     except Exception as error:
         reason = out_of_memory() if lacks_memory(error) else error
         logsinks.say_end(reason)

@@ -12,6 +12,7 @@ import random
 import secrets
 import signal
 import time
+from collections.abc import Callable
 from contextlib import closing
 from typing import Any
 
@@ -38,6 +39,7 @@ from zraft.node.digestchild import ForkedDigester
 from zraft.node.diskthread import DiskThread
 from zraft.node.peers import PeerMembership
 from zraft.node.transport import FaultyLinks, Rejections, Transport
+from zraft.node.volume import ReplicaDirectory
 from zraft.raft.types import FEATURE_LEVEL, Membership, NodeId
 from zraft.replica import logtext
 from zraft.replica.addressee import Addressee
@@ -77,6 +79,7 @@ def run(
     listening: NodeConfig | None = None,
     status_every_s: float | None = None,
     watches_lock: bool = True,
+    directory: ReplicaDirectory | None = None,
 ) -> int:
     """Run the node `node_id` of `config` until SIGTERM, SIGINT or SIGHUP; return the exit code.
 
@@ -88,6 +91,8 @@ def run(
         How often to log a line of status; None for never.
     watches_lock
         Whether to stop when the lock file of the data directory is removed. A supervisor watches its own instead.
+    directory
+        The data directory, if the node is one of identical replicas.
 
     Raises
     ------
@@ -101,6 +106,9 @@ def run(
     node = Node(config, node_id, listening)
     watch = LockWatch(config.data_directory(node_id) / LOCK_NAME, logger.error) if watches_lock else None
     try:
+        if directory is not None:
+            directory.note_log()
+            node.on_voting = directory.note_voting
         code = node.run(status_every_s)
     except BaseException as error:
         node.failed(error)
@@ -142,6 +150,8 @@ class Node:
 
     _longest_turn_ms = 0.0
     """Since the last status."""
+    on_voting: Callable[[], None] | None = None
+    """Called every second while this node is a voter and has a leader."""
 
     def __init__(self, config: Config, node_id: NodeId, listening: NodeConfig | None = None) -> None:
         self._config = config = with_bundled(config)
@@ -367,6 +377,8 @@ class Node:
         self._peer_membership.renew_addresses()
         if self._replica.raft.leader is None:
             self._transport.check_own_address()
+        elif self.on_voting is not None and self._replica.raft.is_voter:
+            self.on_voting()
         self._replica.publish_status()
         self._quota_log.look(self._machines.quota, now)
         self._replica.lease_holder.notices.remind()

@@ -209,6 +209,11 @@ def set_aside(directory: Path) -> Path:
         return aside
 
 
+def is_set_aside(directory: Path) -> bool:
+    """Return whether a directory has a name that `set_aside` gives."""
+    return directory.suffix.startswith(".aside-")
+
+
 def has_log(directory: Path) -> bool:
     """Return whether a log was begun in a data directory; False if there is no directory."""
     return directory.is_dir() and any(serial_of(name) for name in os.listdir(directory))

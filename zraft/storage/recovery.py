@@ -27,8 +27,8 @@ from zraft.storage.records import (
     read_batches,
 )
 from zraft.storage.segments import (
+    BEFORE_LOG,
     BLOCK_BYTES,
-    LOCK_NAME,
     SECTOR_BYTES,
     SLOT_OFFSETS,
     SLOTS_END,
@@ -352,7 +352,7 @@ class Recovery:
         trace = find_log_trace(names)
         if trace is not None:
             raise failures.log_missing(str(self._fs), trace, self._node)
-        foreign = [name for name in names if serial_of(name) is None and name not in (LOCK_NAME, "lost+found")]
+        foreign = [name for name in names if serial_of(name) is None and name not in BEFORE_LOG]
         if foreign:
             raise StorageError(
                 f"{self._fs}: contains no zraft log, but {foreign[0]!r}; give the node an empty directory of its own"

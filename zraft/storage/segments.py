@@ -21,6 +21,10 @@ SECTOR_BYTES = 512
 BLOCK_BYTES = 4_096
 """Size of the first block: header, slots and reserve. The first batch follows it."""
 LOCK_NAME: Final = "lock"
+IDENTITY_NAME: Final = "identity.json"
+REPLICA_LOCK_NAME: Final = "replica.lock"
+BEFORE_LOG: Final = (LOCK_NAME, "lost+found", IDENTITY_NAME, f"{IDENTITY_NAME}.draft", REPLICA_LOCK_NAME)
+"""Names that a data directory may have before its log is begun. Only identical replicas have the last three."""
 FIRST_SERIAL: Final = 1
 
 # -- names -------------------------------------------------------------------------------------------------------------

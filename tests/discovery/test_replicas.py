@@ -1,0 +1,83 @@
+"""``zraft node run`` without an id: processes on one volume wait, found a cluster, and come back."""
+
+import json
+import signal
+
+import pytest
+
+from tests.awaiting import PATIENCE_S, eventually
+from zraft import config
+from zraft.discovery.surveyor import surveyor_of
+
+pytestmark = pytest.mark.processes
+
+
+def hellos():
+    return [each.hello for each in surveyor_of(config.load(None)).recent().answers.values() if each]
+
+
+def led(count):
+    """Wait until so many nodes follow one leader; return their answers."""
+
+    def agreed():
+        found = hellos()
+        leaders = [each["leader"] for each in found]
+        return len(found) == count and leaders[0] and leaders == leaders[:1] * count and found
+
+    return eventually(f"{count} nodes have a leader", agreed)
+
+
+def stop(*processes):
+    for each in processes:
+        each.terminate()
+    assert [each.wait(PATIENCE_S) for each in processes] == [0] * len(processes)
+
+
+def test_replicas_wait_found_and_come_back_at_other_addresses(name):
+    first, second = name.start_replica(1), name.start_replica(2)
+    name.says("1", "waiting for a look-up of nodes.test that succeeds")
+    name.has(1, 2)
+    waiting = "waiting for 3 nodes at nodes.test (discovery.expect); it leads to 2"
+    eventually("both say so", lambda: [each["waiting"] for each in hellos()] == [waiting] * 2)
+    waiters = {each["node"] for each in hellos()}
+    stop(second)
+    assert "stopping on SIGTERM" in name.said("2")
+    name.has(1, 2, 3)
+    running = [first, name.start_replica(2), name.start_replica(3)]
+    found = led(3)
+    nodes, cluster = {each["node"] for each in found}, found[0]["cluster_id"]
+    assert nodes > waiters
+    assert cluster != config.load(None).cluster_id
+    assert name.said("1").count(waiting) == 1
+    assert {path.stem for path in (name.place / "log").iterdir()} == nodes
+    eventually("all have voted", lambda: len(list(name.place.glob("data/*/voted"))) == 3)
+    stop(*running)
+
+    lost = name.place / "data" / min(nodes)
+    assert json.loads((lost / "identity.json").read_text())["has_log"]
+    for segment in lost.glob("*.wal"):
+        segment.unlink()
+    name.has(4, 5, 6)
+    running = [name.start_replica(host) for host in (4, 5, 6)]
+    eventually("a new node answers", lambda: {each["node"] for each in hellos()} - nodes)
+    eventually("they are back", lambda: sum(each["leader"] is not None for each in hellos()) >= 2)
+    eventually("all answer", lambda: [each["cluster_id"] for each in hellos()] == [cluster] * 3)
+    assert {each["node"] for each in hellos()} & nodes == nodes - {lost.name}
+    stop(*running)
+    assert "but cluster.id is 00000000000000ff" in name.run("node", "run", code=2, ZRAFT_CLUSTER_ID=f"{255:016x}")
+
+
+def test_replica_reports_another_cluster_and_ends_on_ctrl_c(name):
+    name.has(1, 2)
+    with name.greeter(2, "n1", cluster="other"):
+        replica = name.start_replica(1, ZRAFT_DISCOVERY_EXPECT="1")
+        name.says("1", "n1 at 127.0.33.2, which belongs to another cluster")
+        replica.send_signal(signal.SIGINT)
+        assert replica.wait(PATIENCE_S) == 130
+
+
+def test_replica_with_a_mistake_ends_before_it_waits(name):
+    assert "choose their ids themselves" in name.run("node", "run", "--id", "n1", code=2)
+    assert "missing" in name.run("node", "run", code=2, ZRAFT_SECURITY_SECRET_FILE="missing")
+    assert not (name.place / "data").exists()
+    assert "script: there is no such file" in name.run("node", "run", code=2, ZRAFT_HOOKS_LEADER="/no/such/script")

@@ -1,0 +1,57 @@
+"""Foundings in the simulator give exactly one cluster, and the simulator finds foundings that do not."""
+
+import inspect
+from collections import Counter
+
+import pytest
+
+from zraft.discovery import founding
+from zraft.simulation.foundings import simulate_founding
+from zraft.simulation.violation import Violation
+
+SEEDS = range(1_000)
+
+
+def test_foundings_end_with_one_cluster():
+    outcomes = [simulate_founding(seed) for seed in SEEDS]
+    assert all(len({each.cluster for each in outcome.identities} - {None}) == 1 for outcome in outcomes)
+    assert {len(outcome.identities) for outcome in outcomes} == {3, 4, 5}
+    seen_in = Counter(what for outcome in outcomes for what in +outcome.happened)
+    for what in ("late", "stale", "lost", "partial", "failed", "crashed", "torn", "moved", "given up", "joined"):
+        assert seen_in[what] > len(SEEDS) / 10, seen_in
+
+
+def test_founding_is_the_same_for_the_same_seed():
+    assert simulate_founding(7) == simulate_founding(7) != simulate_founding(8)
+
+
+FREES = "elif pledge.proposer in standings and standings[pledge.proposer].given_up >= pledge.number:"
+MISTAKES = {
+    "a timeout frees a pledge": (
+        FREES,
+        FREES[:-1] + " or now_ms > self.__dict__.setdefault(repr(pledge), now_ms) + 2 * PATIENCE_MS:",
+    ),
+    "another list frees a pledge": (FREES, FREES[:-1] + " or listed not in ((), pledge.founders):"),
+    "a stale answer without the proposal frees a pledge": (".given_up >= pledge.number", ".pledge != pledge"),
+    "any proposal that was given up frees a pledge": (".given_up >= pledge.number", ".given_up"),
+    "nothing frees a pledge": (FREES, "elif False:"),
+    "a restart frees a pledge": ("self.identity = identity", "self.identity = replace(identity, pledge=None)"),
+    "a second pledge replaces the first": ("self.identity.pledge is None:", "not self._proposes():"),
+    "a pledge to an earlier proposal counts": ("each.pledge == proposal", "each.pledge and each.pledge.founders == proposal.founders"),
+    "pledges are carried over to the next proposal": ("= {me.node}, now_ms", "= self._pledged | {me.node}, now_ms"),
+    "a majority of the pledges is enough": ("self._pledged.issuperset(proposal.founders)", "len(self._pledged) > len(proposal.founders) / 2"),
+    "a proposer never gives up": ("if now_ms >= self._give_up_at or listed not in ((), pledge.founders):", "if False:"),
+    "proposals have the same number": ("me.given_up + 1", "1"),
+    "fewer than expect are enough": ("len(standings) < expect", "len(standings) < expect - 1"),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_foundings_find_a_mistake(mistake):
+    right, wrong = MISTAKES[mistake]
+    source = inspect.getsource(founding)
+    assert source.count(right) == 1
+    changed = {"__name__": founding.__name__, **vars(founding)}
+    exec(source[source.index("class Founding:") :].replace(right, wrong), changed)
+    with pytest.raises(Violation):
+        all(simulate_founding(seed, changed["Founding"]) for seed in SEEDS)

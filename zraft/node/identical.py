@@ -1,0 +1,78 @@
+"""Starts one of several identical replicas: it gets its id from its directory, and its cluster from the `lobby`."""
+
+import socket
+from pathlib import Path
+
+from loguru import logger
+from msgspec.structs import replace
+
+from zraft import config as configuration
+from zraft.config import Config, Node
+from zraft.config.secret import keyring_of
+from zraft.discovery.founding import Identity, Terms
+from zraft.discovery.members import node_of
+from zraft.errors import ConfigError
+from zraft.hooks.programs import with_bundled
+from zraft.machines.registry import mount
+from zraft.node import bootstrap, server, volume
+from zraft.node.lobby import wait_for_cluster
+from zraft.node.volume import ReplicaDirectory
+
+
+def take_directory(config: Config) -> ReplicaDirectory:
+    """Return the directory of this replica; raises like `volume.take_directory`, and `ConfigError` for an unusable secret."""
+    keyring_of(config)  # First, so that a mistake leaves no directory behind.
+    return volume.take_directory(Path(config.storage.directory))
+
+
+def run(config: Config, directory: ReplicaDirectory, *, join: bool = False, status_every_s: float | None = None) -> int:
+    """Found or join a cluster if the directory has none yet, and run its node; returns and raises like `server.run`."""
+    node_id = directory.identity.node
+    listening = _listening(node_id, config.discovery.port)
+    logger.info("this is {}, with the directory {}", node_id, directory.path)
+    if directory.note:
+        logger.warning("{}", directory.note)
+    if directory.identity.cluster is None:
+        bootstrap.check_scripts(with_bundled(config))  # No cluster should count on a node that cannot start.
+        mount(config)
+        if (code := wait_for_cluster(config, _terms(config, join), directory, listening.client)) is not None:
+            return code
+        _say_cluster(directory.identity)
+    config = _of_member(config, directory)
+    return server.run(config, node_id, listening=listening, status_every_s=status_every_s, directory=directory)
+
+
+def all_addresses() -> str:
+    """Return the host that means all addresses of this machine, also those of IPv6 if it has that."""
+    return "[::]" if socket.has_dualstack_ipv6() else "0.0.0.0"  # noqa: S104 - its address may change
+
+
+def _listening(node_id: str, port: int) -> Node:
+    peer, client, events = (f"tcp://{all_addresses()}:{port + offset}" for offset in range(3))
+    return Node(node_id, peer, client, events)
+
+
+def _terms(config: Config, join: bool) -> Terms:
+    assert config.discovery.dns is not None, "the nodes are listed"
+    cluster = config.cluster.id and config.cluster.id.lower()
+    return Terms(config.discovery.dns, config.discovery.expect, config.cluster.name, cluster, join)
+
+
+def _say_cluster(identity: Identity) -> None:
+    if identity.founders:
+        logger.info("founded the cluster {}: {}", identity.cluster, ", ".join(identity.founders))
+    else:
+        logger.info("found the cluster {}; waiting until its leader adds this node", identity.cluster)
+
+
+def _of_member(config: Config, directory: ReplicaDirectory) -> Config:
+    """Return the configuration of an ordinary node: a founder among the others, or one that waits to be added."""
+    identity = directory.identity
+    if config.cluster.id is not None and config.cluster.id.lower() != identity.cluster:
+        raise ConfigError(
+            f"{directory.path}: belongs to the cluster {identity.cluster}, but cluster.id is {config.cluster.id}; correct"
+            " that, or configure another storage.directory"
+        )
+    nodes = tuple(node_of(config, each) for each in identity.founders) or (node_of(config, identity.node, join=True),)
+    config = replace(config, nodes=nodes, cluster=replace(config.cluster, id=identity.cluster))
+    return configuration.apply_priority(config, identity.node)

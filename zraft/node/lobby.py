@@ -1,0 +1,101 @@
+"""A node without a cluster: it answers `Hello` at its client port, and surveys the name until `Founding` has decided."""
+
+import resource
+import secrets
+import signal
+from contextlib import ExitStack, closing, suppress
+from math import inf
+
+import zmq
+from loguru import logger
+
+from zraft.config import Config
+from zraft.discovery.founding import Founding, Terms
+from zraft.discovery.surveyor import surveyor_of
+from zraft.errors import ProtocolError
+from zraft.node.connectionlimit import ConnectionLimit, RareWarning
+from zraft.node.transport import CLIENTS, Rejections
+from zraft.node.volume import ReplicaDirectory
+from zraft.signals import StopSignals
+from zraft.system.clock import boot_ms
+from zraft.wire import codec, sockets
+from zraft.wire.poller import Poller
+from zraft.wire.requests import Hello, Outcome, Reply
+
+LOOK_EVERY_MS = 50
+"""How often to look for a new survey. Another thread makes them."""
+REMIND_EVERY_MS = 30_000.0
+"""How often the log repeats for what the node waits."""
+_REQUESTS_PER_TURN_MAX = 256
+
+
+def wait_for_cluster(config: Config, terms: Terms, directory: ReplicaDirectory, endpoint: str) -> int | None:
+    """Listen at `endpoint` until the directory belongs to a cluster; return the exit code if a signal stops the node."""
+    with closing(StopSignals()) as signals, ExitStack() as ending:
+        signals.catch(() if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,))
+        lobby = _Lobby(config, terms, directory, endpoint, ending)
+        lobby.poller.register(signals)
+        while not signals.numbers and directory.identity.cluster is None:
+            lobby.turn()
+    if not signals.numbers:
+        return None
+    logger.info("stopping on {}", signal.Signals(signals.numbers[0]).name)
+    return 128 + signal.SIGINT if signal.SIGINT in signals.numbers else 0
+
+
+class _Lobby:
+    """The socket and the `Founding` of such a node; `ending` closes the socket."""
+
+    def __init__(
+        self, config: Config, terms: Terms, directory: ReplicaDirectory, endpoint: str, ending: ExitStack
+    ) -> None:
+        self._directory = directory
+        self._founding = Founding(directory.identity, terms, secrets.randbits)
+        self._codec = codec.Codec(0, directory.identity.node, codec.new_boot_id())
+        self._rejected = Rejections(boot_ms)
+        self._said, self._remind_at = self._founding.waiting, -inf
+        self.poller = Poller()
+        factory = ending.enter_context(closing(sockets.SocketFactory()))
+        self._socket = factory.open(zmq.ROUTER, endpoint, CLIENTS | {zmq.LINGER: 0})
+        files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+        ending.enter_context(closing(ConnectionLimit(self._socket, files_max, RareWarning(logger.warning))))
+        sockets.bind(self._socket, endpoint, f"client socket of {directory.identity.node}")
+        self.poller.register(self._socket)
+        self._surveyor = surveyor_of(config)
+        self._survey = self._surveyor.look()
+
+    def turn(self) -> None:
+        """Wait a moment for requests and answer them; then take the next step, if there is a new survey."""
+        if self._socket in self.poller.poll(LOOK_EVERY_MS):
+            self._answer_requests()
+        self._rejected.log_rest()
+        survey = self._surveyor.look()
+        if survey is not None and survey is not self._survey:
+            self._survey = survey
+            self._founding.step(survey, boot_ms())
+            self._directory.store(self._founding.identity)
+        self._say_waiting()
+
+    def _answer_requests(self) -> None:
+        self.poller.touched(self._socket)
+        for _ in range(_REQUESTS_PER_TURN_MAX):
+            if not sockets.waits(self._socket):
+                return
+            client, *frames = sockets.receive(self._socket)
+            try:
+                request = self._codec.decode(frames, codec.REQUEST_KINDS).message
+            except ProtocolError as error:
+                self._rejected("client", str(error))
+                continue
+            if isinstance(request, Hello):
+                reply = Reply(request.id, Outcome.DONE, self._founding.hello())
+            else:
+                reply = Reply(request.id, Outcome.REFUSED, message=self._founding.waiting)
+            with suppress(zmq.ZMQError):  # The client has gone, or reads nothing.
+                sockets.send(self._socket, [client, *self._codec.encode(reply)])
+
+    def _say_waiting(self) -> None:
+        now, waiting = boot_ms(), self._founding.waiting
+        if self._directory.identity.cluster is None and (waiting != self._said or now >= self._remind_at):
+            self._said, self._remind_at = waiting, now + REMIND_EVERY_MS
+            logger.info("{}", waiting)

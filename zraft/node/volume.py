@@ -1,0 +1,142 @@
+"""The data directories of identical replicas, which may share one volume: which replica gets which.
+
+Each directory is named after its node, and has three files beside the log:
+
+- ``identity.json``: the `Identity`. A directory without it is never taken, so no id outlives what was promised under it.
+- ``replica.lock``: locked as long as the process runs.
+- ``voted``: touched every second while the node is a voter and has a leader.
+
+A replica takes the free directory that has voted last. So if fewer replicas come back than there are directories, they are
+the voters of the last membership, and not nodes that were removed or never added.
+"""
+
+import secrets
+import threading
+from pathlib import Path
+
+import msgspec
+from loguru import logger
+
+from zraft.discovery.founding import Identity
+from zraft.errors import StorageError
+from zraft.files import Lock, make_directory, replace_text
+from zraft.storage.datadirectory import has_log, is_set_aside, set_aside
+from zraft.storage.failures import as_storage_error
+from zraft.storage.segments import IDENTITY_NAME, REPLICA_LOCK_NAME
+
+VOTED_NAME = "voted"
+
+
+class ReplicaDirectory:
+    """A data directory that this process has locked."""
+
+    def __init__(self, path: Path, lock: Lock, identity: Identity) -> None:
+        self.path = path
+        self.lock = lock
+        self.identity = identity
+        """As it is on disk."""
+        self.note = ""
+        """What the log should say of how it was chosen."""
+        self._toucher: threading.Thread | None = None
+
+    def store(self, identity: Identity) -> None:
+        """Make a changed identity durable; raise `StorageError` if that fails."""
+        if identity != self.identity:
+            with as_storage_error("write", str(self.path)):
+                _write(self.path, identity)
+            self.identity = identity
+
+    def note_log(self) -> None:
+        """Record that there is a log now, before the node promises anything in it."""
+        self.store(msgspec.structs.replace(self.identity, has_log=True))
+
+    def note_voting(self) -> None:
+        """Record that the node is a voter now. A thread does it, because a file system may hang."""
+        if self._toucher is None or not self._toucher.is_alive():
+            self._toucher = threading.Thread(target=self._touch, name="voted", daemon=True)
+            self._toucher.start()
+
+    def _touch(self) -> None:
+        try:
+            (self.path / VOTED_NAME).touch(0o600)
+        except OSError as error:
+            logger.debug("cannot touch {}: {}", error.filename, error.strerror)
+
+
+def take_directory(volume: Path) -> ReplicaDirectory:
+    """Lock the free directory that was used last, or else a new one.
+
+    Raises
+    ------
+    StorageError
+        The volume cannot be used, or holds data of which it is unknown whose they are.
+    """
+    with as_storage_error("use", str(volume)):
+        make_directory(volume)
+        for path in sorted(_directories(volume), key=_rank):
+            try:
+                lock = Lock(path / REPLICA_LOCK_NAME)
+            except (BlockingIOError, FileNotFoundError):  # Another replica has it, or has just set it aside.
+                continue
+            taken = ReplicaDirectory(path, lock, _read(path))
+            return _succeed(taken) if taken.identity.has_log and not has_log(path) else taken
+        return _create(volume, None)
+
+
+def _directories(volume: Path) -> list[Path]:
+    """Return the directories of replicas. Refuse other data, beside which an empty cluster might be founded."""
+    found = []
+    for path in volume.iterdir():
+        if is_set_aside(path) or path.name == "lost+found":  # Only root may read that one.
+            continue
+        is_data = has_log(path)  # First: a replica that starts now writes its identity before its log.
+        if path.is_dir() and (path / IDENTITY_NAME).exists():
+            found.append(path)
+        elif is_data:
+            raise StorageError(
+                f"{path}: has a log but no {IDENTITY_NAME}, so it is not the directory of a replica; put that file back, move"
+                " the directory away, or configure another storage.directory"
+            )
+    return found
+
+
+def _rank(path: Path) -> tuple[float, str]:
+    """Among those that have never voted the lowest id comes first: if there is a proposal, the others wait for that node."""
+    try:
+        return -(path / VOTED_NAME).stat().st_mtime, path.name
+    except FileNotFoundError:
+        return 0.0, path.name
+
+
+def _create(volume: Path, cluster: str | None) -> ReplicaDirectory:
+    """Make a directory for a node with a new id. Other replicas see it only when it is locked and has its identity."""
+    identity = Identity(secrets.token_hex(4), cluster)
+    path = volume / identity.node
+    make_directory(path)
+    lock = Lock(path / REPLICA_LOCK_NAME)
+    _write(path, identity)
+    return ReplicaDirectory(path, lock, identity)
+
+
+def _succeed(lost: ReplicaDirectory) -> ReplicaDirectory:
+    """Replace a node whose log is lost by a new one, which joins the same cluster. The old one has forgotten its votes."""
+    new = _create(lost.path.parent, lost.identity.cluster)
+    new.note = f"the log of {lost.identity.node} is lost; its directory is {set_aside(lost.path)} now"
+    return new
+
+
+def _write(path: Path, identity: Identity) -> None:
+    replace_text(path / IDENTITY_NAME, msgspec.json.encode(identity).decode() + "\n", 0o600)
+
+
+def _read(path: Path) -> Identity:
+    cure = "put back an intact copy, or move the directory away: a new node then takes its place"
+    try:
+        identity = msgspec.json.decode((path / IDENTITY_NAME).read_text("utf-8-sig"), type=Identity)
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        raise StorageError(f"{path / IDENTITY_NAME}: damaged: {error}; {cure}") from error
+    if identity.node != path.name:
+        raise StorageError(
+            f"{path}: holds the node {identity.node}; give it that name, or move it out of {path.parent} if it is a copy"
+        )
+    return identity
