@@ -23,7 +23,7 @@ from zraft.wire import events, names
 from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.events import Event
 from zraft.wire.link import Channel, Connector, check_cluster
-from zraft.wire.requests import EventsPage, Outcome, PastEvents, Reply
+from zraft.wire.requests import EventsPage, Outcome, PastEvents, Reply, check_allowed
 from zraft.wire.subscription import Heard
 from zraft.wire.waiting import readable
 
@@ -225,6 +225,7 @@ class Reading:
 
     def take(self, reply: Reply) -> list[Event]:
         """Process the answer: advance the position, and return the new events in order."""
+        check_allowed(reply)
         if reply.outcome == Outcome.REFUSED:
             return []  # The node is busy. The caller repeats the same question.
         self.more, self.problem = False, ""

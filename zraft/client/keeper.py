@@ -21,7 +21,7 @@ from zraft.client.future import QuickFuture, Wakeup
 from zraft.client.leases import AGAIN_MS, Lease, Loss, Renewals
 from zraft.client.operations import read_nothing
 from zraft.client.session import Call
-from zraft.errors import ClusterReplaced, InvalidRequest, Unavailable
+from zraft.errors import AccessDenied, ClusterReplaced, InvalidRequest, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Revoke, printable
 from zraft.system.clock import boot_ms
@@ -185,7 +185,8 @@ class LeaseKeeper:
         is_gone = isinstance(
             call.exception(), InvalidRequest | ClusterReplaced
         )  # It has run out, or gone with its cluster.
-        if (error := None if is_gone else call.exception()) is None:
+        error = None if is_gone else call.exception()
+        if error is None or isinstance(error, AccessDenied):
             self._given_back.pop(number, None)
         elif not self._is_closed:
             _log.info("lease %x could not be ended, and that is tried again: %s", number, error)
@@ -224,9 +225,9 @@ class LeaseKeeper:
     def _take_answer(self, call: Call[list[int]], now: float) -> None:
         error = call.exception()
         self._renewals.answered(None if error else call.result(), now, call.header.revision if call.header else 0)
-        if isinstance(error, ClusterReplaced):
+        if isinstance(error, ClusterReplaced | AccessDenied):
             for lease in [*self._renewals.names]:
-                lease.cause = str(error)
+                lease.cause = error
                 self._renewals.lose(lease)
         elif error is not None:
             _log.info("a keep-alive has failed, and is repeated: %s", error)

@@ -94,6 +94,8 @@ class LeaderClient:
 
         Raises
         ------
+        AccessDenied
+            The client's key does not allow it.
         Unavailable
             No leader answered in time, or another cluster did (`ClusterReplaced`). Nothing happened.
         OutcomeUnknown
@@ -147,6 +149,7 @@ class LeaderClient:
             return None
         if reply.id not in link.unresolved:
             return None
+        requests.check_allowed(reply)
         if reply.outcome not in (Outcome.REFUSED, Outcome.UNKNOWN):
             return reply
         if reply.outcome == Outcome.REFUSED:

@@ -102,8 +102,8 @@ class Lease:
         self.on_renewal: Callable[[], None] | None = None
         self.turn: object = None
         """The turn of a lock that the lease stands for."""
-        self.cause = ""
-        """The message of the `ClusterReplaced` for which it is lost, if it is."""
+        self.cause: ZraftError | None = None
+        """The `ClusterReplaced` or `AccessDenied` for which it is lost, if it is."""
         self.owner: object = None
         """What must last as long as the lease is kept alive: its client."""
         self.on_news: Callable[[], None] | None = None

@@ -20,7 +20,7 @@ from zraft.client.operations import Program, Result, Wait, described, steps
 from zraft.client.session import Call
 from zraft.client.transactions import Nested, Put, end_of_prefix, number_of, raw
 from zraft.config import Limits
-from zraft.errors import InvalidRequest
+from zraft.errors import AccessDenied, InvalidRequest
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Get, KeepAlive, KeyValue, ListLeases, Range, encode
 from zraft.wire.requests import From
@@ -86,7 +86,10 @@ def contenders(caller: Caller, name: str | bytes | None) -> Program[list[Contend
     lines = yield from _all(caller, map(read, ranges))
     places = [place for each, line in zip(names, lines, strict=True) for place in _places(each, line.entries)]
     values = yield from _all(caller, (_value(entry.key) for entry, _ in places))
-    notes = yield from _all(caller, (_value(_NOTE_KEY % entry.lease) for entry, _ in places))
+    try:
+        notes = yield from _all(caller, (_value(_NOTE_KEY % entry.lease) for entry, _ in places))
+    except AccessDenied:  # They lie outside the prefix of this key.
+        notes = [b""] * len(places)
     times = yield from _times_left(caller, [entry.lease for entry, _ in places])
     return [
         _contender(*place, value, note, left_ms)

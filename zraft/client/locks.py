@@ -32,7 +32,7 @@ from zraft.client.lockholders import with_note
 from zraft.client.operations import Program, Wait, operation, steps
 from zraft.client.transactions import Compare, Get, Nested, Put, end_of_prefix, raw
 from zraft.client.watches import Watch
-from zraft.errors import ClusterReplaced, Compacted, InvalidRequest, Unavailable
+from zraft.errors import AccessDenied, ClusterReplaced, Compacted, InvalidRequest, Unavailable
 from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, TransactionResult, printable
 from zraft.system.clock import boot_ms
 from zraft.system.host import this_process
@@ -109,7 +109,7 @@ class Place(ABC):
     def check_lease(self, now_ms: float, *, has_key: bool = True) -> None:
         """Raise `Unavailable` if the place in the line is lost."""
         if self.lease.cause:
-            raise ClusterReplaced(self.lease.cause)
+            raise type(self.lease.cause)(str(self.lease.cause))
         if not has_key or self.lease.lost.is_set() or self.lease.valid_until_ms <= now_ms:
             raise Unavailable("the place in the line was lost: no node answered for too long, or its key was deleted")
 
@@ -128,7 +128,7 @@ class Place(ABC):
             if changes.is_closed:  # By a compaction, or with its client.
                 wake()
                 return
-            with suppress(Compacted, ClusterReplaced):  # If that happens just now, this is called again.
+            with suppress(Compacted, ClusterReplaced, AccessDenied):  # If that happens just now, this is called again.
                 if _shows_removal(changes):
                     wake()
 
@@ -173,8 +173,8 @@ class Place(ABC):
                 self.lease.lose()
         except Compacted:  # This program was out of touch.
             self._read_own_key()
-        except ClusterReplaced as error:
-            self.lease.cause = str(error)
+        except (ClusterReplaced, AccessDenied) as error:
+            self.lease.cause = error
             self.lease.lose()
 
     def _read_own_key(self) -> None:
@@ -389,8 +389,7 @@ class _Candidate:
         turn = Turn(self._caller, self._name, (yield from steps(LeaseClient(self._caller).grant)(self._ttl_s)))
         try:
             self._caller.keeper.before_joining(turn.lease, raw(self._name))
-            joining = with_note(turn.joining(value), self._caller.limits, is_lock=isinstance(self, Lock))
-            turn.joined((yield from self._transact(joining)))
+            turn.joined((yield from self._join_line(turn.joining(value))))
             self.has_joined = True
             if (yield from turn.wait(attempt)):
                 turn.lease.report_loss_to(self.lost)
@@ -402,6 +401,14 @@ class _Candidate:
         self.behind = turn.behind
         yield from awaiting_end(turn.leave())
         return None
+
+    def _join_line(self, joining: Nested) -> Program[TransactionResult]:
+        try:
+            return (yield from self._transact(with_note(joining, self._caller.limits, is_lock=isinstance(self, Lock))))
+        except AccessDenied:
+            if isinstance(self, Lock):
+                raise
+        return (yield from self._transact(joining))  # The note of a candidate lies outside the prefix of this key.
 
     def _transact(self, parts: Nested) -> Program[TransactionResult]:
         return steps(self._kv.transaction)(when=parts.when, then=parts.then, otherwise=parts.otherwise)

@@ -44,7 +44,7 @@ from zraft.machines.kv.commands import LEASE_TIMES, UNKNOWN_COMMAND, UNKNOWN_QUE
 from zraft.raft.types import NodeId
 from zraft.system.host import this_process
 from zraft.wire import requests
-from zraft.wire.requests import OVERTAKEN, REFUSALS, Answer, From, Header, Outcome
+from zraft.wire.requests import FOREIGN_SESSION, OVERTAKEN, REFUSALS, Answer, From, Header, Outcome
 
 BATCH_COUNT_MAX = 1_024
 BATCH_BYTES_MAX = 1 << 20
@@ -428,8 +428,11 @@ class ClientSession:
         if reply.outcome in (Outcome.REFUSED, Outcome.UNKNOWN):
             self._try_elsewhere(request, node, reply, now)
             return
-        self.route.served(node)
         request.unresolved -= 1
+        if reply.outcome == Outcome.DENIED:  # Any node may say so; it need not be the leader.
+            self._denied(request, reply)
+            return
+        self.route.served(node)
         if request is self._writing:
             self._settle_batch(request, node, reply)
         elif request is self._reading.request:
@@ -456,12 +459,30 @@ class ClientSession:
 
     def _received_any(self, request: PendingRequest, node: NodeId, reply: requests.Reply, now: float) -> None:
         request.unresolved -= 1
+        if reply.outcome == Outcome.DENIED:
+            self._denied(request, reply)
+            return
         if reply.outcome != Outcome.REFUSED:
             self._settle_queries(request, node, reply, self._reading_any.queue)
             return
         self.route.refused_any(node, reply.message)
         if request.current == reply.id:
             request.back_off(now)
+
+    def _denied(self, request: PendingRequest, reply: requests.Reply) -> None:
+        """Fail the calls of a request that the client's key does not allow."""
+        is_open = request is self._writing and request.unresolved > 0
+        if request is self._opening:
+            for _ in range(len(self.writes)):  # Not those that callbacks submit meanwhile.
+                self.writes.popleft().fail_queued(requests.denial(reply))
+        elif request is self._writing and reply.message == FOREIGN_SESSION:  # The client's file has a new key.
+            self._settle_batch(request, "", msgspec.structs.replace(reply, outcome=Outcome.SESSION_EXPIRED))
+        elif is_open:
+            why = f"the command was sent and not answered, so it was applied once or never; {reply.message}"
+            _fail_all(request.waiting(), partial(OutcomeUnknown, why))
+        else:
+            _fail_all(request.waiting(), partial(requests.denial, reply))
+        self._finish(request)
 
     def _opened(self, request: PendingRequest, reply: requests.Reply, now: float) -> None:
         if reply.outcome == Outcome.DONE and isinstance(reply.result, int):

@@ -246,6 +246,8 @@ def _answers(
             readable([channel.socket for channel in waiting.values()], left_s)
             for name, channel in list(waiting.items()):
                 reply = next((reply for reply in channel.replies() if reply.id == ids[name]), None)
+                if reply is not None:
+                    requests.check_allowed(reply)
                 if reply is not None or isinstance(channel.mistake, Misdirected | OtherCluster):
                     answers[name] = reply or channel.mistake
                     del waiting[name]

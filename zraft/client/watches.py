@@ -33,13 +33,13 @@ from zraft.client.watchcheck import ClusterCheck
 from zraft.client.watchlink import WatchLink, hear
 from zraft.errors import ClusterReplaced, Compacted, ProtocolError, Unavailable
 from zraft.machines.kv import commands
-from zraft.machines.kv.commands import CHANGES, MACHINE, Change, KeyValue, News, Range
+from zraft.machines.kv.commands import CHANGES, MACHINE, Change, KeyValue, News
 from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
 from zraft.system.descriptors import Bell
 from zraft.system.host import halt_unless, this_process, wait_hearing_signals
 from zraft.text import one_line
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Connector
-from zraft.wire.requests import From, Outcome, Queries, Reply
+from zraft.wire.requests import From, Outcome, Queries, Reply, denial
 from zraft.wire.waiting import readable
 
 SILENCE_S = 7.0
@@ -359,6 +359,9 @@ class WatchQueries:
             Another node must be asked.
         """
         group = self._asked.pop(reply.id, None)
+        if reply.outcome == Outcome.DENIED:
+            self._denied(reply, group)
+            return None
         news = _read_news(reply)
         if group is None:
             return None
@@ -374,6 +377,15 @@ class WatchQueries:
         parts, self._parts = self._parts, []
         self._pass_on(msgspec.structs.replace(news, changes=parts + news.changes), group)
         return None
+
+    def _denied(self, reply: Reply, group: _Group | None) -> None:
+        """End the watches that the client's key does not allow. Those under its prefix go on."""
+        prefix = reply.result if isinstance(reply.result, bytes) else None
+        for watch in group.watches() if group is not None else ():
+            if prefix is None or not commands.lies_under(prefix, watch.start, watch.end):
+                self._driver.remove(watch)
+                watch.end_with(denial(reply))
+        self._parts, self.is_outdated = [], True
 
     def disconnected(self) -> None:
         """Forget the queries of a node that was left."""
@@ -579,7 +591,7 @@ def _sleep(bell: Bell, timeout_s: float | None) -> None:
 
 def revision_call() -> Call[int]:
     """Return the call that reads the store's present revision."""
-    query = _encode(Range(b"\0", count_only=True, uncounted=True))
+    query = _encode(commands.REVISION)
     return Call(MACHINE, query, lambda result: commands.decode_found(result).revision, From.LEADER)
 
 

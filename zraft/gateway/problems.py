@@ -13,6 +13,7 @@ from fastapi.routing import APIRoute
 from starlette.exceptions import HTTPException
 
 from zraft.errors import (
+    AccessDenied,
     InvalidRequest,
     NotFound,
     OutcomeUnknown,
@@ -24,6 +25,7 @@ from zraft.errors import (
 )
 
 _CODES: dict[type[ZraftError], int] = {
+    AccessDenied: 403,
     NotFound: 404,
     InvalidRequest: 400,
     Unavailable: 503,

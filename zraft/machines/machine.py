@@ -47,6 +47,7 @@ from typing import Protocol, runtime_checkable
 
 import msgspec
 
+from zraft.machines.keys.commands import Key
 from zraft.raft.types import Ballot, Index, Membership, NodeId, Term
 
 
@@ -67,6 +68,8 @@ class Applied(msgspec.Struct, frozen=True, gc=False):
     """The membership as of the entries before this one; None before the first membership entry."""
     feature_level: int = 0
     """What all nodes know, for the built-in machines; see `featurelevel`."""
+    key: Key | None = None
+    """The key that has opened the session; None for the secret, without encryption, and if no client sent the command."""
 
 
 class StateMachine(Protocol):
@@ -163,6 +166,8 @@ class Lease(msgspec.Struct):
     seconds: int
     """Its time to live."""
     keys: set[bytes]
+    owner: str = ""
+    """The public key that was granted it; empty for the secret."""
 
 
 @runtime_checkable

@@ -26,6 +26,13 @@ class Session(msgspec.Struct, array_like=True, gc=False):
     """Number of the newest batch applied; 0 before the first."""
     answers: bytes = b""
     """The answers to that batch, a msgpack list of bytes; kept encoded, since most are never needed again."""
+    owner: str = ""
+    """The public key that has opened it; empty for the secret."""
+
+    def as_saved(self) -> tuple[object, ...]:
+        """Return its fields for a snapshot. Without an owner, they are those of the versions before 0.8.0."""
+        fields = (self.number, self.used_ms, self.sequence, self.answers)
+        return (*fields, self.owner) if self.owner else fields
 
 
 class SessionTable:
@@ -77,12 +84,17 @@ class SessionTable:
         oldest = next(iter(self._sessions.values()), None)
         return None if oldest is None else oldest.used_ms + self.ttl_ms
 
-    def register(self, number: int, now_ms: int) -> None:
+    def register(self, number: int, now_ms: int, owner: str = "") -> None:
         """Add a session; if the table is full, remove the least recently used one."""
         assert number not in self._sessions, f"session {number} is registered already"
         if len(self._sessions) >= self.count_max:
             self.end(next(iter(self._sessions)))
-        self._sessions[number] = Session(number, now_ms)
+        self._sessions[number] = Session(number, now_ms, owner=owner)
+
+    def owner_of(self, number: int) -> str | None:
+        """Return the owner of a session; None if there is none with that number."""
+        session = self._sessions.get(number)
+        return None if session is None else session.owner
 
     def end(self, number: int) -> bool:
         """Remove a session; return False if there is none with that number."""
@@ -109,7 +121,7 @@ class SessionTable:
 
     def copy(self) -> list[Session]:
         """Return a copy of all sessions, ordered by last use."""
-        return [Session(each.number, each.used_ms, each.sequence, each.answers) for each in self._sessions.values()]
+        return [Session(*msgspec.structs.astuple(each)) for each in self._sessions.values()]
 
     def restore(self, sessions: Iterable[Session], ttl_ms: int, count_max: int) -> None:
         """Replace the limits, and all sessions by `sessions`, in the order in which `copy` returned them."""

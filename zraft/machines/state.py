@@ -35,9 +35,10 @@ from typing import Annotated
 
 import msgspec
 
-from zraft.errors import AnswerTooLong, ConfigError, InvalidRequest, StorageError, StoreFull, ZraftError
+from zraft.errors import AccessDenied, AnswerTooLong, ConfigError, InvalidRequest, StorageError, StoreFull, ZraftError
 from zraft.machines import failures, featurelevel
 from zraft.machines.digest import digest_of
+from zraft.machines.keys.commands import Key
 from zraft.machines.keys.store import Keys
 from zraft.machines.kv.keyspace import KeySpace
 from zraft.machines.kv.store import KeyValueStore
@@ -62,12 +63,14 @@ from zraft.wire.requests import (
     ANSWER_BYTES_MAX,
     ANSWERS_BYTES_MAX,
     OVERTAKEN,
+    REVOKED,
     SESSION_TTL_MS,
     SESSIONS_MAX,
     Answer,
     Batch,
     Header,
     Outcome,
+    OwnedSessionChange,
     SessionChange,
 )
 from zraft.wire.scriptlease import LeaseState
@@ -85,7 +88,7 @@ _INVALID = bytes([Answer.INVALID])
 _DEFERRED = bytes([Answer.DEFERRED])
 _encode = msgspec.msgpack.Encoder().encode
 _decode_batch = msgspec.msgpack.Decoder(Batch).decode
-_decode_change = msgspec.msgpack.Decoder(SessionChange).decode
+_decode_change = msgspec.msgpack.Decoder(OwnedSessionChange).decode
 _decode_ballot = msgspec.msgpack.Decoder(Ballot).decode
 _decode_answers = msgspec.msgpack.Decoder(list[bytes]).decode
 
@@ -159,6 +162,8 @@ class Machines:
         """The feature level of the cluster; see `featurelevel`."""
         self.last_batch: Batch | None = None
         """The commands of the last entry applied; None if it has none. Not part of the state."""
+        self.last_key: Key | None = None
+        """The key that has sent them; None for the secret. Not part of the state."""
 
     @property
     def last_machine(self) -> str:
@@ -189,7 +194,7 @@ class Machines:
         assert entry.index == self.index + 1, f"entry {entry.index} applied right after {self.index}"
         assert entry.time_ms >= self.time_ms, f"time fell from {self.time_ms} to {entry.time_ms} at {entry.index}"
         self.sessions.expire(entry.time_ms)
-        self.last_batch = None
+        self.last_batch = self.last_key = None
         is_command = entry.kind == EntryKind.COMMAND
         result = (yield from self._apply_command(entry, batch)) if is_command else self._apply_other(entry)
         self.index, self.term, self.time_ms = entry.index, entry.term, entry.time_ms
@@ -214,7 +219,14 @@ class Machines:
 
     def _at(self, entry: Entry, session: int) -> Applied:
         return Applied(
-            entry.index, entry.term, entry.time_ms, session, self.leader, self.membership, self.feature_level
+            entry.index,
+            entry.term,
+            entry.time_ms,
+            session,
+            self.leader,
+            self.membership,
+            self.feature_level,
+            self.last_key,
         )
 
     def _apply_command(self, entry: Entry, batch: Batch | None) -> Work[Result]:
@@ -229,6 +241,10 @@ class Machines:
         session = self.sessions.use(batch.session, entry.time_ms)
         if session is None:
             return Result(Outcome.SESSION_EXPIRED, message=f"session {batch.session} is gone")
+        if session.owner:
+            self.last_key = self.keys.by_public.get(session.owner)
+            if self.last_key is None:
+                return Result(Outcome.DENIED, message=REVOKED)
         if batch.sequence > session.sequence:
             return (yield from self._apply_new_batch(session, batch, entry))
         if batch.sequence == session.sequence and session.sequence:
@@ -285,7 +301,7 @@ class Machines:
     def _apply_puts(self, store: KeyValueStore, commands: list[bytes], at: Applied, answers: "_Answers") -> bool:
         """Carry out commands in one pass, if all of them are plain puts; return whether they are."""
         try:
-            results = store.apply_puts(commands)
+            results = store.apply_puts(commands, b"" if at.key is None else at.key.prefix)
         except MemoryError as error:
             raise _no_memory(at, self.last_machine, f"{len(commands)} puts") from error
         if results is not None:
@@ -300,7 +316,7 @@ class Machines:
                 if store is None:
                     return _DONE + _apply_whole(self._machines[batch.machine], command, at)
                 return _DONE + (yield from store.applying(command, at))
-            except (InvalidRequest, StoreFull) as refusal:
+            except (InvalidRequest, StoreFull, AccessDenied) as refusal:
                 return failures.refusal_answer(refusal, with_code=at.feature_level >= featurelevel.CODES)
         except MemoryError as error:
             raise _no_memory(at, batch.machine, f"command {number + 1} of {len(batch.commands)}") from error
@@ -350,12 +366,14 @@ class Machines:
         if change.closes:
             self.sessions.end(change.closes)
             return _NOTHING
-        self.sessions.register(entry.index, entry.time_ms)
+        self.sessions.register(entry.index, entry.time_ms, change.owner)
         return Result(Outcome.DONE, entry.index)
 
-    def session_change(self, closes: int = 0) -> SessionChange:
-        """Return the change that this node proposes as leader: end session `closes`, or register a new one for 0."""
-        return SessionChange(closes, self._ttl_ms, self._count_max)
+    def session_change(self, closes: int = 0, key: Key | None = None) -> SessionChange:
+        """Return the change that this node proposes as leader: end session `closes`, or for 0 register a new one of `key`."""
+        if key is None:
+            return SessionChange(closes, self._ttl_ms, self._count_max)
+        return OwnedSessionChange(closes, self._ttl_ms, self._count_max, key.public)
 
     def has(self, name: str) -> bool:
         """Return whether a machine of that name is mounted."""
@@ -408,15 +426,15 @@ class Machines:
         """Answer one query without a pause; see `answering`."""
         return finish(self.answering(machine, query))
 
-    def answering(self, machine: str, query: bytes) -> Work[bytes]:
-        """Answer one query from the current state; the answer begins with its `zraft.wire.requests.Answer`."""
+    def answering(self, machine: str, query: bytes, key: Key | None = None) -> Work[bytes]:
+        """Answer one query of a key from the current state; the answer begins with its `zraft.wire.requests.Answer`."""
         target, store = self._machines.get(machine), self._pausing.get(machine)
         if target is None:
             return _INVALID + f"no machine {machine!r} is mounted".encode()
         try:
             try:
-                answer = _DONE + (target.query(query) if store is None else (yield from store.answering(query)))
-            except InvalidRequest as refusal:
+                answer = _DONE + (target.query(query) if store is None else (yield from store.answering(query, key)))
+            except (InvalidRequest, AccessDenied) as refusal:
                 answer = failures.refusal_answer(refusal)
         except BaseException as error:
             failures.reraise_ctrl_c(error)
@@ -583,7 +601,7 @@ def _records(
 ) -> Iterator[bytes]:
     yield from _record(_encode(head))
     for at in range(0, len(sessions), _SESSIONS_PER_RECORD):
-        yield from _record(_encode(sessions[at : at + _SESSIONS_PER_RECORD]))
+        yield from _record(_encode([each.as_saved() for each in sessions[at : at + _SESSIONS_PER_RECORD]]))
     yield _END
     for name, chunks in machines:
         yield from _record(name.encode())

@@ -15,13 +15,14 @@ from collections.abc import Iterator
 import msgspec
 
 from zraft.machines.failures import describe_error
+from zraft.machines.keys.commands import Key
 from zraft.machines.state import Machines
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.ready import ReadReady
 from zraft.raft.types import EntryId, Index, Membership
 from zraft.replica.environment import Network
-from zraft.wire.requests import BackupPiece, BackupRequest, From, Outcome, Reply
+from zraft.wire.requests import REVOKED, BackupPiece, BackupRequest, From, Outcome, Reply
 
 BACKUPS_MAX = 4
 """Limit of backups at one node, including those that wait to start."""
@@ -39,6 +40,7 @@ class _Waiting(msgspec.Struct, frozen=True):
     led: bool
     """Whether this node led when it received the request.
     If not, the core reports the loss of the read (`reads_lost`)."""
+    key: Key | None
 
 
 class _Backup:
@@ -105,7 +107,7 @@ class Backups:
         """Number of waiting requests."""
         return len(self._waiting) + len(self._confirmed)
 
-    def request(self, client: bytes, wanted: BackupRequest, now: float) -> None:
+    def request(self, client: bytes, wanted: BackupRequest, now: float, key: Key | None = None) -> None:
         """Handle a request for a piece."""
         backup = self._backups.get(wanted.copy)
         if backup is not None:
@@ -118,7 +120,7 @@ class Backups:
         elif not self._has_room():
             self._refuse(client, wanted, Outcome.REFUSED, f"busy: {BACKUPS_MAX} backups are in progress")
         else:
-            self._start_read(client, wanted, now)
+            self._start_read(client, wanted, now, key)
 
     def _has_room(self) -> bool:
         """Return whether another backup may start.
@@ -133,12 +135,12 @@ class Backups:
     def _due(self) -> list[_Waiting]:
         return [waiting for _, waiting in self._confirmed]
 
-    def _start_read(self, client: bytes, wanted: BackupRequest, now: float) -> None:
+    def _start_read(self, client: bytes, wanted: BackupRequest, now: float, key: Key | None) -> None:
         """Start the read that determines the moment of the backup."""
         context = self._next_context
         if self._raft.read_index(context, now, follower=wanted.source == From.ANY):
             self._next_context += 1
-            self._waiting[context] = _Waiting(client, wanted, isinstance(self._raft.role, Leader))
+            self._waiting[context] = _Waiting(client, wanted, isinstance(self._raft.role, Leader), key)
         else:
             why = "this node knows no leader" if wanted.source == From.ANY else "this node does not lead"
             self._refuse(client, wanted, Outcome.REFUSED, why)
@@ -185,6 +187,9 @@ class Backups:
 
     def _start(self, waiting: _Waiting, now: float) -> None:
         machines, client, wanted = self._machines, waiting.client, waiting.wanted
+        if machines.keys.is_revoked(waiting.key):
+            self._refuse(client, wanted, Outcome.DENIED, REVOKED)
+            return
         membership = self._raft.memberships.at(machines.index)
         try:
             last = EntryId(machines.term, machines.index)

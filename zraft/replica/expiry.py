@@ -20,6 +20,10 @@ from typing import TypeVar
 
 import msgspec
 
+from zraft.errors import AccessDenied
+from zraft.machines.failures import refusal_answer
+from zraft.machines.keys.commands import Key
+from zraft.machines.kv import confinement
 from zraft.machines.kv.commands import CHANGES_MAX, MACHINE, Revoke, decode_command, decode_keep_alive
 from zraft.machines.kv.sortedkeys import SortedKeys
 from zraft.machines.machine import Lease
@@ -98,7 +102,7 @@ class Expiry:
         if self._timers and self._proposed <= self._raft.log.last_applied and now >= self._next():
             self._end(self._run_out(now), now)
 
-    def answer(self, queries: list[bytes], now: float, is_late: IsLate) -> Result:
+    def answer(self, queries: list[bytes], now: float, is_late: IsLate, key: Key | None = None) -> Result:
         """Answer `KeepAlive` queries that a quorum has confirmed; this node must be an established leader."""
 
         def answering(query: bytes) -> Work[bytes]:
@@ -106,6 +110,11 @@ class Expiry:
             asked = _decoded(decode_keep_alive, query)
             if asked is None:
                 return bytes([Answer.INVALID]) + b"not a question about leases"
+            try:
+                if key is not None:
+                    confinement.check_keep_alive(asked, key, self._machines.leases)
+            except AccessDenied as refusal:
+                return refusal_answer(refusal)
             return bytes([Answer.DONE]) + _encode([self._left_ms(number, now, asked.renews) for number in asked.leases])
 
         self.follow_term()

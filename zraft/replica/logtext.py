@@ -8,7 +8,7 @@ import msgspec
 from zraft.raft.log import Log
 from zraft.raft.ready import Note
 from zraft.raft.types import Ballot, Entry, EntryKind, Index, Membership, decode_membership
-from zraft.wire.requests import Batch, EntryView, SessionChange, Status
+from zraft.wire.requests import Batch, EntryView, OwnedSessionChange, Status
 from zraft.wire.scriptlease import Pause, ScriptLease
 from zraft.wire.scriptlease import read_entry as read_lease_entry
 
@@ -56,7 +56,7 @@ _ENDINGS = {
 }
 _decode_batch = msgspec.msgpack.Decoder(Batch).decode
 _decode_ballot = msgspec.msgpack.Decoder(Ballot).decode
-_decode_session = msgspec.msgpack.Decoder(SessionChange).decode
+_decode_session = msgspec.msgpack.Decoder(OwnedSessionChange).decode
 Describer = Callable[[bytes], str]
 """Turns one command of a machine into text; never raises."""
 

@@ -16,6 +16,7 @@ from typing import Annotated, Any
 import msgspec
 
 from zraft.machines.keys import commands as keys
+from zraft.machines.keys.commands import Key
 from zraft.machines.kv.commands import CHANGES, LEASE_TIMES, MACHINE
 from zraft.machines.state import Machines, Result, answer_all
 from zraft.machines.work import Work
@@ -24,6 +25,7 @@ from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.ready import ReadReady
 from zraft.raft.types import Entry, EntryId, EntryKind, Index
+from zraft.replica.access import CONTEXTS, Access
 from zraft.replica.backup import Backups
 from zraft.replica.budget import Budget, IsLate
 from zraft.replica.environment import Network
@@ -34,6 +36,7 @@ from zraft.replica.watches import Watches
 from zraft.wire.requests import (
     BATCH_BYTES_MAX,
     CALLS_MAX,
+    REVOKED,
     BackupRequest,
     Batch,
     CloseSession,
@@ -97,6 +100,7 @@ class _Read(msgspec.Struct, frozen=True):
     request: Queries
     led: bool
     """Whether this node led when it received them. If not, the core reports their loss (`reads_lost`)."""
+    key: Key | None
 
 
 class PendingRequests:
@@ -146,8 +150,8 @@ class PendingRequests:
         self._queries_waiting = 0
         self._query_bytes_waiting = 0
         self._next_context = 1
-        self._early: list[tuple[bytes, Any, bytes | None]] = []
-        """Requests received while this node was a candidate: client, request and batch."""
+        self._early: list[tuple[bytes, Any, bytes | None, Key | None]] = []
+        """Requests received while this node was a candidate: client, request, batch and key."""
         self.deadline = inf
         """When to refuse them if the election is still undecided."""
         self._membership_requests = MembershipRequests(raft, network, addresses or Addresses({}), bars=bars)
@@ -156,6 +160,8 @@ class PendingRequests:
         """Counts the time of leases, and answers questions about it."""
         self.watches = Watches(raft, machines, network)
         """Queries that wait for changes."""
+        self.access = Access(raft, machines, network, wall_ms)
+        """Checks connections and requests of keys."""
         self.levels = LevelRaiser(raft, machines)
         """Raises the feature level, and explains refusals until then."""
 
@@ -165,19 +171,19 @@ class PendingRequests:
         own = len(self._proposals) + self._repetitions + len(self._reads) + len(self._confirmed) + len(self._early)
         return own + len(self._keep_alives) + self._membership_requests.count + self._backups.count
 
-    def request(self, client: bytes, request: Any, batch: bytes | None, now: float) -> None:
-        """Handle a request that concerns the replicated state, the membership or leadership."""
+    def request(self, client: bytes, request: Any, batch: bytes | None, now: float, key: Key | None = None) -> None:
+        """Handle a request that concerns the replicated state, the membership or leadership; `access` has checked its key."""
         if isinstance(self._raft.role, Candidate) and self._may_wait_for_election(request, batch):
-            self._early.append((client, request, batch))
+            self._early.append((client, request, batch, key))
             self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
             return
         match request:
             case Commands():
                 self._commands(client, request, batch or b"", now)
             case Queries():
-                self._queries(client, request, now)
+                self._queries(client, request, now, key)
             case OpenSession():
-                self._session_change(client, request.id, 0, now)
+                self._session_change(client, request.id, 0, now, key)
             case CloseSession():
                 if request.session:
                     self._session_change(client, request.id, request.session, now)
@@ -190,7 +196,7 @@ class PendingRequests:
             case MembersRequest() | MembershipChange():
                 self._membership_requests.request(client, request, now)
             case BackupRequest():
-                self._backups.request(client, request, now)
+                self._backups.request(client, request, now, key)
 
     def handle_early(self, now: float) -> None:
         """Handle the requests received during an election, once that has ended or `deadline` has passed.
@@ -200,22 +206,26 @@ class PendingRequests:
         """
         if self._early and (now >= self.deadline or not isinstance(self._raft.role, Candidate)):
             early, self._early, self.deadline = self._early, [], inf
-            for client, request, batch in early:
+            for client, request, batch, key in early:
                 if isinstance(self._raft.role, Candidate):
                     self._refuse(client, request.id, Outcome.REFUSED, "election in progress on this node")
+                elif self._machines.keys.is_revoked(key):
+                    self._refuse(client, request.id, Outcome.DENIED, REVOKED)
                 else:
-                    self.request(client, request, batch, now)
+                    self.request(client, request, batch, now, key)
 
     def _may_wait_for_election(self, request: Any, batch: bytes | None) -> bool:
         """Return whether a request waits for the end of an election: it needs a leader, and the limits allow it."""
         if isinstance(request, BackupRequest) or (isinstance(request, Queries) and request.source != From.LEADER):
             return False
-        waiting = sum(len(data or b"") for _, _, data in self._early)
+        waiting = sum(len(data or b"") for _, _, data, _ in self._early)
         return len(self._early) < EARLY_MAX and waiting + len(batch or b"") <= EARLY_BYTES_MAX
 
     def applied(self, entry: Entry, result: Result) -> None:
         """Answer the client that waits for `entry`, which is now applied."""
         self._membership_requests.applied(entry)
+        if self._machines.last_machine == keys.MACHINE:
+            self.keys_changed()
         proposal = self._proposals.pop(entry.index, None)
         if proposal is None:
             return
@@ -228,8 +238,15 @@ class PendingRequests:
             return
         if not self.levels.is_done:
             result = self.levels.explained(result)
+        if self._machines.last_key is not None:
+            self.access.note(result)
         for client, request in proposal.requests:
             self._answer(client, request, result)
+
+    def keys_changed(self) -> None:
+        """End the watches and subscriptions of keys that are gone, before they get what comes later in the log."""
+        self.watches.deny(self._machines.keys.is_revoked)
+        self.access.keys_changed()
 
     def batch_of(self, entry: Entry) -> Batch | None:
         """Return the decoded batch of an entry proposed here, so that it is decoded only once."""
@@ -238,7 +255,7 @@ class PendingRequests:
 
     def confirmed(self, reads: list[ReadReady]) -> None:
         """Handle reads that a heartbeat round has confirmed."""
-        for read in self._membership_requests.confirmed(self._backups.confirmed(reads)):
+        for read in self._membership_requests.confirmed(self._backups.confirmed(self.access.confirmed(reads))):
             waiting = self._reads.pop(read.context)
             if waiting.request.machine == LEASE_TIMES:
                 self._keep_alives.append(waiting)
@@ -259,7 +276,9 @@ class PendingRequests:
         while self._can_answer():
             _, read = self._confirmed.popleft()
             self._count_queries(read.request, -1)
-            answering = partial(self._machines.answering, read.request.machine)
+            if self._is_revoked(read):
+                continue
+            answering = partial(self._machines.answering, read.request.machine, key=read.key)
             try:
                 result = yield from answer_all(answering, read.request.queries, is_late)
             except GeneratorExit:
@@ -267,9 +286,21 @@ class PendingRequests:
                 raise
             if not self.levels.is_done:
                 result = self.levels.explained(result, now_ms())
-            self._answer(read.client, read.request.id, result)
+            self._answer_read(read, result)
             if is_late():
                 return
+
+    def _is_revoked(self, read: _Read) -> bool:
+        """Deny a read if its key has gone while it waited."""
+        if read.key is None or not self._machines.keys.is_revoked(read.key):
+            return False
+        self._refuse(read.client, read.request.id, Outcome.DENIED, REVOKED)
+        return True
+
+    def _answer_read(self, read: _Read, result: Result) -> None:
+        if read.key is not None:
+            self.access.note(result)
+        self._answer(read.client, read.request.id, result)
 
     def answer_keep_alives(self, budget: Budget, now_ms: Callable[[], float]) -> bool:
         """Answer the confirmed keep-alives, also in the middle of an entry; return True if their budget has ended this early.
@@ -282,7 +313,8 @@ class PendingRequests:
         while self._keep_alives:
             read = self._keep_alives.popleft()
             self._count_queries(read.request, -1)
-            self._answer(read.client, read.request.id, self.expiry.answer(read.request.queries, now_ms(), is_late))
+            if not self._is_revoked(read):
+                self._answer_read(read, self.expiry.answer(read.request.queries, now_ms(), is_late, read.key))
             if is_late():
                 break
         return bool(self._keep_alives)
@@ -294,7 +326,7 @@ class PendingRequests:
 
     def reads_lost(self, contexts: list[int]) -> None:
         """Refuse reads taken as a follower, whose leader has changed since."""
-        for context in self._backups.reads_lost(contexts):
+        for context in self._backups.reads_lost([each for each in contexts if each not in CONTEXTS]):
             read = self._reads.pop(context)
             self._count_queries(read.request, -1)
             self._refuse(read.client, read.request.id, Outcome.REFUSED, "leadership moved")
@@ -346,8 +378,8 @@ class PendingRequests:
             data = _encode(batch)
         self._propose(client, request.id, EntryKind.COMMAND, data, now, batch=batch)
 
-    def _session_change(self, client: bytes, request: int, closes: int, now: float) -> None:
-        self._propose(client, request, EntryKind.SESSION, _encode(self._machines.session_change(closes)), now)
+    def _session_change(self, client: bytes, request: int, closes: int, now: float, key: Key | None = None) -> None:
+        self._propose(client, request, EntryKind.SESSION, _encode(self._machines.session_change(closes, key)), now)
 
     def _propose(
         self, client: bytes, request: int, kind: EntryKind, data: bytes, now: float, *, batch: Batch | None = None
@@ -395,9 +427,9 @@ class PendingRequests:
         if not self._batches_waiting[batch.session]:
             del self._batches_waiting[batch.session], self._newest[batch.session]
 
-    def _queries(self, client: bytes, request: Queries, now: float) -> None:
+    def _queries(self, client: bytes, request: Queries, now: float, key: Key | None) -> None:
         if request.machine == CHANGES:
-            self.watches.request(client, request, now)
+            self.watches.request(client, request, now, key)
             return
         if request.machine == LEASE_TIMES and request.source != From.LEADER:
             self._refuse(client, request.id, Outcome.INVALID, "only the leader knows how long leases last")
@@ -413,11 +445,11 @@ class PendingRequests:
             self._refuse(client, request.id, Outcome.REFUSED, why)
         elif request.source == From.STALE:
             # Answered from the applied state: there is no index to wait for.
-            self._confirmed.appendleft((0, _Read(client, request, False)))
+            self._confirmed.appendleft((0, _Read(client, request, False, key)))
             self._count_queries(request, 1)
         elif self._raft.read_index(context, now, follower=request.source == From.ANY):
             self._next_context += 1
-            self._reads[context] = _Read(client, request, isinstance(self._raft.role, Leader))
+            self._reads[context] = _Read(client, request, isinstance(self._raft.role, Leader), key)
             self._count_queries(request, 1)
         else:
             why = "this node knows no leader" if request.source == From.ANY else "this node does not lead"

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from zraft.hooks.scheduler import HookScheduler
+from zraft.machines.keys.commands import Key
 from zraft.machines.kv.commands import CHANGES
 from zraft.machines.state import Machines, Result
 from zraft.machines.work import Work
@@ -210,8 +211,8 @@ class Replica:
             return  # As if it were lost: the leader sends it again.
         self.raft.step(source, message, self._now)
 
-    def request(self, client: bytes, request: Any, batch: bytes | None) -> None:
-        """Handle a request from a client."""
+    def request(self, client: bytes, request: Any, batch: bytes | None, key: Key | None = None) -> None:
+        """Handle a request from a client. With a `key`, it must have passed `Access.check`; None stands for the secret."""
         match request:
             case Hello():
                 hello = self.hello()
@@ -230,7 +231,7 @@ class Replica:
             case _ if self.raft.differs and (why := self._distrust(request)):
                 self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
             case _:
-                self.pending.request(client, request, batch, self._now)
+                self.pending.request(client, request, batch, self._now, key)
 
     def hello(self) -> dict[str, Any]:
         """Return the answer to a `Hello`."""
@@ -335,6 +336,7 @@ class Replica:
             self._compaction.install(ready.install)
             self._levels.applied()
             self.comparison.restored()
+            self.pending.keys_changed()
         if ready.committed:
             self._behind_since = self._behind_since if self._committed else self._now
             self._committed += ready.committed

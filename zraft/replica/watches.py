@@ -8,12 +8,14 @@ same keys again and again. So its ranges stay in the index for a while after its
 """
 
 from collections import deque
+from collections.abc import Callable
 from itertools import chain
 from math import inf
 from typing import Annotated
 
 import msgspec
 
+from zraft.machines.keys.commands import Key
 from zraft.machines.kv import changes
 from zraft.machines.kv.commands import UNKNOWN_QUERY, WatchRest, decode_watch
 from zraft.machines.kv.keyspace import KeySpace
@@ -24,7 +26,7 @@ from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.replica.budget import IsLate
 from zraft.replica.environment import Network
-from zraft.wire.requests import Answer, Outcome, Queries, Reply
+from zraft.wire.requests import REVOKED, Answer, Outcome, Queries, Reply
 
 WAIT_MS = 5_000.0
 """How long a query waits, and how long its ranges are kept after that."""
@@ -53,6 +55,7 @@ class _Client:
 
     def __init__(self, name: bytes) -> None:
         self.name = name
+        self.key: Key | None = None
         self.request: int | None = None
         """The id of the query; None once it is answered."""
         self.query = WatchRest(0, [])
@@ -107,7 +110,7 @@ class Watches:
         self.deadline = inf
         """When to call `turn` next, if nothing happens before."""
 
-    def request(self, name: bytes, request: Queries, now: float) -> None:
+    def request(self, name: bytes, request: Queries, now: float, key: Key | None = None) -> None:
         """Take a query, which `serve` will look at. The one that it replaces is answered at once, with its progress."""
         space, client = self._machines.space, self._clients.get(name) or _Client(name)
         try:
@@ -126,6 +129,7 @@ class Watches:
             self._refuse(name, request.id, Outcome.REFUSED, f"busy: {WAITING_MAX:,} clients watch this node")
             return
         self._answer_nothing(client)
+        client.key = key
         if ranges is not client.query.ranges:
             client.encoded_ranges, client.is_indexed = encoded, False
         client.request, client.asked_from = request.id, query.first or space.revision + 1
@@ -280,6 +284,11 @@ class Watches:
         """Send all waiting clients to another node."""
         for client in [each for each in (*self._due, *self._idle) if each.request is not None]:
             self._refuse(client.name, self._take_request(client), Outcome.REFUSED, why)
+
+    def deny(self, is_revoked: Callable[[Key | None], bool]) -> None:
+        """End the queries of keys that are gone."""
+        for client in [each for each in (*self._due, *self._idle) if each.request is not None and is_revoked(each.key)]:
+            self._refuse(client.name, self._take_request(client), Outcome.DENIED, REVOKED)
 
     def _take_request(self, client: _Client) -> int:
         """Return the id of a query that waits, which then waits no more."""

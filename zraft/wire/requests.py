@@ -30,6 +30,9 @@ SESSIONS_MAX = 10_000
 """The limits of sessions until the first `SessionChange` sets others."""
 OVERTAKEN = "not applied now"
 """How the message ends with which a batch is answered that is older than the newest one of its session."""
+REVOKED = "this key was revoked, or has expired; ask for a new one: zraft key create"
+FOREIGN_SESSION = "this session was opened with another key"
+"""The messages of two denials that a client tells from the others."""
 STORE_WARNED_FROM = 0.8
 """The share of the quota from which nodes warn."""
 MEMBERS_MAX = 64
@@ -75,6 +78,13 @@ class SessionChange(msgspec.Struct, frozen=True, array_like=True, gc=False, forb
     """How long a session exists without an entry of its own, in cluster time."""
     count_max: Annotated[int, msgspec.Meta(ge=1, le=(1 << 63) - 1)] = SESSIONS_MAX
     """Maximum number of sessions."""
+
+
+class OwnedSessionChange(SessionChange, frozen=True):
+    """The same from feature level 4 on, if a key opens the session. Older versions would refuse the field."""
+
+    owner: str = ""
+    """The public key that alone may use the session; empty if the secret has opened it."""
 
 
 class Commands(msgspec.Struct, frozen=True, array_like=True):
@@ -276,7 +286,8 @@ class Outcome(IntEnum):
     INVALID = 4
     """The request can never succeed; `message` says why."""
     DENIED = 5
-    """Nothing was changed: the client's key does not allow the request; `message` says why."""
+    """Nothing was changed: the client's key does not allow the request; `message` says why, and `result` is the key's
+    prefix, if it may read under one."""
 
 
 class Answer(IntEnum):
@@ -303,6 +314,8 @@ class Answer(IntEnum):
     STORE_FULL = 12
     ANSWER_TOO_LONG = 13
     """It was applied."""
+    DENIED = 14
+    """The client's key does not allow it; from feature level 4 on. It must stay the highest code."""
 
 
 REFUSALS: dict[int, type[errors.ZraftError]] = {
@@ -317,6 +330,7 @@ REFUSALS: dict[int, type[errors.ZraftError]] = {
     Answer.TOO_LARGE: errors.TooLarge,
     Answer.STORE_FULL: errors.StoreFull,
     Answer.ANSWER_TOO_LONG: errors.AnswerTooLong,
+    Answer.DENIED: errors.AccessDenied,
 }
 """The error for which each code stands."""
 
@@ -503,3 +517,14 @@ Request = (
     | CountersRequest
     | VerifyRequest
 )
+
+
+def check_allowed(reply: Reply) -> None:
+    """Raise `AccessDenied` if that is the outcome."""
+    if reply.outcome == Outcome.DENIED:
+        raise denial(reply)
+
+
+def denial(reply: Reply) -> errors.AccessDenied:
+    """Return the error for a reply whose outcome is DENIED."""
+    return (errors.KeyRefused if reply.message == REVOKED else errors.AccessDenied)(reply.message)

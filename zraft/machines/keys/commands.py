@@ -16,7 +16,7 @@ from typing import Annotated
 import msgspec
 
 from zraft.errors import InvalidRequest, TooLarge
-from zraft.machines.kv.commands import end_of_prefix, printable
+from zraft.machines.kv.commands import printable
 
 MACHINE = "zraft/keys"
 """The name under which the keys are mounted. No machine of a user can have a slash in its name."""
@@ -47,13 +47,6 @@ class Key(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """When it was created, in milliseconds since 1970 by the leader's clock."""
     ends_ms: int = 0
     """When it expires, by the same clock; 0 for never."""
-
-    def covers(self, start: bytes, end: bytes | None = None) -> bool:
-        """Return whether a range of the store lies under the prefix; `end` is as in `kv.commands.Range`."""
-        if not start.startswith(self.prefix):
-            return False
-        last = end_of_prefix(self.prefix)
-        return end is None or not last or b"" < end <= last
 
 
 class Create(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=0, forbid_unknown_fields=True):

@@ -23,6 +23,10 @@ class Keys:
         self.next_end_ms = 0
         """When the next key expires; 0 if none does."""
 
+    def is_revoked(self, key: Key | None) -> bool:
+        """Return whether the key of a request that has waited is gone by now. None stands for the secret."""
+        return key is not None and self.by_public.get(key.public) != key
+
     def apply(self, command: bytes, at: Applied) -> bytes:
         """Carry out a `commands.Command`."""
         try:

@@ -208,6 +208,10 @@ class Range(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2, forbi
     """The same for `create_revision`."""
 
 
+REVISION = Range(b"\0", count_only=True, uncounted=True)
+"""The query whose answer tells only the store's revision."""
+
+
 class Found(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The result of `Range`."""
 
@@ -489,6 +493,14 @@ def end_of_prefix(prefix: bytes) -> bytes:
     """Return the first key after all that begin with `prefix`; empty if there is no such key."""
     kept = prefix.rstrip(b"\xff")
     return kept[:-1] + bytes([kept[-1] + 1]) if kept else b""
+
+
+def lies_under(prefix: bytes, start: bytes, end: bytes | None) -> bool:
+    """Return whether all keys of a range begin with `prefix`; `end` is as in `Range`."""
+    if not start.startswith(prefix):
+        return False
+    last = end_of_prefix(prefix)
+    return end is None or not last or b"" < end <= last
 
 
 def why_invalid(key: bytes, value: bytes, key_bytes_max: int, value_bytes_max: int) -> str | None:

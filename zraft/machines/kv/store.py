@@ -21,7 +21,8 @@ import msgspec
 
 from zraft.errors import InvalidRequest, LeaseExists, TooLarge
 from zraft.machines.featurelevel import QUOTA
-from zraft.machines.kv import commands, ranges, transactions
+from zraft.machines.keys.commands import Key
+from zraft.machines.kv import commands, confinement, ranges, transactions
 from zraft.machines.kv.commands import (
     Command,
     CompareAndSet,
@@ -85,16 +86,19 @@ class _QuotaHead(_LongHead, frozen=True):
     """See `Quota`."""
 
 
-class _LeasePart(msgspec.Struct, frozen=True):
+class _LeasePart(msgspec.Struct, frozen=True, omit_defaults=True):
     """Some leases, for a snapshot: number and time to live."""
 
     leases: list[tuple[int, int]]
+    owners: dict[int, str] = {}
+    """Of those that have one; from feature level 4 on."""
 
 
 class _Rest(HistoryPart, frozen=True, omit_defaults=True):
     """A chunk after the entries: a `_LeasePart` or a `HistoryPart`."""
 
     leases: list[tuple[int, int]] = msgspec.field(default_factory=list)
+    owners: dict[int, str] = {}
 
 
 class _Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -191,6 +195,8 @@ class KeyValueStore:
             decoded = _decode_command(command)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             raise InvalidRequest(commands.UNKNOWN_COMMAND) from error
+        if at.key is not None:
+            yield from confinement.check(decoded, at.key, self.space.leases)
         if type(decoded) is Put:
             return self._put(decoded.key, decoded.value)
         if type(decoded) is Delete:
@@ -204,11 +210,13 @@ class KeyValueStore:
             return self._apply_own(decoded, at)
         return (yield from self._apply_newer(decoded, at))
 
-    def apply_puts(self, batch: list[bytes]) -> Iterable[bytes] | None:
+    def apply_puts(self, batch: list[bytes], prefix: bytes = b"") -> Iterable[bytes] | None:
         """Carry out commands in one pass if all are puts that certainly succeed; otherwise do nothing, and return None."""
         try:
             puts = list(map(_decode_put, batch))
         except (msgspec.MsgspecError, ValueError, RecursionError):
+            return None
+        if prefix and not all(put.key.startswith(prefix) for put in puts):
             return None
         keys, values = [len(put.key) for put in puts], [len(put.value) for put in puts]
         if not min(keys) or max(keys) > self.limits.key_bytes_max or max(values) > self.limits.value_bytes_max:
@@ -246,7 +254,7 @@ class KeyValueStore:
                 self.effort += run.effort
         seconds = 0
         if isinstance(command, Grant):
-            seconds = self._grant(command)
+            seconds = self._grant(command, "" if at.key is None else at.key.public)
         elif isinstance(command, commands.Revoke):
             yield from self._revoke(command.lease)
         else:
@@ -281,14 +289,14 @@ class KeyValueStore:
         self._delete(key)
         return _encode(self.space.revision)
 
-    def _grant(self, command: Grant) -> int:
+    def _grant(self, command: Grant, owner: str) -> int:
         if command.lease in self.space.leases:
             raise LeaseExists(f"there is a lease {command.lease:x} already; choose another number")
         if command.seconds > commands.LEASE_S_MAX:
             raise TooLarge(f"a lease lasts up to {commands.LEASE_S_MAX:,} s, not {command.seconds:,}")
         self.quota.check(LEASE_BYTES)
         seconds = max(command.seconds, commands.LEASE_S_MIN)
-        self.space.grant(command.lease, seconds)
+        self.space.grant(command.lease, seconds, owner)
         return seconds
 
     def _revoke(self, number: int) -> Work[None]:
@@ -318,12 +326,14 @@ class KeyValueStore:
         """Answer a `commands.Query` without a pause."""
         return finish(self.answering(query))
 
-    def answering(self, query: bytes) -> Work[bytes]:
-        """Answer a `commands.Query`. Until that is done, the store must not be changed."""
+    def answering(self, query: bytes, key: Key | None = None) -> Work[bytes]:
+        """Answer a `commands.Query` of a key. Until that is done, the store must not be changed."""
         try:
             decoded = commands.decode_query(query)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             raise InvalidRequest(commands.UNKNOWN_QUERY) from error
+        if key is not None:
+            yield from confinement.check(decoded, key, self.space.leases)
         if type(decoded) is Get:
             return self.space.entries.get(decoded.key) or _NOTHING
         if type(decoded) is List:
@@ -334,7 +344,7 @@ class KeyValueStore:
             yield from ranges.check(self.space, decoded, commands.EXAMINED_MAX)
             return _encode((yield from ranges.read(self.space, decoded, self._term)))
         assert type(decoded) is ListLeases, "a query that the decoder knows and the store does not"
-        return _encode((yield from self._leases(decoded.lease)))
+        return _encode((yield from self._leases(decoded.lease, key)))
 
     def _page(self, query: List) -> Work[_Page]:
         prefix, after, limit = query.prefix, query.after, query.limit
@@ -351,15 +361,16 @@ class KeyValueStore:
             yield
         return _Page(entries, self.space.revision, False)
 
-    def _leases(self, number: int) -> Work[commands.Leases]:
-        leases = self.space.leases
-        if not number:
-            return commands.Leases([*leases], 0, [], self.revision, self._term)
-        if number not in leases:
-            return commands.Leases([], 0, [], self.revision, self._term)
+    def _leases(self, number: int, key: Key | None) -> Work[commands.Leases]:
+        leases, prefix = self.space.leases, b"" if key is None else key.prefix
+        if number:
+            leases = {number: leases[number]} if number in leases else {}
+        numbers = (yield from confinement.visible_leases(key, leases)) if key is not None and prefix else [*leases]
+        if not number or not numbers:
+            return commands.Leases(numbers, 0, [], self.revision, self._term)
         keys: list[bytes] = []
         for part in sliced((yield from in_order(leases[number].keys))):
-            keys += part
+            keys += [each for each in part if each.startswith(prefix)]
             yield
         return commands.Leases([number], leases[number].seconds, keys, self.revision, self._term)
 
@@ -397,9 +408,9 @@ class KeyValueStore:
         fields = (space.revision, self.limits, history.compacted, level, self._term, history.first, history.bytes_max)
         quota = self.quota.bytes_max, self.quota.inherited_bytes
         head = _QuotaHead(*fields, *quota) if self._has_quota else _LongHead(*fields)
-        leases = iter([(number, lease.seconds) for number, lease in space.leases.items()])
+        leases = iter([(number, lease.seconds, lease.owner) for number, lease in space.leases.items()])
         parts = iter(lambda: list(islice(leases, _LEASES_PER_PART)), [])
-        return _chunks(head, entries, chain(map(_LeasePart, parts), history.parts()))
+        return _chunks(head, entries, chain(map(_lease_part, parts), history.parts()))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state by that of a snapshot."""
@@ -433,8 +444,14 @@ class KeyValueStore:
     def _without_leases(self, parts: Iterable[_Rest]) -> Iterator[HistoryPart]:
         """Add the leases that come first, and yield the history after them."""
         for part in parts:
-            self.space.leases.update((number, Lease(seconds, set())) for number, seconds in part.leases)
+            for number, seconds in part.leases:
+                self.space.leases[number] = Lease(seconds, set(), part.owners.get(number, ""))
             yield part
+
+
+def _lease_part(leases: list[tuple[int, int, str]]) -> _LeasePart:
+    owners = {number: owner for number, _, owner in leases if owner}
+    return _LeasePart([(number, seconds) for number, seconds, _ in leases], owners)
 
 
 def _is_as_expected(kept: bytes | None, expected: bytes | int | None) -> bool:

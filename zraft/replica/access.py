@@ -1,0 +1,206 @@
+"""Decides whom a node lets in, and checks each request of a key against `zraft.machines.keys.rights`.
+
+The secret of the nodes never comes here. libzmq asks about a key only when it connects, so the key is looked up again for each
+request, and again before a read is answered. A node learns of a revocation as of any other entry: not while it is cut off.
+
+A key that a node does not know may just have been created. So a follower calls it unknown only after a linearizable read that began
+when it had seen the key. Until then it cannot decide, and the client connects again.
+"""
+
+from collections.abc import Callable
+from math import inf
+from typing import Any
+
+import msgspec
+
+from zraft.machines.keys import rights
+from zraft.machines.keys.commands import MACHINE, MONITOR, Key
+from zraft.machines.kv import confinement
+from zraft.machines.kv.commands import CHANGES, decode_watch, lies_under
+from zraft.machines.state import Machines, Result
+from zraft.raft.core import Raft
+from zraft.raft.ready import ReadReady
+from zraft.raft.types import EntryKind, Index
+from zraft.replica.environment import Network
+from zraft.wire.requests import (
+    FOREIGN_SESSION,
+    REVOKED,
+    Answer,
+    CloseSession,
+    Commands,
+    Outcome,
+    Queries,
+    Reply,
+    StatusRequest,
+)
+
+CONTEXTS = range(1 << 47, 1 << 48)
+"""Of the reads started here."""
+CONFIRMED_MS = 3_000
+"""How long a read shows that a key is unknown. A client that was turned away comes again within a second."""
+DOUBTED_MAX = 4_096
+_NAMED = msgspec.msgpack.encode(MACHINE)
+_HEAD_BYTES = 1 + 9 + 9 + len(_NAMED)
+"""The name of this machine lies within so many bytes of a batch."""
+_DENIED = bytes([Answer.DENIED])
+
+
+class _Head(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A `Batch` without its commands."""
+
+    session: int
+    sequence: int
+    machine: str
+
+
+_decode_head = msgspec.msgpack.Decoder(_Head).decode
+
+
+class Access:
+    """The access to one node.
+
+    Parameters
+    ----------
+    raft, machines
+        The Raft core of the node, and the replicated state.
+    network
+        Sends the refusals.
+    wall_ms
+        The wall clock. Tokens expire by that of the leader.
+
+    Attributes
+    ----------
+    on_refusal : callable
+        Called with the reason of each refusal, for the log.
+    drop_subscribers : callable
+        Called when a key is gone that may have subscribed to events.
+    """
+
+    def __init__(self, raft: Raft, machines: Machines, network: Network, wall_ms: Callable[[], int]) -> None:
+        self._raft, self._machines, self._network, self._wall_ms = raft, machines, network, wall_ms
+        self.on_refusal: Callable[[str], None] = lambda reason: None
+        self.drop_subscribers: Callable[[], None] = lambda: None
+        self._subscribers: set[Key] = set()
+        self._recovered: Index = raft.log.last_index
+        self._replayed_at: Index | None = None
+        """The last recovered entry that may revoke a key; None until it is looked for."""
+        self._doubted: dict[str, float] = {}
+        """When each unknown key was first seen."""
+        self._asked = CONTEXTS.start, -inf
+        """The context of the newest read, and when it began; minus infinity once it is confirmed."""
+        self._confirmed: tuple[float, Index] = -inf, 0
+        """When the newest confirmed read began, and its index."""
+
+    # -- connections ---------------------------------------------------------------------------------------------------
+
+    def admits(self, public: str, now: float, *, to_events: bool) -> bool | None:
+        """Return whether a key may connect; None if this node cannot tell yet."""
+        key = self._machines.keys.by_public.get(public)
+        if key is None:
+            return False if self._is_unknown(public, now) else None
+        if not self._has_replayed():
+            return None
+        if self._has_expired(key) or (to_events and rights.EVENTS.refusal(key)):
+            return False
+        if to_events:
+            self._subscribers.add(key)
+        return True
+
+    def _has_replayed(self) -> bool:
+        """Return whether this node has applied the revocations that it knew of before it was started."""
+        log = self._raft.log
+        if self._replayed_at is None:
+            entries = (each for each in log.unapplied(EntryKind.COMMAND) if each.index <= self._recovered)
+            self._replayed_at = max((each.index for each in entries if _NAMED in each.data[:_HEAD_BYTES]), default=0)
+        return log.last_applied >= min(self._replayed_at, log.last_index)
+
+    def _is_unknown(self, public: str, now: float) -> bool:
+        """Return whether the cluster certainly lacks a key that this node lacks; begin a read to find that out."""
+        raft = self._raft
+        if raft.leader in (None, raft.id):
+            return raft.is_established
+        if len(self._doubted) >= DOUBTED_MAX:
+            self._doubted.clear()
+        seen_at = self._doubted.setdefault(public, now)
+        context, asked_at = self._asked
+        is_due = now >= asked_at + raft.settings.election_timeout_upper_ms
+        if is_due and raft.read_index(context + 1, now, follower=True):
+            self._asked = context + 1, now
+        began, index = self._confirmed
+        return began >= max(seen_at, now - CONFIRMED_MS) and raft.log.last_applied >= index
+
+    def confirmed(self, reads: list[ReadReady]) -> list[ReadReady]:
+        """Handle the reads started here; return the others."""
+        context, asked_at = self._asked
+        if context == CONTEXTS.start:
+            return reads
+        for read in reads:
+            if read.context == context:
+                self._asked, self._confirmed = (context, -inf), (asked_at, read.index)
+        return [read for read in reads if read.context not in CONTEXTS]
+
+    def keys_changed(self) -> None:
+        """Disconnect the subscribers if the key of one is gone. The others connect again by themselves."""
+        if any(map(self._machines.keys.is_revoked, self._subscribers)):
+            self._subscribers.clear()
+            self.drop_subscribers()
+
+    def _has_expired(self, key: Key) -> bool:
+        return bool(key.ends_ms) and self._raft.leader == self._raft.id and self._wall_ms() >= key.ends_ms
+
+    # -- requests ------------------------------------------------------------------------------------------------------
+
+    def check(self, client: bytes, public: str, request: Any, batch: bytes | None) -> Key | None:
+        """Return the key of a request that may be carried out. Refuse any other one, and return None."""
+        key = self._machines.keys.by_public.get(public)
+        if key is None or self._has_expired(key):
+            self._deny(client, request.id, REVOKED)
+            return None
+        reason, session = rights.REQUESTS.get(type(request), rights.UNLISTED).refusal(key), 0
+        if not reason:
+            reason, session = _judge(request, batch, key)
+        if not reason and session > self._machines.index:  # It may be opened by then, and by anybody.
+            why = f"this node does not know session {session} yet"
+            self._network.reply(client, Reply(request.id, Outcome.REFUSED, None, self._raft.leader_hint, why))
+            return None
+        if not reason and session and self._machines.sessions.owner_of(session) not in (None, key.public):
+            reason = FOREIGN_SESSION
+        if reason:
+            self._deny(client, request.id, reason, key.prefix if key.role != MONITOR else b"")
+        return None if reason else key
+
+    def note(self, result: Result) -> None:
+        """Log what the replicated state has refused to a key."""
+        if isinstance(result.value, list) and max(result.value, default=b"") >= _DENIED:
+            self.on_refusal(max(result.value)[1:].decode(errors="replace"))
+
+    def _deny(self, client: bytes, request: int, reason: str, prefix: bytes = b"") -> None:
+        self.on_refusal(reason)
+        self._network.reply(client, Reply(request, Outcome.DENIED, prefix or None, None, reason))
+
+
+def _judge(request: Any, batch: bytes | None, key: Key) -> tuple[str, int]:
+    """Return why a key may not send this very request, of a kind that it may send; and the session that it uses, or 0."""
+    match request:
+        case Commands():
+            try:
+                head = _decode_head(batch or b"")
+            except (msgspec.MsgspecError, ValueError, RecursionError):
+                return "not a batch of commands", 0
+            return rights.COMMANDS.get(head.machine, rights.OWN_COMMANDS).refusal(key), head.session
+        case CloseSession():
+            return "", request.session
+        case Queries() if request.queries:
+            reason = rights.QUERIES.get(request.machine, rights.OWN_QUERIES).refusal(key)
+            return reason or (_watch_refusal(request, key) if request.machine == CHANGES and key.prefix else ""), 0
+        case StatusRequest() if request.log:
+            return rights.LOG.refusal(key), 0
+    return "", 0
+
+
+def _watch_refusal(request: Queries, key: Key) -> str:
+    try:
+        (watch,) = map(decode_watch, request.queries)
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return "not a watch"
+    return next((confinement.outside(key, *each) for each in watch.ranges if not lies_under(key.prefix, *each)), "")
