@@ -30,6 +30,7 @@ SECTIONS = {
         "catalog": "Manage a catalog of brokers, topics and partitions.",
         "log": "Print the replicated log, or check it for damage.",
         "snapshot": "Back up a cluster, and restore it.",
+        "key": "Give clients keys to an encrypted cluster.",
     },
     "History": {
         "leaders": "List all leaders, oldest first.",

@@ -238,6 +238,9 @@ class Machines:
         self.last_batch = batch
         if batch.session == OWN_SESSION:
             return (yield from self._apply_batch(batch, entry))
+        return (yield from self._apply_in_session(batch, entry))
+
+    def _apply_in_session(self, batch: Batch, entry: Entry) -> Work[Result]:
         session = self.sessions.use(batch.session, entry.time_ms)
         if session is None:
             return Result(Outcome.SESSION_EXPIRED, message=f"session {batch.session} is gone")

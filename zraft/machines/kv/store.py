@@ -98,7 +98,7 @@ class _Rest(HistoryPart, frozen=True, omit_defaults=True):
     """A chunk after the entries: a `_LeasePart` or a `HistoryPart`."""
 
     leases: list[tuple[int, int]] = msgspec.field(default_factory=list)
-    owners: dict[int, str] = {}
+    owners: dict[int, str] = msgspec.field(default_factory=dict)
 
 
 class _Page(msgspec.Struct, frozen=True, array_like=True, gc=False):

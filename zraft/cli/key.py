@@ -1,0 +1,112 @@
+"""``zraft key``: the keys with which clients use an encrypted cluster."""
+
+import json
+import os
+import sys
+from enum import StrEnum
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from zraft.cli.options import AsJson, ConfigFile, Timeout
+from zraft.cli.target import find_config
+from zraft.cli.terminal import Line, grid
+from zraft.client.client import Client
+from zraft.client.keyfile import create_key_file, described, encrypted
+from zraft.errors import ConfigError
+from zraft.machines.keys.commands import JOIN, Key
+from zraft.machines.kv.commands import printable
+from zraft.text import iso, one_line
+
+app = typer.Typer(help="Give clients keys to an encrypted cluster.", add_completion=False, no_args_is_help=True)
+
+Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the key, such as that of the program that uses it.")]
+
+
+class Role(StrEnum):
+    """The roles that a key file can have."""
+
+    MONITOR = "monitor"
+    READ = "read"
+    WRITE = "write"
+    ADMIN = "admin"
+
+
+@app.command()
+def create(
+    name: Name,
+    *,
+    role: Annotated[Role, typer.Option("--role", metavar="ROLE", help="monitor, read, write or admin.")],
+    prefix: Annotated[
+        str | None, typer.Option("--prefix", metavar="P", help="Only the keys of the store that begin with this.")
+    ] = None,
+    output: Annotated[Path | None, typer.Option("--output", metavar="FILE", help="Default: NAME.yaml.")] = None,
+    keep: Annotated[bool, typer.Option("--keep", help="Do nothing if the file has this key already.")] = False,
+    config_file: ConfigFile = None,
+    timeout: Timeout = 5.0,
+    as_json: AsJson = False,
+) -> None:
+    """Make a key, and write the file that a client needs.
+
+    Use the file with --config FILE, or Client(FILE). Each role may do more than the one before: monitor sees status and events,
+    read also values, write also writes and takes locks, and admin may do everything.
+
+    A key with a prefix gets no log, events or backup, and no other state machine than the store.
+    """
+    if prefix == "":
+        raise ConfigError("--prefix is empty, which would allow the whole store; leave it out if that is meant")
+    path = output or Path(f"{name}.yaml")
+    key, is_new = create_key_file(
+        find_config(config_file), path, name, role.value, prefix=os.fsencode(prefix or ""), keep=keep, timeout_s=timeout
+    )
+    if key.prefix and role in (Role.MONITOR, Role.ADMIN):
+        like = "only the status" if role is Role.MONITOR else "no more than the role write"
+        print(f"zraft: note: with a prefix, the role {role.value} allows {like}", file=sys.stderr)
+    if as_json:
+        print(json.dumps(_object(key) | {"file": str(path)}))
+    else:
+        print(f"{'created' if is_new else 'kept'} the key {described(key)} in {one_line(str(path))}")
+
+
+@app.command("list")
+def list_keys(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
+    """List the keys, with their roles."""
+    with _client(config_file, timeout) as client:
+        keys = [key for key in client.keys.list() if key.role != JOIN]
+    if as_json:
+        print(json.dumps([_object(key) for key in keys]))
+    elif keys:
+        rows = [
+            Line((key.name, key.role, printable(key.prefix) or "-", iso(key.created_ms), key.public)) for key in keys
+        ]
+        print("\n".join(grid(("NAME", "ROLE", "PREFIX", "CREATED", "PUBLIC KEY"), rows, colour=False)))
+    else:
+        print("zraft: note: there are no keys; make one with zraft key create", file=sys.stderr)
+
+
+@app.command()
+def revoke(name: Name, *, config_file: ConfigFile = None, timeout: Timeout = 5.0) -> None:
+    """Revoke a key, also for the clients that are connected with it.
+
+    Their leases and locks run out. Exit code 1: there is no such key.
+    """
+    with _client(config_file, timeout) as client:
+        print(f"revoked the key {described(client.keys.revoke(name))}")
+
+
+def _client(config_file: Path | None, timeout_s: float) -> Client:
+    config = find_config(config_file)
+    encrypted(config)
+    return Client(config, timeout_s=timeout_s)
+
+
+def _object(key: Key) -> dict[str, Any]:
+    prefix = printable(key.prefix) or None
+    return {
+        "name": key.name,
+        "role": key.role,
+        "prefix": prefix,
+        "public_key": key.public,
+        "created_ms": key.created_ms,
+    }

@@ -1,0 +1,148 @@
+"""Makes a key for a client: registers its public half, and writes the one file that the client needs.
+
+The file is written first, and removed again if the cluster refuses the key. So no key is registered without its file. If the
+outcome is unknown the file stays, and the same call with `keep` completes the work.
+"""
+
+import json
+import os
+from pathlib import Path
+
+import msgspec
+
+from zraft.client.client import Client
+from zraft.config import Config, load
+from zraft.config.schema import Election, Heartbeat
+from zraft.config.secret import keyring_of, write_private
+from zraft.errors import AccessDenied, ConfigError, InvalidRequest, OutcomeUnknown, SessionExpired, Unavailable
+from zraft.files import why_unwritable
+from zraft.keys import KeyPair, Keyring, new_pair
+from zraft.machines.keys.commands import Create, Key, check
+from zraft.machines.kv.commands import printable
+
+
+def encrypted(config: Config) -> Keyring:
+    """Return the keys of a configuration; raise `ConfigError` if its cluster does not check any."""
+    keyring = keyring_of(config)
+    if keyring is None:
+        raise ConfigError(
+            f"{config.path or 'the configuration'}: there is no security.secret_file, and a cluster without a secret lets"
+            " everybody in; to turn encryption on, see zraft help security"
+        )
+    return keyring
+
+
+def create_key_file(
+    config: Config, path: Path, name: str, role: str, *, prefix: bytes = b"", keep: bool = False, timeout_s: float = 5.0
+) -> tuple[Key, bool]:
+    """Make a key and its file; return the key, and whether it is new.
+
+    With `keep`, a file that has this very key stays as it is. One with a key that the cluster no longer knows gets a new one.
+
+    Raises
+    ------
+    ConfigError
+        The cluster has no secret, or the file exists or cannot be written.
+    InvalidRequest
+        Name, role or prefix is invalid, or the name is taken.
+    """
+    keyring, pair = encrypted(config), new_pair()
+    wanted = Create(name, pair.public, role, prefix)
+    check(wanted)
+    before = _earlier_key(path, keyring, keep=keep)
+    with Client(config, timeout_s=timeout_s) as client:
+        for key in client.keys.list():
+            if key.public == before:
+                return _kept(key, wanted, path), False
+        text = _text(config, client, wanted, pair, keyring)
+        return _register(client, wanted, path, text, replaces=before is not None), True
+
+
+def _earlier_key(path: Path, keyring: Keyring, *, keep: bool) -> str | None:
+    """Return the public key in the file; None if there is no file. Raise `ConfigError` for one that must stay."""
+    if not os.path.lexists(path):
+        return None
+    if not keep:
+        raise ConfigError(f"{path} exists; name another file with --output, or use the key in it with --keep")
+    earlier = load(path, env={})
+    found = keyring_of(earlier) if earlier.security.key is not None else None
+    if found is None or not {*found.servers} & {*keyring.servers}:
+        raise ConfigError(f"{path} exists, and has no key of this cluster; name another file with --output")
+    return found.own.public
+
+
+def _kept(key: Key, wanted: Create, path: Path) -> Key:
+    if (key.name, key.role, key.prefix) != (wanted.name, wanted.role, wanted.prefix):
+        raise ConfigError(f"{path} has the key {described(key)}; revoke that first, or name another file with --output")
+    return key
+
+
+def described(key: Key | Create) -> str:
+    """Return name, role and prefix of a key on one line."""
+    return f"{key.name} (role {key.role}{f', prefix {printable(key.prefix)}' if key.prefix else ''})"
+
+
+def _register(client: Client, wanted: Create, path: Path, text: str, *, replaces: bool) -> Key:
+    earlier = path.read_text(errors="replace") if replaces else None
+    if not replaces:
+        _create_empty(path)
+    try:
+        write_private(path, text)
+        return client.keys.add(wanted.name, wanted.public, wanted.role, prefix=wanted.prefix)
+    except (OutcomeUnknown, SessionExpired) as error:
+        raise OutcomeUnknown(
+            f"{path} is written, but the cluster has not confirmed its key in time; repeat the command with --keep"
+        ) from error
+    except (ConfigError, InvalidRequest, Unavailable, AccessDenied):
+        path.unlink() if earlier is None else write_private(path, earlier)
+        raise
+
+
+def _create_empty(path: Path) -> None:
+    """Take the name of the file, which another command may want at the same time."""
+    try:
+        os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
+    except FileExistsError:
+        raise ConfigError(f"{path} exists; name another file with --output") from None
+    except (FileNotFoundError, NotADirectoryError):
+        raise ConfigError(f"{path}: there is no directory {path.parent}; make it") from None
+    except OSError as error:
+        raise ConfigError(f"{path}: cannot be written: {why_unwritable(error)}") from error
+
+
+def _places(config: Config, client: Client) -> list[str]:
+    """Return the lines that say where the nodes are."""
+    if config.discovery.dns is not None:
+        return _section("discovery", dns=config.discovery.dns, port=config.discovery.port)
+    lines = ["nodes:"]
+    for member in client.members.list().members:
+        if member.endpoints is None:
+            continue
+        fields = {"id": member.node, **msgspec.structs.asdict(member.endpoints), "http": member.http, "join": True}
+        if any(fields[port].startswith("ipc://") for port in ("peer", "client", "events")):
+            raise ConfigError(
+                f"{member.node} has an ipc endpoint, which asks nobody for a key; keys need tcp://HOST:PORT for all nodes"
+            )
+        lines.append("  - {" + ", ".join(f"{key}: {json.dumps(each)}" for key, each in fields.items() if each) + "}")
+    return lines
+
+
+def _text(config: Config, client: Client, key: Create, pair: KeyPair, keyring: Keyring) -> str:
+    limits = config.limits
+    lines = [
+        f"# The key {described(key)} of a zraft cluster. Keep this file secret.".encode(
+            "ascii", "backslashreplace"
+        ).decode(),
+        *_section("cluster", name=config.cluster.name, id=f"{client.topology().cluster_id:016x}"),
+        *_section("security", key=pair.secret, cluster_keys=" ".join(keyring.servers)),
+        *_places(config, client),
+        *_section("limits", key_bytes_max=limits.key_bytes_max, value_bytes_max=limits.value_bytes_max),
+    ]
+    if (config.election, config.heartbeat) != (Election(), Heartbeat()):  # They tell a client how long to wait.
+        lines += _section("election", **msgspec.structs.asdict(config.election))
+        lines += _section("heartbeat", **msgspec.structs.asdict(config.heartbeat))
+    return "\n".join(lines) + "\n"
+
+
+def _section(section: str, /, **options: object) -> list[str]:
+    return [f"{section}:", *(f"  {option}: {json.dumps(value)}" for option, value in options.items())]
