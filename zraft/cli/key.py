@@ -87,7 +87,7 @@ def list_keys(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json
 
 @app.command()
 def revoke(name: Name, *, config_file: ConfigFile = None, timeout: Timeout = 5.0) -> None:
-    """Revoke a key, also for the clients that are connected with it.
+    """Revoke a key, also for connected clients.
 
     Their leases and locks run out. Exit code 1: there is no such key.
     """
