@@ -13,6 +13,7 @@ from zraft.cli.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.target import chosen, find_config
 from zraft.client.eventlog import completed, follow, merged, read_past, readings
 from zraft.cluster.localrecords import LocalRecords
+from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, Unavailable
 from zraft.text import ascii_json, iso, one_line
 from zraft.wire.events import RECORDED, Event, as_json
@@ -58,7 +59,9 @@ def events(
     present = chosen(config, others) if others or not wanted else []
     endpoints = {name: config.node(name).client for name in present}
     begin_ms = since_ms(since)
-    past = read_past(config.cluster_id, endpoints, kinds=kinds, since_ms=begin_ms, timeout_s=timeout)
+    past = read_past(
+        config.cluster_id, endpoints, kinds=kinds, since_ms=begin_ms, timeout_s=timeout, keyring=keyring_of(config)
+    )
     past = completed(past, records, [*present, *removed], kinds, begin_ms)
     silence = Unavailable(
         f"none of {', '.join(endpoints)} answers ({config.path}); start the cluster with zraft cluster up"

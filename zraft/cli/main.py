@@ -34,8 +34,8 @@ def run() -> None:
         code = int(leaving.code or 0)
     with suppress(OSError):  # `output` keeps the error.
         sys.stdout.flush()
-    for name in ("zraft.wire.names", "zraft.wire.addressing"):  # Not imported, since many commands need no sockets.
-        if module := sys.modules.get(name):
+    for name in ("names", "addressing", "handshakes"):  # Not imported, since many commands need no sockets.
+        if module := sys.modules.get(f"zraft.wire.{name}"):
             streams.say("\n".join(module.failures()))
     if output.failure is not None:
         code = _unheard(output.failure)

@@ -25,6 +25,7 @@ from zraft.cluster import resize
 from zraft.cluster.control import listens
 from zraft.cluster.launch import patience_s
 from zraft.config import Config
+from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.text import ascii_json, wants_colour
@@ -223,7 +224,7 @@ def _check_members(client: Client, nodes: Sequence[NodeId], replaced_by: NodeId 
 def _check_address(config: Config, node: NodeId, endpoints: Endpoints) -> None:
     """Raise InvalidRequest if another node runs where a new member is said to be: the member would never answer."""
     try:
-        other = other_node_at(config.cluster_id, node, absolute(endpoints).client)
+        other = other_node_at(config.cluster_id, node, absolute(endpoints).client, keyring_of(config))
     except zmq.ZMQError as error:
         raise InvalidRequest(f"{node}: invalid endpoint {endpoints.client!r}: {error.strerror}") from error
     if other is not None:

@@ -12,6 +12,7 @@ from zraft.cli.screen import Screen
 from zraft.client.eventlog import completed, merged, read_past
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
+from zraft.config.secret import keyring_of
 from zraft.errors import NotFound
 from zraft.monitor.feed import PAST_KINDS, Arrival, ScreenFeed
 from zraft.monitor.model import MonitorModel
@@ -58,7 +59,11 @@ def past_of(config: Config, begin_ms: int) -> list[Arrival]:
     """
     endpoints = {node.id: node.client for node in config.nodes}
     past = completed(
-        read_past(config.cluster_id, endpoints, kinds=PAST_KINDS), LocalRecords(config), endpoints, PAST_KINDS, 0
+        read_past(config.cluster_id, endpoints, kinds=PAST_KINDS, keyring=keyring_of(config)),
+        LocalRecords(config),
+        endpoints,
+        PAST_KINDS,
+        0,
     )
     events = merged(past.streams)
     if not events or events[-1].wall_ms < begin_ms:

@@ -21,6 +21,7 @@ from zraft.client.topology import Topology
 from zraft.client.watches import Watcher
 from zraft.config import Limits
 from zraft.errors import Unavailable
+from zraft.keys import Keyring
 from zraft.system.host import this_process
 
 
@@ -49,9 +50,16 @@ class Caller:
 
     _is_open = False
 
-    def __init__(self, topology: Topology | None, seeds: list[str], patience_s: float, timeout_s: float) -> None:
-        self._seeds, self.patience_s = seeds, patience_s
-        self._newest = _Connected(Connection(topology, seeds, patience_s, timeout_s))
+    def __init__(
+        self,
+        topology: Topology | None,
+        seeds: list[str],
+        patience_s: float,
+        timeout_s: float,
+        keyring: Keyring | None = None,
+    ) -> None:
+        self._seeds, self.patience_s, self._keyring = seeds, patience_s, keyring
+        self._newest = _Connected(Connection(topology, seeds, patience_s, timeout_s, keyring))
         self._by_process = {this_process(): self._newest}
         self._is_open = True
 
@@ -61,7 +69,7 @@ class Caller:
             return own
         if not self._is_open:
             raise closed_error()
-        made = _Connected(Connection(self._newest.connection.topology, self._seeds, self.patience_s, self.timeout_s))
+        made = _Connected(Connection(*self._arguments()))
         own = self._newest = self._by_process.setdefault(this_process(), made)
         if own is not made:  # Another thread was faster.
             made.abandon()
@@ -98,7 +106,9 @@ class Caller:
         connection = self.connection
         connection.check_open()
         if connection.topology is None and not connection.known.wait(self.timeout_s):
-            raise Unavailable("none of the endpoints answered; is the cluster running? zraft cluster up")
+            raise connection.exclusion or Unavailable(
+                "none of the endpoints answered; is the cluster running? zraft cluster up"
+            )
         assert connection.topology is not None, "known without a topology"
         return connection.topology
 
@@ -138,7 +148,10 @@ class Caller:
             own.close()
 
     def __reduce__(self) -> tuple[type["Caller"], tuple[Any, ...]]:
-        return Caller, (self._newest.connection.topology, self._seeds, self.patience_s, self.timeout_s)
+        return Caller, self._arguments()
+
+    def _arguments(self) -> tuple[Topology | None, list[str], float, float, Keyring | None]:
+        return self._newest.connection.topology, self._seeds, self.patience_s, self.timeout_s, self._keyring
 
     def __del__(self) -> None:
         if self._is_open and not sys.is_finalizing() and (own := self._by_process.get(this_process())) is not None:

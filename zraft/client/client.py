@@ -235,7 +235,12 @@ class Client:
         """
         topology = self.topology()
         replies = ask(
-            topology.cluster_id, topology.endpoints, requests.StatusRequest, min(_STATUS_S, self.timeout_s), is_all=True
+            topology.cluster_id,
+            topology.endpoints,
+            requests.StatusRequest,
+            min(_STATUS_S, self.timeout_s),
+            keyring=topology.keyring,
+            is_all=True,
         )
         return {node: None if reply is None else read_status(reply.result) for node, reply in replies.items()}
 

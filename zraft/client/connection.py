@@ -23,6 +23,7 @@ from zraft.client.eventloop import Alarm, EventLoop, Interrupted
 from zraft.client.session import Call, ClientSession, Result
 from zraft.client.topology import Topology
 from zraft.errors import TooLarge, Unavailable, ZraftError
+from zraft.keys import Keyring
 from zraft.system.host import halt_unless, may_run_handlers, this_process, wait_hearing_signals
 from zraft.wire import requests
 
@@ -46,9 +47,19 @@ class Connection:
         How long an attempt may stay unanswered before another node is asked.
     timeout_s
         How long each call may take before it fails.
+    keyring
+        The keys with which to connect to `seeds`.
     """
 
-    def __init__(self, topology: Topology | None, seeds: list[str], patience_s: float, timeout_s: float) -> None:
+    def __init__(
+        self,
+        topology: Topology | None,
+        seeds: list[str],
+        patience_s: float,
+        timeout_s: float,
+        keyring: Keyring | None = None,
+    ) -> None:
+        self._keyring = keyring
         self.timeout_s = timeout_s
         self.process = this_process()
         self.topology = topology
@@ -82,6 +93,11 @@ class Connection:
     def header(self) -> requests.Header | None:
         """That of the newest answer."""
         return self._session.header
+
+    @property
+    def exclusion(self) -> ZraftError | None:
+        """Why the cluster has last shut this client out, if it has."""
+        return self._session.exclusion
 
     def start(self) -> None:
         """Connect to the nodes and start the I/O thread."""
@@ -248,7 +264,12 @@ class Connection:
         assert self._alarm is not None, "the I/O thread has ended"
         targets = self.topology or self._targets
         return EventLoop(
-            targets, self._session, self._alarm, patience_s=self._patience_s, on_topology=self._set_topology
+            targets,
+            self._session,
+            self._alarm,
+            patience_s=self._patience_s,
+            on_topology=self._set_topology,
+            keyring=self._keyring,
         )
 
     def _set_topology(self, topology: Topology) -> None:

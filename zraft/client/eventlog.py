@@ -18,10 +18,12 @@ import msgspec
 from zraft.client.subscriptions import Subscriptions
 from zraft.config import Config
 from zraft.errors import ProtocolError
+from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.wire import events, names
 from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.events import Event
+from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import Channel, Connector, check_cluster
 from zraft.wire.requests import EventsPage, Outcome, PastEvents, Reply, check_allowed
 from zraft.wire.subscription import Heard
@@ -78,6 +80,7 @@ def read_past(
     kinds: Sequence[str] = (),
     since_ms: int = 0,
     timeout_s: float = 5.0,
+    keyring: Keyring | None = None,
 ) -> Past:
     """Read the events that nodes have recorded so far.
 
@@ -93,6 +96,8 @@ def read_past(
         Only events from this time on, in milliseconds since 1970.
     timeout_s
         How long to wait for each answer of a connected node.
+    keyring
+        The keys with which to connect.
 
     Raises
     ------
@@ -100,17 +105,18 @@ def read_past(
         Another cluster answers in place of this one.
     """
     names.wait_for_most(endpoints.values())
-    with closing(Connector("events", cluster_id)) as connector:
+    with closing(Connector("events", cluster_id, keyring)) as connector:
         readers = [
             _PastReader(Channel(connector, endpoint, node, queues=True), readings(node, kinds, since_ms), timeout_s)
             for node, endpoint in endpoints.items()
         ]
+        channels = [reader.channel for reader in readers]
         while waiting := [reader for reader in readers if not reader.is_done]:
             sockets = [socket for reader in waiting for socket in (reader.channel.socket, reader.channel.monitor)]
-            readable(sockets, min(reader.deadline for reader in waiting) - time.monotonic())
+            readable(sockets, min(RENEW_S, min(reader.deadline for reader in waiting) - time.monotonic()))
             for reader in waiting:
                 reader.advance(time.monotonic())
-        check_cluster([reader.channel for reader in readers], waits=True)
+        check_cluster(channels, waits=True)
     return Past(
         [stream for reader in readers for stream in reader.streams if stream],
         [reading for reader in readers for reading in reader.readings],
@@ -305,7 +311,7 @@ class _PastReader:
     def advance(self, now: float) -> None:
         """Process what has arrived and send the next question, or give up the node."""
         handshakes = self.channel.handshakes
-        self.channel.take_reports()
+        self.channel.renew()
         if self.channel.handshakes > handshakes and self._id is not None:  # The node is up.
             self.deadline = now + self._timeout_s
         for reply in self.channel.replies():

@@ -8,10 +8,12 @@ import zmq
 
 from zraft.client.session import ClientSession, PendingRequest
 from zraft.client.topology import Topology, read_endpoints, read_topology
-from zraft.errors import ClusterReplaced, ProtocolError
+from zraft.errors import ClusterReplaced, KeyRefused, ProtocolError
+from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.system.descriptors import Bell
 from zraft.wire import names, requests
+from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import Channel, Connector, check_cluster
 from zraft.wire.sockets import Socket
 from zraft.wire.waiting import IN, OUT, wait
@@ -53,6 +55,8 @@ class EventLoop:
         How long an endpoint may stay silent before the next hello.
     on_topology
         Called with the cluster once it is known, and again when nodes have joined.
+    keyring
+        The keys with which to connect, if `targets` are endpoints.
 
     Raises
     ------
@@ -68,8 +72,11 @@ class EventLoop:
         *,
         patience_s: float,
         on_topology: Callable[[Topology], None],
+        keyring: Keyring | None = None,
     ) -> None:
-        self._connector = Connector("client", 0)
+        self._connector = Connector("client", 0, targets.keyring if isinstance(targets, Topology) else keyring)
+        self._has_missed = False
+        """Whether a link has refused a message in this iteration."""
         self._session = session
         self._alarm = alarm
         self._on_topology = on_topology
@@ -123,6 +130,9 @@ class EventLoop:
         """
         now = time.monotonic()
         refused = self._send_hellos(now) if self._topology is None else self._send_due(now)
+        if self._has_missed:
+            self._has_missed = False
+            self._check_cluster(now)
         if refused != self._writable:
             self._writable = refused
             self._choose_sources()
@@ -155,6 +165,8 @@ class EventLoop:
         if self._topology is not None and self._session.has_new:
             return 0
         times = [at for at in (until, self._session.wakes_at(), *self._hello_at.values()) if at is not None]
+        if self._topology is None and self._writable:
+            times.append(now + RENEW_S)
         return min(times) - now if times else None
 
     # Sending
@@ -169,7 +181,7 @@ class EventLoop:
                 self._hello_at[endpoint] = now + self._patience_s
                 self._session.route.greeted(endpoint)
             else:
-                self._session.route.unreachable(endpoint, now, link.missing_address)
+                self._missed(endpoint, now)
                 self._hello_at.pop(endpoint, None)
                 refused.add(endpoint)
         return refused
@@ -191,8 +203,12 @@ class EventLoop:
                     self._learn_at = now + LEARN_EVERY_S
                     self._ask_for_nodes(node)
                 return True
-            self._session.route.unreachable(node, now, self._links[node].missing_address)
+            self._missed(node, now)
         return False
+
+    def _missed(self, name: str, now: float) -> None:
+        self._has_missed = True
+        self._session.route.unreachable(name, now, self._links[name].obstacle)
 
     # Receiving
 
@@ -217,11 +233,11 @@ class EventLoop:
             self._session.disconnected(name, now)
 
     def _check_cluster(self, now: float) -> None:
-        """Fail the calls if only nodes of another cluster are left."""
+        """Fail the calls if only nodes of another cluster are left, or no node accepts the key."""
         try:
             check_cluster(self._links.values())
-        except ClusterReplaced as error:
-            self._session.replaced(str(error))
+        except (ClusterReplaced, KeyRefused) as error:
+            self._session.shut_out(error)
         for name in self._readable:  # Their monitors have been read.
             self._take_reports(name, now)
 
@@ -232,7 +248,8 @@ class EventLoop:
             self._session.route.answered_invalid(name, str(link.mistake))
         elif self._topology is None:
             try:
-                self._set_cluster(read_topology(link.cluster_id, name, reply))
+                topology = read_topology(link.cluster_id, name, reply)
+                self._set_cluster(msgspec.structs.replace(topology, keyring=self._connector.keyring))
             except (ProtocolError, zmq.ZMQError) as error:
                 self._session.route.answered_invalid(name, str(error))
             return self.knows_cluster

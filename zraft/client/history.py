@@ -146,7 +146,14 @@ class HistoryClient:
                 raise InvalidRequest(f"there is no node {node!r}; there are {', '.join(topology.endpoints)}")
         endpoints = {node: topology.endpoints[node] for node in asked if node not in removed}
         timeout_s = self._client.timeout_s
-        past = read_past(topology.cluster_id, endpoints, kinds=kinds, since_ms=since_ms, timeout_s=timeout_s)
+        past = read_past(
+            topology.cluster_id,
+            endpoints,
+            kinds=kinds,
+            since_ms=since_ms,
+            timeout_s=timeout_s,
+            keyring=topology.keyring,
+        )
         if self.records is not None:
             past = completed(past, self.records, asked, kinds, since_ms)
         self.silence = None

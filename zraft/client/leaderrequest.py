@@ -53,7 +53,7 @@ class LeaderClient:
 
     def __init__(self, topology: Topology, patience_s: float) -> None:
         self._patience_s = patience_s
-        self._connector = Connector("inquiry", topology.cluster_id)
+        self._connector = Connector("inquiry", topology.cluster_id, topology.keyring)
         self._links: dict[NodeId, _Link] = {}
         self._hello_ids: set[int | None] = set()
         """Ids of unanswered questions for the list of nodes."""
@@ -130,6 +130,7 @@ class LeaderClient:
             return
         if (id := link.send(make_request(0))) is None:
             link.due_at = now + PAUSE_S
+            link.reason = link.failures.trouble or link.reason
             return
         if link.unresolved and link.reason == "silent" and not link.was_silent:
             link.was_silent = True

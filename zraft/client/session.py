@@ -35,6 +35,7 @@ from zraft.errors import (
     ClusterReplaced,
     Compacted,
     InvalidRequest,
+    KeyRefused,
     OutcomeUnknown,
     SessionExpired,
     Unavailable,
@@ -304,8 +305,8 @@ class ClientSession:
         self._opening: PendingRequest | None = None
         self._writing: PendingRequest | None = None
         self._closing: PendingRequest | None = None
-        self._was_replaced = False
-        """Whether it is logged that another cluster has answered."""
+        self.exclusion: ZraftError | None = None
+        """The last error of `shut_out`."""
         self._taken: list[Call[Any]] = []
         """Calls that have left a queue and may not be in a request yet."""
         self._attempts: dict[int, PendingRequest] = {}
@@ -567,22 +568,21 @@ class ClientSession:
             if request.current is not None and request.attempts.get(request.current) == node:
                 request.retry(now)
 
-    def replaced(self, why: str) -> None:
-        """Fail the calls that another cluster has refused, and those that wait behind them."""
-        if not self._was_replaced:
+    def shut_out(self, error: ClusterReplaced | KeyRefused) -> None:
+        """Fail the calls that another cluster has refused, or that no node lets in, and those that wait behind them."""
+        kind, why = type(error), str(error)
+        if type(self.exclusion) is not kind:
             _log.warning("%s", why)
-        self._was_replaced = True
+        self.exclusion = kind(why)
         unknown = f"the command was sent and not answered, so it was applied once or never; {why}"
         for request in self._pending():
             if request.current is None:  # The others get their own refusal in a moment.
                 is_unknown = request is self._writing and request.unresolved > 0
-                _fail_all(
-                    request.waiting(), partial(OutcomeUnknown, unknown) if is_unknown else partial(ClusterReplaced, why)
-                )
+                _fail_all(request.waiting(), partial(OutcomeUnknown, unknown) if is_unknown else partial(kind, why))
                 self._finish(request)
         for queue in self._queues:
             for _ in range(len(queue)):  # Not those that callbacks submit meanwhile.
-                queue.popleft().fail_queued(ClusterReplaced(why))
+                queue.popleft().fail_queued(kind(why))
 
     # Deadlines
 
@@ -735,6 +735,8 @@ def _unavailable_error(route: Route, now: float) -> Unavailable:
         if route.is_disconnected
         else "is a majority of the nodes up? zraft status"
     )
+    if "has no majority" in route.reasons():
+        advice = "is a majority of the nodes up? zraft status on a node"
     if "cannot be looked up" in route.reasons():
         advice = "give the address of that node in the configuration, or try again once its name can be looked up"
     return Unavailable(

@@ -12,13 +12,16 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.config import Config, Node
+from zraft.config.secret import keyring_of
 from zraft.errors import ProtocolError
+from zraft.keys import Keyring
 from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.text import size_text
 from zraft.wire import names, requests
 from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.comparison import Difference
-from zraft.wire.link import FIRST_ANSWER_MAX_S, Channel, Connector, check_cluster
+from zraft.wire.handshakes import RENEW_S
+from zraft.wire.link import FIRST_ANSWER_MAX_S, Channel, Connector, check_cluster, check_keys, may_be_refused
 from zraft.wire.requests import STORE_WARNED_FROM, Status, StatusRequest
 from zraft.wire.waiting import readable
 
@@ -36,7 +39,14 @@ def _ask_for_statuses(
     config: Config, nodes: Iterable[NodeId], log: int, *, is_all: bool = False
 ) -> dict[NodeId, _Answer]:
     endpoints = {name: config.node(name).client for name in nodes}
-    return _answers(config.cluster_id, endpoints, functools.partial(StatusRequest, log=log), TIMEOUT_S, is_all=is_all)
+    return _answers(
+        config.cluster_id,
+        endpoints,
+        functools.partial(StatusRequest, log=log),
+        TIMEOUT_S,
+        keyring=keyring_of(config),
+        is_all=is_all,
+    )
 
 
 def _statuses(answers: Mapping[NodeId, _Answer]) -> dict[NodeId, Status | None]:
@@ -198,7 +208,13 @@ def survey(
         another one has answered.
     """
     asked = [node.id for node in config.nodes] if nodes is None else list(nodes)
-    return ask(config.cluster_id, {name: config.node(name).client for name in asked}, request, timeout_s)
+    return ask(
+        config.cluster_id,
+        {name: config.node(name).client for name in asked},
+        request,
+        timeout_s,
+        keyring=keyring_of(config),
+    )
 
 
 def ask(
@@ -207,19 +223,20 @@ def ask(
     request: Callable[[int], requests.Request],
     timeout_s: float,
     *,
+    keyring: Keyring | None = None,
     is_all: bool = False,
 ) -> dict[NodeId, requests.Reply | None]:
     """Like `survey`, but take client endpoints instead of a configuration.
 
     If these are all nodes (`is_all`), and another cluster answers in their place, raise `ClusterReplaced`.
     """
-    answers = _answers(cluster_id, endpoints, request, timeout_s, is_all=is_all)
+    answers = _answers(cluster_id, endpoints, request, timeout_s, keyring=keyring, is_all=is_all)
     return {name: each if isinstance(each, requests.Reply) else None for name, each in answers.items()}
 
 
-def other_node_at(cluster_id: int, node: NodeId, endpoint: str) -> NodeId | None:
+def other_node_at(cluster_id: int, node: NodeId, endpoint: str, keyring: Keyring | None = None) -> NodeId | None:
     """Return the node that answers at a client endpoint in place of `node`; None if `node` does, or none."""
-    answer = _answers(cluster_id, {node: endpoint}, requests.Hello, TIMEOUT_S)[node]
+    answer = _answers(cluster_id, {node: endpoint}, requests.Hello, TIMEOUT_S, keyring=keyring)[node]
     return answer.reached if isinstance(answer, Misdirected) else None
 
 
@@ -229,22 +246,25 @@ def _answers(
     request: Callable[[int], requests.Request],
     timeout_s: float,
     *,
+    keyring: Keyring | None = None,
     is_all: bool = False,
 ) -> dict[NodeId, _Answer]:
     """Return the answers that arrive in time, and then those of connections that are not silent."""
     names.wait_for_most(endpoints.values())
     deadline = time.monotonic() + timeout_s
     answers: dict[NodeId, _Answer] = dict.fromkeys(endpoints)
-    with closing(Connector("survey", cluster_id)) as connector:
+    with closing(Connector("survey", cluster_id, keyring)) as connector:
         channels = {name: Channel(connector, endpoint, name, queues=True) for name, endpoint in endpoints.items()}
         ids = {name: channel.send(request(0)) for name, channel in channels.items()}
         waiting = dict(channels)
         while waiting and (now := time.monotonic()) < deadline + FIRST_ANSWER_MAX_S:
             left_s = deadline - now if now < deadline else max(each.until_silent_s() for each in waiting.values())
-            if not left_s:
+            if not left_s and not may_be_refused(channels.values()):
                 break
-            readable([channel.socket for channel in waiting.values()], left_s)
+            readable([channel.socket for channel in waiting.values()], min(left_s or RENEW_S, RENEW_S))
+            check_keys(channels.values())
             for name, channel in list(waiting.items()):
+                channel.renew()
                 reply = next((reply for reply in channel.replies() if reply.id == ids[name]), None)
                 if reply is not None:
                     requests.check_allowed(reply)

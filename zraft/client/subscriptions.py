@@ -16,11 +16,14 @@ import zmq
 
 from zraft.client.status import newcomers
 from zraft.config import Config, Node
+from zraft.config.secret import keyring_of
+from zraft.errors import KeyRefused
 from zraft.raft.types import Endpoints, NodeId
 from zraft.wire import names
 from zraft.wire.addressing import Misdirected
 from zraft.wire.events import RECENT_MAX, Event
-from zraft.wire.link import Connector, check_cluster
+from zraft.wire.handshakes import RENEW_S
+from zraft.wire.link import Connector, check_cluster, check_keys
 from zraft.wire.requests import RecentEvents
 from zraft.wire.subscription import Heard, Subscription
 
@@ -46,7 +49,7 @@ class Subscriptions:
     def __init__(self, config: Config, nodes: Iterable[NodeId], kinds: Collection[str]) -> None:
         self.config = config
         """With the nodes that have joined."""
-        self._connector = Connector("subscriber", config.cluster_id)
+        self._connector = Connector("subscriber", config.cluster_id, keyring_of(config))
         self._kinds = set(kinds)
         self.nodes: dict[NodeId, Subscription] = {}
         self._announced: dict[NodeId, Node] = {}
@@ -65,6 +68,8 @@ class Subscriptions:
 
     def wait(self, timeout_ms: float) -> list[Any]:
         """Sleep until a socket is readable, for `timeout_ms` at most; return the readable sockets."""
+        if any(each.is_failing for each in self.nodes.values()):
+            timeout_ms = min(timeout_ms, RENEW_S * 1_000)
         return [socket for socket, _ in self.poller.poll(max(0, math.ceil(timeout_ms)))]
 
     def read(self, ready: Collection[Any]) -> list[Heard]:
@@ -76,8 +81,12 @@ class Subscriptions:
         return found
 
     def check_cluster(self) -> None:
-        """Raise `ClusterReplaced` if another cluster answers in place of this one."""
+        """Raise `ClusterReplaced` if another cluster answers in place of this one, and `KeyRefused` if none lets it in."""
         check_cluster([each.questions for each in self.nodes.values()])
+        try:
+            check_keys([each.watch for each in self.nodes.values()])
+        except KeyRefused as error:
+            raise KeyRefused(f"this key may not follow the events: it is revoked, or has a prefix ({error})") from None
 
     def meet(self, statuses: Iterable[object]) -> None:
         """Subscribe to the members in these undecoded statuses that are new, or have joined again at other endpoints."""

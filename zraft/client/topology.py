@@ -4,7 +4,9 @@ import msgspec
 
 from zraft.client.status import ask
 from zraft.config import Config, Limits
+from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, ProtocolError
+from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.wire import requests
 
@@ -23,6 +25,8 @@ class Topology(msgspec.Struct, frozen=True):
     """Whether to ask only this one node, although the cluster has others."""
     name: str = ""
     """The cluster's name and configuration file, for error messages; empty when only endpoints are known."""
+    keyring: Keyring | None = None
+    """The keys with which to connect; None for plain text."""
 
     @property
     def addressee(self) -> NodeId | None:
@@ -33,7 +37,13 @@ class Topology(msgspec.Struct, frozen=True):
     def of(cls, config: Config) -> "Topology":
         """Return the topology that a configuration describes."""
         endpoints = {node.id: node.client for node in config.nodes}
-        return cls(config.cluster_id, endpoints, config.limits, name=f"{config.cluster.name} ({config.path})")
+        return cls(
+            config.cluster_id,
+            endpoints,
+            config.limits,
+            name=f"{config.cluster.name} ({config.path})",
+            keyring=keyring_of(config),
+        )
 
     @classmethod
     def of_one(cls, config: Config, node: NodeId) -> "Topology":
@@ -49,7 +59,7 @@ class Topology(msgspec.Struct, frozen=True):
         whole = cls.of(config)
         known = whole.endpoints
         if node not in known:
-            answers = ask(config.cluster_id, known, requests.Hello, _ASK_S).values()
+            answers = ask(config.cluster_id, known, requests.Hello, _ASK_S, keyring=whole.keyring, is_all=True).values()
             known = {
                 name: at for reply in answers if reply is not None for name, at in read_endpoints(reply).items()
             } | known

@@ -535,6 +535,7 @@ class Watcher:
             if link is None:
                 endpoints = [*topology.endpoints.values()]
                 connector.set_cluster(topology.cluster_id)
+                connector.keyring = topology.keyring
                 link = WatchLink(connector, endpoints[turn % len(endpoints)], bell)
             if not self._ask(link, request):
                 link.close()

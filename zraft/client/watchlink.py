@@ -4,6 +4,8 @@ import time
 
 from zraft.errors import Unavailable
 from zraft.system.descriptors import Bell
+from zraft.wire import sockets
+from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import FIRST_ANSWER_MAX_S, ROUND_TRIP_MAX_S, Channel, Connector
 from zraft.wire.requests import Queries, Reply
 from zraft.wire.sockets import Socket
@@ -22,11 +24,15 @@ class WatchLink(Channel):
 
     def ask(self, request: Queries) -> None:
         """Send a query once there is a connection; raise `Unavailable` if the node stays silent instead."""
-        until, left_s = time.monotonic() + FIRST_ANSWER_MAX_S, ROUND_TRIP_MAX_S
-        while left_s and not wait([(self.socket, OUT)], left_s):
-            left_s = self.until_silent_s() if time.monotonic() < until else 0.0
+        began = time.monotonic()
+        while not sockets.is_connected(self.socket) and self._may_connect(time.monotonic() - began):
+            wait([(self.socket, OUT)], RENEW_S)
+            self.renew()
         if self.send(request) is None:
             raise Unavailable("the node is not connected")
+
+    def _may_connect(self, waited_s: float) -> bool:
+        return waited_s < ROUND_TRIP_MAX_S or (waited_s < FIRST_ANSWER_MAX_S and self.until_silent_s() > 0)
 
     def answer(self, silence_s: float, *, hears_bell: bool) -> Reply | None:
         """Return the next reply, or None if the bell rings first.

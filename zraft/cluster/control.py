@@ -9,10 +9,15 @@ import msgspec
 import zmq
 
 from zraft.config import Config
+from zraft.config.secret import keyring_of
 from zraft.errors import InvalidRequest, NotFound, OutcomeUnknown, ProtocolError, StorageError, Unavailable, ZraftError
+from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.wire import names
-from zraft.wire.sockets import SocketFactory, SocketOptions, bind, receive_addressed
+from zraft.wire.authenticator import Authenticator
+from zraft.wire.handshakes import RENEW_S
+from zraft.wire.link import ConnectionWatch, check_keys
+from zraft.wire.sockets import SocketFactory, SocketOptions, addressee_of, bind, is_tcp, receive_described
 from zraft.wire.waiting import readable
 
 REQUEST_BYTES_MAX = 1 << 16
@@ -102,21 +107,32 @@ class ControlServer:
         self._config = config
         self.rejected = 0
         """Number of invalid messages received."""
-        self.socket = factory.open(zmq.ROUTER, endpoint, _SERVER)
+        is_encrypted = factory.keyring is not None and is_tcp(endpoint)
+        self._authenticator = Authenticator(factory, self._count_refusal) if is_encrypted else None
+        self.socket = factory.open(zmq.ROUTER, endpoint, _SERVER, "control")
+        self.sockets = [self.socket] if self._authenticator is None else [self.socket, self._authenticator.socket]
+        """Call `receive` when one of these is readable."""
         self._lock = bind(self.socket, endpoint, "control socket")
+        if self._authenticator is not None:
+            self._authenticator.test(self.socket)
+
+    def _count_refusal(self, port: str, reason: str) -> None:
+        self.rejected += 1
 
     def receive(self) -> ReceivedRequest | None:
         """Return the next request, or None; count and drop invalid messages."""
+        if self._authenticator is not None:
+            self._authenticator.answer()
         while True:
             try:
-                frames, addressee = receive_addressed(self.socket)
+                frames, last = receive_described(self.socket)
                 received = ReceivedRequest(frames[0], decode_request(frames[1:]))
             except zmq.Again:
                 return None
             except ProtocolError:
                 self.rejected += 1
                 continue
-            config = self._config
+            config, addressee = self._config, addressee_of(last)
             if config is None or addressee is None or {*addressee.split()} & {*_name_of(config).split()}:
                 return received
             why = (
@@ -165,24 +181,29 @@ class ControlClient:
         The control endpoint of the supervisor.
     addressee
         Which cluster is meant; None for any.
+    keyring
+        The secret, if the cluster has one.
     """
 
-    def __init__(self, endpoint: str, addressee: str | None = None) -> None:
+    def __init__(self, endpoint: str, addressee: str | None = None, keyring: Keyring | None = None) -> None:
         self._endpoint = endpoint
-        self._factory = SocketFactory()
+        self._factory = SocketFactory(keyring)
         self._socket = self._factory.to_server(endpoint, addressee, {})
+        self._watch = ConnectionWatch(self._socket, endpoint, keyring)
         names.connect(self._socket, endpoint, names.ANSWER_S)
         self._next_id = 0
 
     @classmethod
     def of(cls, config: Config) -> Self:
         """Return a client that only the supervisor of this cluster obeys. Two files in one directory name the same socket."""
-        return cls(config.supervisor.control, _name_of(config))
+        endpoint = config.supervisor.control
+        return cls(endpoint, _name_of(config), keyring_of(config) if is_tcp(endpoint) else None)
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *exc_info: object) -> None:
+        self._watch.close()
         self._factory.close()
 
     def ask(self, verb: str, node: NodeId | None = None, *, timeout_s: float, starting: int | None = None) -> Reply:
@@ -221,7 +242,11 @@ class ControlClient:
     def _await(self, request: Request, deadline: float, starting: int | None) -> Reply:
         stopped = False
         while (left_s := deadline - time.monotonic()) > 0:
-            ready = readable([self._socket, *([] if starting is None else [starting])], min(left_s, _CHECK_MS / 1_000))
+            if self._watch.renew():  # It has dropped the request, which nobody has got.
+                self._socket.send(_encode(request))
+            check_keys([self._watch])
+            wait_s = min(left_s, RENEW_S if self._watch.failures.is_failing else _CHECK_MS / 1_000)
+            ready = readable([self._socket, *([] if starting is None else [starting])], wait_s)
             if self._socket in ready:
                 reply = _decode_reply(self._socket.recv())
                 if reply.id == request.id:

@@ -23,6 +23,7 @@ from zraft.cluster.output import OWN_NAME, Printer
 from zraft.cluster.process import NodeProcess, Stream, changed_children, node_command, with_own_code
 from zraft.cluster.status import StatusPoller, ready_line
 from zraft.config import Config
+from zraft.config.secret import keyring_of
 from zraft.errors import ZraftError
 from zraft.hooks.foreignprocesses import describe_process
 from zraft.raft.types import NodeId
@@ -95,7 +96,7 @@ class Supervisor:
         """Time of the current turn."""
         self._born_ms = self._now_ms if process_start_ms is None else process_start_ms
         self._poller = zmq.Poller()
-        self._connector = Connector("supervisor", config.cluster_id)
+        self._connector = Connector("supervisor", config.cluster_id, keyring_of(config))
         self._status_poller = StatusPoller(self._connector, self._poller, config, environment)
         self._streams: dict[int, Stream] = {}
         """Open output pipes by descriptor, also those of processes that have exited."""
@@ -126,7 +127,8 @@ class Supervisor:
             self._poller.register(wakeup.fd, zmq.POLLIN)
             try:
                 self._control = ControlServer(self._connector, self.config.supervisor.control, self.config)
-                self._poller.register(self._control.socket, zmq.POLLIN)
+                for socket in self._control.sockets:
+                    self._poller.register(socket, zmq.POLLIN)
                 for node in self.nodes.values():
                     node.start(self._now_ms)
                 while self._shutdown is None or not self._shutdown.complete or self._tasks:

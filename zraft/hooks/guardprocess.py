@@ -161,6 +161,10 @@ class GuardProcess:
             fields = {"seq": seq, "n": self._renewals, "deadline_ms": deadline_ms, "order": list(order)}
             self.tell({"kind": "renew", **fields})
 
+    def secret(self, keys: list[str]) -> None:
+        """Give the guard the secret keys of the nodes. Call this before `peers`."""
+        self.tell({"kind": "secret", "keys": keys})
+
     def peers(self, node: str, boot_id: int, cluster_id: int, endpoints: Mapping[str, str]) -> None:
         """Tell the guard which peers get its notices, and which node it belongs to.
 

@@ -19,6 +19,7 @@ from zraft.cluster.control import listens
 from zraft.cluster.localrecords import LocalRecords
 from zraft.cluster.processlog import ProcessLogReader
 from zraft.config import Config
+from zraft.config.secret import keyring_of
 from zraft.errors import ClusterReplaced
 from zraft.monitor.clusterfile import ClusterFile
 from zraft.raft.types import NodeId
@@ -229,7 +230,14 @@ class LiveFeed:
     def _recorded(self, nodes: Iterable[NodeId]) -> Iterator[Event]:
         since_ms = self.now()[1] - PAST_MS
         endpoints = {name: self._config.node(name).client for name in nodes}
-        past = read_past(self._config.cluster_id, endpoints, kinds=PAST_KINDS, since_ms=since_ms, timeout_s=_TIMEOUT_S)
+        past = read_past(
+            self._config.cluster_id,
+            endpoints,
+            kinds=PAST_KINDS,
+            since_ms=since_ms,
+            timeout_s=_TIMEOUT_S,
+            keyring=keyring_of(self._config),
+        )
         for event in completed(past, LocalRecords(self._config), endpoints, PAST_KINDS, since_ms).events():
             if is_relevant(event) or event.kind == "vote":
                 yield event

@@ -14,11 +14,13 @@ from loguru import logger
 from zraft import __version__
 from zraft.config import Config, Node
 from zraft.config.endpoints import is_private
+from zraft.config.secret import exposure, read_secret
 from zraft.discovery.members import endpoints_of
 from zraft.discovery.survey import Survey
 from zraft.errors import ConfigError, StorageError, Unavailable
 from zraft.hooks.healthcheck import CheckSettings, HealthCheck
 from zraft.hooks.programs import check_hooks
+from zraft.keys import KeyPair
 from zraft.machines.failures import describe_error
 from zraft.machines.machine import StateMachine
 from zraft.machines.state import Machines
@@ -72,6 +74,19 @@ def discovery(config: Config, survey: Callable[[], Survey | None]) -> Discovery 
     return Discovery(
         config.cluster_id, settings.expect, settings.remove_after_ms, is_manual, survey, partial(endpoints_of, config)
     )
+
+
+def secret(config: Config) -> tuple[KeyPair, ...]:
+    """Return the keys of the secret file, none for plain text; raise `ConfigError` if a node cannot use them."""
+    path = config.security.secret_file
+    if path is None and config.security.key is not None:
+        raise ConfigError(f"{config.path}: this is the file of a client; a node needs security.secret_file")
+    if path is None:
+        return ()
+    pairs = read_secret(path)
+    if warning := exposure(path):
+        logger.warning("{}", warning)
+    return pairs
 
 
 def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:

@@ -11,7 +11,6 @@ import zmq
 
 from zraft.wire import addressing, sockets
 from zraft.wire.link import ConnectionWatch
-from zraft.wire.sockets import Socket
 
 LOOK_EVERY_S = 0.05
 """How often to ask the kernel at most. Under load, there is a heartbeat for each round of reads."""
@@ -22,23 +21,28 @@ class HeartbeatLane:
 
     Parameters
     ----------
-    socket
-        That of the second connection.
+    second
+        Watches the second connection.
     first
         Watches the first one.
     patience_s
         How long the first one may deliver nothing of what it has sent.
     """
 
-    def __init__(self, socket: Socket, first: ConnectionWatch, patience_s: float) -> None:
-        self._socket, self._first, self._patience_s = socket, first, patience_s
+    def __init__(self, second: ConnectionWatch, first: ConnectionWatch, patience_s: float) -> None:
+        self._socket, self._second, self._first, self._patience_s = second.socket, second, first, patience_s
         self._looked_at = self._advanced_at = 0.0
         self._delivered = 0
         self._is_open = self._has_broken = False
 
+    @property
+    def refusal(self) -> str:
+        """Why the peer does not let this node in; empty if it does, or does not answer."""
+        return self._first.failures.refusal
+
     def send(self, frames: list[bytes]) -> bool:
         """Send a heartbeat; return False if it must take the first connection instead."""
-        self._look()
+        self.look()
         try:
             if self._is_open:
                 sockets.send(self._socket, frames)
@@ -56,18 +60,22 @@ class HeartbeatLane:
 
         Called about once a second, also while there are no heartbeats.
         """
-        self._look()
+        self.look()
         return addressing.renew_peer(self._socket)
 
     def close(self) -> None:
         """Close the second connection. Must come before the first one is closed."""
         self._first.close()
+        self._second.close()
         self._socket.close(0)
 
-    def _look(self) -> None:
+    def look(self) -> None:
+        """See how the first connection advances, and make both again whose handshake has failed."""
         now = time.monotonic()
         if now < self._looked_at + LOOK_EVERY_S:
             return
+        self._first.renew()
+        self._second.renew()
         self._has_broken |= self._first.take_reports()
         traffic = self._first.traffic()
         if traffic.bytes_delivered != self._delivered or not traffic.is_waiting:

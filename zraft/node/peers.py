@@ -86,6 +86,16 @@ class PeerLinks:
             sockets.send(self._links[node][1], frames)
         return lane is None or not lane.take_break()
 
+    def missed(self, node: NodeId) -> None:
+        """Note that the socket to a peer has refused a message: its handshake may have failed."""
+        if node in self._lanes:
+            self._lanes[node].look()
+
+    def refusals(self) -> list[str]:
+        """Return a line for each peer that does not let this node in."""
+        found = ((node, lane.refusal) for node, lane in sorted(self._lanes.items()))
+        return [f"{node} {why}; give all nodes the same security.secret_file" for node, why in found if why]
+
     def renew(self) -> None:
         """Connect to the present addresses of peers; called about once a second.
 

@@ -32,6 +32,7 @@ from zraft.hooks.guardprocess import GuardProcess
 from zraft.hooks.previousruns import LOCK, read_previous_runs
 from zraft.hooks.programs import hook_settings, with_bundled
 from zraft.hooks.scheduler import HookScheduler
+from zraft.keys import Keyring, fingerprint
 from zraft.machines.registry import mount
 from zraft.node import bootstrap, debuglog, logsinks, memory
 from zraft.node.counters import NodeCounters, drops, to_peers
@@ -161,10 +162,13 @@ class Node:
         self._started_at = self._clock.now_ms()
         self._boot_id = new_boot_id()
         bootstrap.check_scripts(config)
+        self._secret = bootstrap.secret(config)
         self._mounted, self._describers = mount(config)
         self._rejected = Rejections(self._clock.now_ms)
         self._storage = bootstrap.open_storage(config, node_id)
         self._guard = GuardProcess(config.hooks.grace_ms, config.data_directory(node_id) / LOCK)
+        if self._secret:
+            self._guard.secret([pair.secret for pair in self._secret])
         self._foreign_processes = ForeignProcessWatch(self._guard.pid, logger.error)
         self._event_file = bootstrap.event_file(config, node_id)
         self._counters = NodeCounters(node_id, SILENT_INTERVALS * config.heartbeat.interval_ms / 1_000)
@@ -213,6 +217,7 @@ class Node:
             counters=self._counters,
             patience_s=self._config.election.timeout_upper_ms / 1_000,
             addressee=self._addressee,
+            keyring=Keyring.of_secret(self._secret, "security.secret_file") if self._secret else None,
         )
 
     def _new_publisher(self) -> Publisher:
@@ -317,6 +322,7 @@ class Node:
         if transport.peers_in in found:
             for source, message in transport.receive_peers(MESSAGES_PER_TURN_MAX):
                 replica.receive(source, message)
+        transport.authenticate(found)
         if transport.clients in found:
             self._receive_requests()
         if self._event_file in found:
@@ -430,7 +436,7 @@ class Node:
 
     def warnings(self) -> list[str]:
         """Return the problems that the replica does not know of."""
-        others = (self.unfit(), self._foreign_processes.warning)
+        others = (*self._transport.links.refusals(), self.unfit(), self._foreign_processes.warning)
         return self._faulty_links.warnings + self._addressee.warnings() + [warning for warning in others if warning]
 
     def unfit(self) -> str:
@@ -454,6 +460,7 @@ class Node:
             "pid": os.getpid(),
             "guard_pid": self._guard.pid,
             "cut_off_from": self._faulty_links.cut_off_from,
+            "secrets": [fingerprint(pair.public) for pair in self._secret],
             "mistaken_for": self._addressee.mistaken_for(),
         }
 

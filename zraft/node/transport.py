@@ -8,6 +8,8 @@ A node has
 - one ROUTER for clients, separate so that many clients cannot delay heartbeats,
 - one XPUB for events.
 
+With a secret, those on tcp speak CURVE, and an `Authenticator` decides who may connect.
+
 No send blocks. A message that a socket refuses is counted and reported; Raft tolerates lost messages. Every received
 message is validated first. An invalid one is counted, reported at a limited rate, and dropped (`Rejections`). One that
 is meant for another node or cluster is refused (`wire.addressing`).
@@ -17,8 +19,9 @@ is meant for another node or cluster is refused (`wire.addressing`).
 
 import resource
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import ExitStack, suppress
+from functools import partial
 from math import inf
 from typing import Any, Protocol
 
@@ -29,6 +32,8 @@ from loguru import logger
 from zraft.config import Node
 from zraft.errors import ProtocolError
 from zraft.files import Lock
+from zraft.keys import Keyring
+from zraft.node.callers import Callers, key_in
 from zraft.node.connectionlimit import ConnectionLimit, RareWarning
 from zraft.node.counters import NodeCounters
 from zraft.node.heartbeats import HeartbeatLane
@@ -38,6 +43,8 @@ from zraft.raft.types import NodeId
 from zraft.replica.addressee import Addressee
 from zraft.system.clock import boot_ms
 from zraft.wire import addressing, codec, events, names, sockets
+from zraft.wire.authenticator import CLIENT, Authenticator, Keys, user_of
+from zraft.wire.authenticator import EVENTS as EVENTS_PORT
 from zraft.wire.codec import Codec, Received
 from zraft.wire.events import Publisher
 from zraft.wire.link import ConnectionWatch
@@ -56,7 +63,7 @@ _SUBSCRIPTION_BYTES_MAX = len("\x09SUBSCRIBE") + 64 + len("/") + max(map(len, ev
 """The longest frame that the event socket accepts: a subscription to the longest possible topic, node and kind.
 
 ZeroMQ stores every topic, so this and `SUBSCRIPTIONS_MAX` limit the memory that strangers can use. The handshake of a
-subscriber needs 25 bytes, so it always fits.
+subscriber needs 25 bytes, so it always fits. That of CURVE raises the limit to 1 KiB.
 """
 _UNBIND_MS_MAX = 1_000
 """How long to wait until the I/O thread has released an endpoint; it takes a few milliseconds."""
@@ -105,6 +112,8 @@ class Transport:
         See `HeartbeatLane`.
     addressee
         Decides which messages are meant for this node.
+    keyring
+        The secret; None for plain text.
     """
 
     def __init__(
@@ -119,6 +128,7 @@ class Transport:
         counters: NodeCounters | None = None,
         patience_s: float = 1.0,
         addressee: Addressee | None = None,
+        keyring: Keyring | None = None,
     ) -> None:
         self._me = me
         self._moved_to = ""
@@ -136,7 +146,10 @@ class Transport:
         """Messages to these peers are dropped: an injected fault."""
         self.deaf_to: frozenset[NodeId] = frozenset()
         """Messages from these peers are dropped: an injected fault."""
-        self._factory = SocketFactory()
+        self._factory = SocketFactory(keyring)
+        self._authenticator: Authenticator | None = None
+        self._encrypts_peers = keyring is not None and sockets.is_tcp(me.peer)
+        self._callers = Callers() if keyring is not None and sockets.is_tcp(me.client) else None
         self._locks: list[Lock] = []
         self._limits: list[ConnectionLimit] = []
         self._warn_of_connections = RareWarning(logger.warning)
@@ -149,11 +162,7 @@ class Transport:
         self._wanted: dict[str, bool] = {}
         """For kinds of events: whether any of these topics includes them."""
         try:
-            self.peers_in = self._bound(zmq.ROUTER, PEERS_IN, me.peer, "peer socket")
-            self.clients = self._bound(zmq.ROUTER, CLIENTS, me.client, "client socket", is_limited=True)
-            self.events = self._bound(zmq.XPUB, EVENTS, me.events, "event socket", is_limited=True)
-            for socket in (self.peers_in, self.clients, self.events):
-                self.poller.register(socket)
+            self._open_ports()
         except BaseException:
             self.close()
             raise
@@ -161,6 +170,19 @@ class Transport:
         self.links = PeerLinks(self._connected)
         """The sockets that send to peers."""
         self.links.connect({peer.id: peer.peer for peer in peers})
+
+    def _open_ports(self) -> None:
+        me = self._me
+        if self._factory.keyring is not None:
+            self._authenticator = Authenticator(self._factory, self._rejected)
+            self.poller.register(self._authenticator.socket)
+        self.peers_in = self._bound(zmq.ROUTER, PEERS_IN, me.peer, "peer")
+        self.clients = self._bound(zmq.ROUTER, CLIENTS, me.client, CLIENT)
+        self.events = self._bound(zmq.XPUB, EVENTS, me.events, EVENTS_PORT)
+        for socket, endpoint in ((self.peers_in, me.peer), (self.clients, me.client), (self.events, me.events)):
+            self.poller.register(socket)
+            if self._authenticator is not None and sockets.is_tcp(endpoint):
+                self._authenticator.test(socket)
 
     def close(self) -> None:
         """Close all sockets; replies and events get their linger time."""
@@ -183,6 +205,23 @@ class Transport:
         self._limits.pop(0).close()
         self.poller.unregister(self.clients)
         self.clients.close()
+
+    # -- keys ----------------------------------------------------------------------------------------------------------
+
+    def set_keys(self, keys: Keys) -> None:
+        """Have `keys` decide about the keys of clients from now on."""
+        if self._authenticator is not None:
+            self._authenticator.keys = keys
+
+    def authenticate(self, ready: Container[object]) -> None:
+        """Let in or refuse those who wait in their handshake, if `ready`, a result of `poller`, shows any."""
+        if self._authenticator is not None and self._authenticator.socket in ready:
+            self._authenticator.answer()
+            self.poller.touched(self._authenticator.socket)
+
+    def key_of(self, client: bytes) -> str | None:
+        """Return the public key of a client; None for the secret, for ipc and for plain text."""
+        return None if self._callers is None else key_in(client)
 
     # -- peers ---------------------------------------------------------------------------------------------------------
 
@@ -207,6 +246,7 @@ class Transport:
                 sockets.send(socket, frames)
         except zmq.Again:
             self.dropped[target] += 1
+            self.links.missed(target)
             return False
         self._peer_counters.sent(target, len(frames[0]) + len(frames[1]))
         return is_unbroken
@@ -258,9 +298,13 @@ class Transport:
         """Answer a client; if it is gone or its queue is full, count the reply as dropped. The client may ask again."""
         frames = self._codec.encode(reply)
         self._client_counters.answered(client, reply)
+        connection = client if self._callers is None else self._callers.routing_id(client)
+        if connection is None:
+            self.dropped["clients"] += 1
+            return
         self.poller.touched(self.clients)
         try:
-            sockets.send(self.clients, [client, *frames])
+            sockets.send(self.clients, [connection, *frames])
         except zmq.ZMQError as error:  # EAGAIN: its queue is full. EHOSTUNREACH: it is gone.
             self.dropped["clients"] += 1
             if error.errno != zmq.EHOSTUNREACH:  # That is no fault: each client that ends leaves its watches waiting.
@@ -315,12 +359,12 @@ class Transport:
                 self._rejected("event", f"a message of {len(frame)} bytes that is not a subscription")
             if len(self._topics) > SUBSCRIPTIONS_MAX:
                 self._rejected("event", f"more than {SUBSCRIPTIONS_MAX} subscriptions; disconnected all subscribers")
-                self._replace_events()
+                self.drop_subscribers()
                 return
         self.poller.touched(self.events)
 
-    def _replace_events(self) -> None:
-        """Replace the event socket, to free the memory of its subscriptions."""
+    def drop_subscribers(self) -> None:
+        """Replace the event socket. That frees the memory of its subscriptions, and each subscriber must show its key again."""
         # The I/O thread closes the old endpoint asynchronously. On tcp, binding before that would fail. On ipc it would
         # succeed, and closing the old socket would then remove the path of the new one.
         self._limits.pop().close()
@@ -333,7 +377,7 @@ class Transport:
         self.events.close(0)
         self._topics.clear()
         self._wanted.clear()
-        self.events = self._factory.open(zmq.XPUB, self._me.events, EVENTS)
+        self.events = self._factory.open(zmq.XPUB, self._me.events, EVENTS, EVENTS_PORT)
         self._limit(self.events)
         bind_held(self.events, self._me.events, f"event socket of {self._me.id}")
         self.poller.register(self.events)
@@ -348,9 +392,13 @@ class Transport:
             if taken and not sockets.waits(socket):
                 return
             try:
-                (connection, *found), addressee = sockets.receive_addressed(socket)
+                (connection, *found), last = sockets.receive_described(socket)
             except zmq.Again:
                 return
+            addressee, sender = sockets.addressee_of(last), self._sender(socket, connection, last)
+            if sender is None:
+                self._rejected(name, "a message on a connection that has shown no key")
+                continue
             try:
                 received = self._codec.decode(found, kinds)
             except ProtocolError as error:
@@ -361,10 +409,16 @@ class Transport:
                         self._send_back(socket, connection, getattr(theirs.decode(found, kinds).message, "id", 0))
                 continue
             if self._addressee.accepts(addressee, received.source, is_client=socket is not self.peers_in):
-                yield connection, received, sum(map(len, found))
+                yield sender, received, sum(map(len, found))
             else:
                 self._send_back(socket, connection, getattr(received.message, "id", 0))
         self.poller.touched(socket)
+
+    def _sender(self, socket: Socket, connection: bytes, frame: zmq.Frame) -> bytes | None:
+        """Return the name of the connection of a frame; None if it has come in past the authenticator."""
+        if socket is self.peers_in:
+            return None if self._encrypts_peers and user_of(frame) is None else connection
+        return connection if self._callers is None else self._callers.name(connection, frame)
 
     def _send_back(self, socket: Socket, connection: bytes, request: int) -> None:
         """Tell a sender that it has reached the wrong node. It would otherwise keep that connection for ever."""
@@ -373,13 +427,11 @@ class Transport:
         with suppress(zmq.ZMQError):  # The sender has gone, or has not read the last refusal yet.
             sockets.send(socket, [connection, *self._codec.encode(refusal)])
 
-    def _bound(
-        self, kind: int, options: SocketOptions, endpoint: str, purpose: str, *, is_limited: bool = False
-    ) -> Socket:
-        socket = self._factory.open(kind, endpoint, options)
-        if is_limited:
+    def _bound(self, kind: int, options: SocketOptions, endpoint: str, port: str) -> Socket:
+        socket = self._factory.open(kind, endpoint, options, port)
+        if port in (CLIENT, EVENTS_PORT):
             self._limit(socket)
-        lock = bind(socket, endpoint, f"{purpose} of {self._me.id}")
+        lock = bind(socket, endpoint, f"{port.removesuffix('s')} socket of {self._me.id}")
         if lock is not None:
             self._locks.append(lock)
         return socket
@@ -405,9 +457,10 @@ class Transport:
             if sockets.is_tcp(endpoint):
                 second = dealer(HEARTBEATS)
                 on_error.callback(second.close, 0)
-                names.connect(second, endpoint)
-                lane = HeartbeatLane(second, ConnectionWatch(socket, endpoint), self._patience_s)
+                watch = partial(ConnectionWatch, endpoint=endpoint, keyring=self._factory.keyring)
+                lane = HeartbeatLane(watch(second), watch(socket), self._patience_s)
                 on_error.callback(lane.close)
+                names.connect(second, endpoint)
             names.connect(socket, endpoint)
             on_error.pop_all()
         return socket, lane

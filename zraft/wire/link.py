@@ -13,13 +13,16 @@ from typing import NamedTuple, cast
 import msgspec
 import zmq
 
-from zraft.errors import ClusterReplaced, ProtocolError
+from zraft.errors import ClusterReplaced, KeyRefused, ProtocolError
+from zraft.keys import Keyring
 from zraft.raft.types import NodeId
-from zraft.wire import names, sockets
+from zraft.wire import handshakes, names, sockets
 from zraft.wire.addressing import Misdirected, OtherCluster, misled
 from zraft.wire.codec import REPLY_BYTES_MAX, REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.handshakes import Handshakes
 from zraft.wire.requests import Outcome, Reply, Request
 from zraft.wire.sockets import Socket, SocketFactory
+from zraft.wire.waiting import readable
 
 ROUND_TRIP_MAX_S = 0.5
 """A connection on which nothing has arrived for so long counts as silent."""
@@ -48,10 +51,15 @@ class Traffic(NamedTuple):
 
 
 class ConnectionWatch:
-    """Follows the connections of a socket, which must not have begun to connect to its `endpoint` yet."""
+    """Follows the connections of a socket, which must not have begun to connect to its `endpoint` yet.
 
-    def __init__(self, socket: Socket, endpoint: str) -> None:
+    `keyring` is that of the socket's factory.
+    """
+
+    def __init__(self, socket: Socket, endpoint: str, keyring: Keyring | None = None) -> None:
         self.socket = socket
+        self.failures = Handshakes(socket, endpoint, keyring)
+        """Why handshakes fail."""
         self.handshakes = 0
         """How many connections have been made."""
         self.absent_since: float | None = time.monotonic()
@@ -61,7 +69,7 @@ class ConnectionWatch:
         """Of the present TCP connection; it belongs to ZeroMQ."""
         self._before = Traffic()
         self._was_sending = False
-        on_tcp = zmq.EVENT_CONNECTED if sockets.is_tcp(endpoint) else 0
+        on_tcp = zmq.EVENT_CONNECTED | handshakes.FAILURES if sockets.is_tcp(endpoint) else 0
         self.monitor = sockets.monitor(socket, zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | on_tcp)
         """Readable when `take_reports` has something to do."""
 
@@ -75,15 +83,31 @@ class ConnectionWatch:
         """Bring `handshakes` and `absent_since` up to date."""
         for kind, descriptor in sockets.reports(self.monitor):
             if kind == zmq.EVENT_HANDSHAKE_SUCCEEDED:
-                self.handshakes, self.absent_since = self.handshakes + 1, None
+                self._connected()
+                continue
+            if kind & handshakes.FAILURES:
+                self.failures.failed(kind, descriptor)
                 continue
             if kind == zmq.EVENT_DISCONNECTED:
                 self._broken()
             self._descriptor = descriptor if kind == zmq.EVENT_CONNECTED else None
             self._before = Traffic()
 
+    def renew(self) -> bool:
+        """Read the reports, and connect again if a handshake has failed; return whether it did.
+
+        While there is no connection, call this every `handshakes.RENEW_S`, or as often as a delay is acceptable.
+        """
+        self.read_reports()
+        return self.failures.renew()
+
+    def _connected(self) -> None:
+        self.handshakes, self.absent_since = self.handshakes + 1, None
+        self.failures.succeeded()
+
     def _broken(self) -> None:
-        self._has_broken, self.absent_since = True, self.absent_since or time.monotonic()
+        if self.absent_since is None:  # A failed handshake loses nothing.
+            self._has_broken, self.absent_since = True, time.monotonic()
 
     def until_silent_s(self) -> float:
         """Return in how many seconds the connection counts as silent if nothing more arrives; 0 if it does now."""
@@ -113,18 +137,19 @@ class ConnectionWatch:
 
     def close(self) -> None:
         """Stop watching."""
+        self.failures.close()
         self.socket.disable_monitor()
         self.monitor.close(linger=0)
 
 
 class Connector(SocketFactory):
-    """What the channels of one client or command share: context, cluster id, codec and request ids.
+    """What the channels of one client or command share: context, keys, cluster id, codec and request ids.
 
     `role` names the sender in its messages. With the cluster id 0 it can only send a `Hello`, and any cluster may answer.
     """
 
-    def __init__(self, role: str, cluster_id: int) -> None:
-        super().__init__()
+    def __init__(self, role: str, cluster_id: int, keyring: Keyring | None = None) -> None:
+        super().__init__(keyring)
         self._source = f"{role}-{os.getpid()}"
         self.ids = itertools.count(1)
         self.set_cluster(cluster_id)
@@ -154,7 +179,7 @@ class Channel(ConnectionWatch):
         self, connector: Connector, endpoint: str, addressee: NodeId | None = None, *, queues: bool = False
     ) -> None:
         options: sockets.SocketOptions = {zmq.IMMEDIATE: int(not queues), zmq.MAXMSGSIZE: REPLY_BYTES_MAX}
-        super().__init__(connector.to_server(endpoint, addressee, options), endpoint)
+        super().__init__(connector.to_server(endpoint, addressee, options), endpoint, connector.keyring)
         self.endpoint = endpoint
         self._connector = connector
         self._addressee = addressee
@@ -162,6 +187,8 @@ class Channel(ConnectionWatch):
         """Requests on this connection. Their refusals are awaited before it is replaced, or their outcome would be unknown."""
         self._is_moving = False
         """Whether a connection is being replaced. ZeroMQ would still accept requests for the old one, and lose them."""
+        self._queued: list[list[bytes]] | None = [] if queues else None
+        """The requests that wait for the first connection. The socket drops them when it connects again."""
         self.cluster_id = 0
         """That of the last reply."""
         self.mistake: ProtocolError | None = None
@@ -179,17 +206,33 @@ class Channel(ConnectionWatch):
             return None
         if not request.id:
             request = msgspec.structs.replace(request, id=next(self._connector.ids))
+        frames = self._connector.codec.encode(request, batch)
         try:
-            sockets.send(self.socket, self._connector.codec.encode(request, batch))
+            sockets.send(self.socket, frames)
         except zmq.Again:
             names.renew(self.socket)
+            self.renew()
             return None
+        if self._queued is not None:
+            self._queued.append(frames)
         self._unanswered += 1
         return request.id
 
+    def renew(self) -> bool:
+        """Connect again if a handshake has failed; return whether it did. `send` does that too if it fails."""
+        if not super().renew():
+            return False
+        for frames in self._queued or ():
+            sockets.send(self.socket, frames)
+        return True
+
+    def _connected(self) -> None:
+        super()._connected()
+        self._queued = None
+
     def _has_moved(self) -> bool:
         names.renew(self.socket)
-        self.read_reports()
+        self.renew()
         # Asking makes the socket drop its old connection. A send alone does that only every millisecond, and would use it.
         self._is_moving = self.absent_since is not None or not sockets.is_connected(self.socket)
         return not self._is_moving
@@ -198,6 +241,11 @@ class Channel(ConnectionWatch):
     def missing_address(self) -> str:
         """Why there is no address to connect to; empty if there is one."""
         return names.missing_address(self.socket)
+
+    @property
+    def obstacle(self) -> str:
+        """Why there is no connection, if that is known."""
+        return self.missing_address or (self.failures.trouble and f"it {self.failures.trouble}")
 
     @property
     def is_foreign(self) -> bool:
@@ -248,11 +296,49 @@ class Channel(ConnectionWatch):
         self.socket.close()
 
 
+_CURES = {
+    handshakes.NEEDS_KEY: "use a client's file from zraft key create (--config FILE), or set security.secret_file",
+    handshakes.NOT_ENCRYPTED: "remove the section security, or restart the nodes with security.secret_file",
+    handshakes.UNKNOWN_KEY: "see zraft key list on a node, and make another with zraft key create",
+    handshakes.OTHER_KEYS: "the keys are for another cluster, or for an older secret; see zraft help security",
+}
+
+
+def check_keys(watches: Collection[ConnectionWatch]) -> None:
+    """Raise `KeyRefused` if a node refuses the keys of this process, and none accepts them."""
+    refusing = next((each.failures for each in watches if each.failures.refusal), None)
+    if refusing is None:
+        return
+    why = refusing.refusal
+    for each in watches:
+        each.read_reports()
+    if why and all(each.absent_since is not None for each in watches):
+        handshakes.troubles.clear()  # The error says it.
+        source = "" if refusing.keyring is None else f"{refusing.keyring.source}: "
+        raise KeyRefused(f"{source}the cluster {why}; nothing happened; {_CURES[why]}")
+
+
+def may_be_refused(watches: Collection[ConnectionWatch]) -> bool:
+    """Return whether handshakes fail and none has succeeded, so that `check_keys` may raise in a moment."""
+    return not any(each.handshakes for each in watches) and any(each.failures.is_failing for each in watches)
+
+
+def _wait_for_handshakes(watches: Collection[ConnectionWatch]) -> None:
+    until = time.monotonic() + FIRST_ANSWER_MAX_S
+    while may_be_refused(watches) and time.monotonic() < until and not any(each.failures.refusal for each in watches):
+        readable([each.monitor for each in watches], handshakes.RENEW_S)
+        for each in watches:
+            each.renew()
+
+
 def check_cluster(channels: Collection[Channel], *, waits: bool = False) -> None:
     """Raise `ClusterReplaced` if some channels lead to another cluster, and the rest has led nowhere for `ABSENT_S`.
 
-    With `waits`, wait for that time if nothing else is missing.
+    With `waits`, wait for that time if nothing else is missing. It also raises like `check_keys`.
     """
+    if waits:
+        _wait_for_handshakes(channels)
+    check_keys(channels)
     if not any(each.is_foreign for each in channels):
         return
     for each in channels:

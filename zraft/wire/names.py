@@ -334,6 +334,11 @@ def renew(socket: "zmq.Socket[bytes]") -> None:
         _move(socket, first)
 
 
+def reconnect(socket: "zmq.Socket[bytes]") -> None:
+    """End the connection of a socket, and connect it to the same address at once, with the options that it has now."""
+    _move(socket, socket.get_string(zmq.LAST_ENDPOINT))
+
+
 def _move(socket: "zmq.Socket[bytes]", endpoint: str | None) -> None:
     """End the connection of a socket, if it has one, and connect it to an endpoint with an address, if there is one."""
     connection = _connections.get(socket)

@@ -429,6 +429,8 @@ class Status(msgspec.Struct, frozen=True):
     """What keys, leases and the catalog count for the quota; None from a version before 0.6.0."""
     store_bytes_max: int | None = None
     """The quota in force; None until all nodes run 0.6.0 or later."""
+    secrets: list[str] = []
+    """The fingerprints of the secrets that it accepts, first the one with which it listens; empty in plain text."""
 
 
 class Member(msgspec.Struct, frozen=True):

@@ -13,6 +13,7 @@ import zmq
 from zmq.backend import Socket as RawSocket
 
 from zraft.errors import ConfigError, Unavailable
+from zraft.keys import Keyring, as_bytes
 from zraft.wire import names
 from zraft.wire.codec import FRAME_BYTES_MAX
 
@@ -54,7 +55,8 @@ PEER_QUEUE_MAX = 1_000
 """Messages that may wait for one peer. At this limit the DEALER refuses more, and the Raft core probes again."""
 _ADDRESSEE = "X-To"
 """The property of a connection that names its addressee. ZeroMQ sends it in the handshake (zmq_setsockopt(3), ZMQ_METADATA)."""
-
+_CURVE_BYTES, _HANDSHAKE_BYTES = 33, 1_024
+"""How much longer CURVE makes each frame, and room for its handshake. Both count towards MAXMSGSIZE."""
 
 _REPORT = Struct("=Hi")
 """The first frame of an event of a socket: its kind, and the descriptor (zmq_socket_monitor(3))."""
@@ -63,16 +65,26 @@ _monitors = itertools.count()
 
 
 class SocketFactory:
-    """Makes the sockets of a node, a client or a command. Every socket that talks to another process comes from `open`."""
+    """Makes the sockets of a node, a client or a command. Every socket that talks to another process comes from `open`.
 
-    def __init__(self) -> None:
+    With a `keyring`, all of them that use tcp speak CURVE.
+    """
+
+    def __init__(self, keyring: Keyring | None = None) -> None:
         self._context: zmq.Context[Socket] = zmq.Context()
+        self.keyring = keyring
 
-    def open(self, kind: int, endpoint: str, options: SocketOptions) -> Socket:
-        """Return a socket with all its options. The caller binds or connects it to `endpoint`."""
+    def open(self, kind: int, endpoint: str, options: SocketOptions, port: str | None = None) -> Socket:
+        """Return a socket with all its options. The caller connects it to `endpoint`; or binds it, if it is a `port`.
+
+        An encrypted port lets in only those whom the `Authenticator` of this factory accepts.
+        """
         socket = self._context.socket(kind)
         on_tcp = ON_TCP | {zmq.IPV6: int(endpoint.startswith("tcp://["))} if is_tcp(endpoint) else {}
-        for option, value in (BOUNDED | on_tcp | options).items():
+        options = BOUNDED | on_tcp | options
+        if on_tcp and self.keyring is not None:
+            options |= _curve(self.keyring, port, int(options[zmq.MAXMSGSIZE]))
+        for option, value in options.items():
             socket.set(option, value)
         return socket
 
@@ -95,6 +107,26 @@ class SocketFactory:
     def close(self, linger_ms: int | None = None) -> None:
         """Close all sockets, and wait `linger_ms` at most for unsent messages; by default as long as each socket says."""
         self._context.destroy(linger_ms)
+
+
+def _curve(keyring: Keyring, port: str | None, frame_bytes_max: int) -> SocketOptions:
+    own = keyring.own
+    options: SocketOptions = {
+        zmq.MAXMSGSIZE: max(frame_bytes_max + _CURVE_BYTES, _HANDSHAKE_BYTES),
+        zmq.CURVE_SECRETKEY: as_bytes(own.secret),
+    }
+    if port is None:
+        return options | {zmq.CURVE_PUBLICKEY: as_bytes(own.public), zmq.CURVE_SERVERKEY: as_bytes(keyring.servers[0])}
+    # Without the last option, a port accepts every key while there is no authenticator.
+    return options | {zmq.CURVE_SERVER: 1, zmq.ZAP_DOMAIN: port.encode(), zmq.ZAP_ENFORCE_DOMAIN: 1}
+
+
+def plain_probe(socket: Socket) -> Socket:
+    """Return a socket without keys, to find out whether the other end of an encrypted `socket` wants any."""
+    probe: Socket = socket.context.socket(zmq.DEALER)
+    for option, value in (BOUNDED | CONNECTING | {zmq.IPV6: socket.get(zmq.IPV6)}).items():
+        probe.set(option, value)
+    return probe
 
 
 def addressed_to(addressee: str | None) -> SocketOptions:
@@ -282,19 +314,29 @@ def receive(socket: zmq.Socket[bytes]) -> list[bytes]:
     return found
 
 
-def receive_addressed(socket: zmq.Socket[bytes]) -> tuple[list[bytes], str | None]:
-    """Do the same as `receive`, and also return for whom the message is meant; None if its sender does not say."""
+def receive_described(socket: zmq.Socket[bytes]) -> tuple[list[bytes], zmq.Frame]:
+    """Do the same as `receive`, and also return the last frame, which has the properties of the connection."""
     frame = _recv(socket, _NOBLOCK, False)
     found = [frame.bytes]
     while frame.more:
         frame = _recv(socket, _NOBLOCK, False)
         found.append(frame.bytes)
+    return found, frame
+
+
+def addressee_of(frame: zmq.Frame) -> str | None:
+    """Return for whom a message is meant; None if its sender does not say."""
+    return property_of(frame, _ADDRESSEE)
+
+
+def property_of(frame: zmq.Frame, name: str) -> str | None:
+    """Return a property of the connection on which a frame has arrived; None if it has no such property."""
     try:
-        return found, str(frame.get(_ADDRESSEE))
+        return str(frame.get(name))
     except zmq.ZMQError:
-        return found, None
+        return None
     except UnicodeDecodeError:
-        return found, "?"
+        return "?"
 
 
 def is_connected(socket: zmq.Socket[bytes]) -> bool:

@@ -10,7 +10,7 @@ from zraft.raft.types import NodeId
 from zraft.wire import events, names, sockets
 from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.events import Event
-from zraft.wire.link import Channel, Connector
+from zraft.wire.link import Channel, ConnectionWatch, Connector
 from zraft.wire.requests import Reply
 
 _OPTIONS = sockets.CONNECTING | {zmq.RECONNECT_IVL_MAX: 200, zmq.RCVHWM: 20_000}
@@ -50,12 +50,18 @@ class Subscription:
         self.questions = Channel(connector, client, node)
         self._handshakes = 0
         self._socket = connector.open(zmq.SUB, events, _OPTIONS)
-        self._monitor = sockets.monitor(self._socket, zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED)
-        self.sockets = (self._socket, self._monitor, self.questions.socket, self.questions.monitor)
+        self.watch = ConnectionWatch(self._socket, events, connector.keyring)
+        """Of the connection for events."""
+        self.sockets = (self._socket, self.watch.monitor, self.questions.socket, self.questions.monitor)
         """Call `take` when one of these is readable."""
         for kind in kinds or [""]:
             self.subscribe(kind)
         names.connect(self._socket, events)
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether handshakes fail, so that `renew` has something to do soon."""
+        return self.watch.failures.is_failing or self.questions.failures.is_failing
 
     def subscribe(self, kind: str) -> None:
         """Receive events of one more kind; for an empty one, all."""
@@ -65,6 +71,9 @@ class Subscription:
         """Connect to the present address of the node. To be called often."""
         names.renew(self._socket)
         names.renew(self.questions.socket)
+        for each in (self.watch, self.questions):
+            if not sockets.waits(each.monitor):  # Otherwise `take` comes first.
+                each.failures.renew()
 
     def take(self) -> Heard:
         """Read the sockets; of events a limited number."""
@@ -73,18 +82,17 @@ class Subscription:
         mistake, replies = questions.mistake, list(questions.replies())
         if isinstance(questions.mistake, Misdirected | OtherCluster) and questions.mistake is not mistake:
             names.connect_again(self._socket)  # It has reached that other node too.
-        has_connected, self._handshakes = questions.handshakes > self._handshakes, questions.handshakes
-        for kind, _ in sockets.reports(self._monitor):
-            self.is_connected = kind == zmq.EVENT_HANDSHAKE_SUCCEEDED
-            has_connected |= self.is_connected
+        self.watch.read_reports()
+        self.is_connected = self.watch.absent_since is None
+        before, self._handshakes = self._handshakes, questions.handshakes + self.watch.handshakes
+        has_connected = self._handshakes > before
         published = self._published()  # They name no cluster id.
         return Heard(self._node, has_connected, [] if questions.is_foreign else published, replies)
 
     def close(self) -> None:
         """Close the sockets."""
         self.questions.close()
-        self._socket.disable_monitor()
-        self._monitor.close()
+        self.watch.close()
         self._socket.close()
 
     def _published(self) -> list[Event]:

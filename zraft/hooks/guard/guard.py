@@ -103,6 +103,7 @@ class Guard:
         self._queue = RunQueue(lock, self._reporter, self._poll)
         self._notices: Notices | None = None
         """Sends notices to the peers; None until the node has named them."""
+        self._secret: list[str] = []
         self._orphaned = False
         """The node has exited or closed its pipe. The guard finishes its work and exits."""
         self._node_ended = False
@@ -248,6 +249,8 @@ class Guard:
             self._queue.take(order)
         elif kind == "end":
             self._queue.end_leader("end")
+        elif kind == "secret":
+            self._secret = order["keys"]
         elif kind == "peers":
             self._set_peers(order)
         else:
@@ -273,7 +276,7 @@ class Guard:
                 modules.setdefault("typing_extensions", None)  # msgspec does without it, and starts sooner.
                 from zraft.hooks.guard.notices import Notices  # noqa: PLC0415 - slower to load than the whole guard
 
-                self._notices = Notices()
+                self._notices = Notices(self._secret)
             self._notices.set_peers(order)
         except (ImportError, ValueError) as error:
             self._reporter.put({"kind": "rejected", "reason": f"peers: {error}"})

@@ -4,19 +4,22 @@ The connections are made in advance, so that a notice leaves at once. Nothing is
 reached. Each notice is sent several times, since it may be lost, and receiving it twice does no harm.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 import zmq
 
+from zraft.keys import Keyring, pair_of
 from zraft.wire import sockets
 from zraft.wire.addressing import boot_id_towards, was_sent_back
 from zraft.wire.codec import SOURCE_BYTES_MAX, Codec
+from zraft.wire.link import ConnectionWatch
 from zraft.wire.scriptlease import Notice
 
 REPEATS_MS = (0.0, 20.0, 50.0, 100.0, 200.0, 400.0, 800.0, 1_600.0)
 """When a notice is sent, counted from the end of the lease."""
+RENEW_MS = 200.0
 PATIENCE_MS = 1_000.0
 """Longest delay of the guard's exit for notices that have not been accepted or sent."""
 
@@ -40,20 +43,27 @@ class _Peer(NamedTuple):
     """The connection to one peer."""
 
     endpoint: str
-    socket: zmq.Socket[bytes]
+    watch: ConnectionWatch
     codec: Codec
+
+    def close(self) -> None:
+        self.watch.close()
+        self.watch.socket.close(0)
 
 
 class Notices:
-    """Sends notices over one socket per peer."""
+    """Sends notices over one socket per peer; encrypted if there are `secret` keys."""
 
-    def __init__(self) -> None:
-        self._factory = sockets.SocketFactory()
+    def __init__(self, secret: Sequence[str] = ()) -> None:
+        keyring = Keyring.of_secret(tuple(map(pair_of, secret)), "the node") if secret else None
+        self._factory = sockets.SocketFactory(keyring)
         self._sender: tuple[int, str, int] | None = None
         """Cluster id, name and boot id of the node."""
         self._peers: dict[str, _Peer] = {}
         self._order: tuple[str, ...] = ()
         self._announcements: list[_Announcement] = []
+        self._renew_ms = 0.0
+        """When to look for failed handshakes next."""
 
     def set_peers(self, order: dict[str, Any]) -> None:
         """Connect to the peers of a `peers` order.
@@ -64,10 +74,8 @@ class Notices:
             raise ValueError(f"invalid node name: {order['node']!r}")
         self._sender = int(order["cluster_id"], 16), order["node"], int(order["boot_id"], 16)
         wanted = {peer: where for peer, where in order["endpoints"].items() if peer != order["node"]}
-        for peer, (where, socket, _) in list(self._peers.items()):
-            if wanted.get(peer) != where:
-                socket.close(0)
-                del self._peers[peer]
+        for peer in [peer for peer, known in self._peers.items() if wanted.get(peer) != known.endpoint]:
+            self._peers.pop(peer).close()
         invalid = [peer for peer, where in wanted.items() if peer not in self._peers and not self._connect(peer, where)]
         if invalid:
             raise ValueError(f"invalid endpoint of {', '.join(invalid)}")
@@ -90,7 +98,11 @@ class Notices:
         )
 
     def act(self, now_ms: float) -> None:
-        """Send the notices that are due, without blocking."""
+        """Send the notices that are due, without blocking. The pings of the node see to it that this is called once a second."""
+        if now_ms >= self._renew_ms:
+            self._renew_ms = now_ms + RENEW_MS
+            for peer in self._peers.values():
+                peer.watch.renew()
         for announcement in self._announcements:
             due_ms = announcement.due_ms()
             if due_ms is not None and now_ms >= due_ms:
@@ -114,9 +126,10 @@ class Notices:
         self._factory.close(int(PATIENCE_MS))
 
     def _send(self, announcement: _Announcement) -> None:
-        for peer, (endpoint, socket, codec) in list(self._peers.items()):
-            if was_sent_back(socket) and self._connect(peer, endpoint):  # The address may be right by now.
-                socket.close(0)
+        for peer, known in list(self._peers.items()):
+            socket, codec = known.watch.socket, known.codec
+            if was_sent_back(socket) and self._connect(peer, known.endpoint):  # The address may be right by now.
+                known.close()
                 announcement.unreached.add(peer)
                 continue
             try:
@@ -134,9 +147,11 @@ class Notices:
         try:
             with ExitStack() as on_error:
                 socket = on_error.enter_context(self._factory.to_peer(endpoint, peer, routing_id))
+                watch = ConnectionWatch(socket, endpoint, self._factory.keyring)
+                on_error.callback(watch.close)
                 socket.connect(endpoint)
                 on_error.pop_all()
         except zmq.ZMQError:
             return False
-        self._peers[peer] = _Peer(endpoint, socket, Codec(cluster_id, node, boot_id))
+        self._peers[peer] = _Peer(endpoint, watch, Codec(cluster_id, node, boot_id))
         return True

@@ -20,6 +20,7 @@ end      no fields: end the ``leader`` script and its lease, and drop a waiting 
 ping     n
 stop     no fields: as `end`; then let other scripts finish, start the waiting run, and exit. A second `stop` ends all
          scripts
+secret   keys: the secret keys of the nodes, with which the notices are encrypted; before the first `peers`
 peers    node, boot_id, cluster_id, endpoints, path: the peers that get notices of ended leases, and the sender of these
          notices. Both numbers are in hex. `path` is the ``sys.path`` of the node, from which the guard now loads ZeroMQ
 =======  =====================================================================================================
@@ -196,6 +197,7 @@ ORDERS: Kinds = {
     "end": {},
     "ping": {"n": _is_integer},
     "stop": {},
+    "secret": {"keys": _is_texts},
     "peers": {
         "node": _is_text,
         "boot_id": _is_number_in_hex,

@@ -1,0 +1,67 @@
+"""Names the clients of an encrypted port, so that an answer reaches only the connection that has asked.
+
+A ROUTER addresses by routing id, which the other end may choose. Whoever took the id of a client that has left would get its late
+answers, and libzmq does not tell when a connection ends. So a client's name here also has the number and the key of its connection,
+and before each answer the kernel is asked whether that connection still exists.
+"""
+
+import os
+from typing import NamedTuple
+
+import zmq
+
+from zraft.wire.authenticator import user_of
+
+_KEPT_MIN = 1_024
+
+
+class _Connection(NamedTuple):
+    client: bytes
+    descriptor: int
+    inode: int | None
+    """Tells it from a later connection with the same descriptor."""
+
+    @property
+    def is_open(self) -> bool:
+        return self.inode is not None and _inode(self.descriptor) == self.inode
+
+
+class Callers:
+    """The connections from which requests have arrived."""
+
+    def __init__(self) -> None:
+        self._connections: dict[bytes, _Connection] = {}
+        """By routing id."""
+        self._count_max = _KEPT_MIN
+        """When to forget those that have ended."""
+
+    def name(self, routing_id: bytes, frame: zmq.Frame) -> bytes | None:
+        """Return the name of the sender of a frame; None if it has not been authenticated."""
+        if (user := user_of(frame)) is None:
+            return None
+        client, known = b"%b\n%b" % (user.encode(), routing_id), self._connections.get(routing_id)
+        if known is None or known.client != client:
+            if len(self._connections) >= self._count_max:
+                self._connections = {id: each for id, each in self._connections.items() if each.is_open}
+                self._count_max = 2 * len(self._connections) + _KEPT_MIN
+            descriptor = int(frame.get(zmq.SRCFD))
+            self._connections[routing_id] = _Connection(client, descriptor, _inode(descriptor))
+        return client
+
+    def routing_id(self, client: bytes) -> bytes | None:
+        """Return where to send an answer; None if the client's connection has ended."""
+        routing_id = client.partition(b"\n")[2]
+        known = self._connections.get(routing_id)
+        return routing_id if known is not None and known.client == client and known.is_open else None
+
+
+def key_in(client: bytes) -> str | None:
+    """Return the public key in the name of a client; None for the secret."""
+    return client.partition(b"\n")[0].partition(b" ")[2].decode() or None
+
+
+def _inode(descriptor: int) -> int | None:
+    try:
+        return os.fstat(descriptor).st_ino
+    except OSError:
+        return None

@@ -1,0 +1,116 @@
+"""Decides who may connect to the encrypted ports of a process: the handler of ZAP (ZeroMQ RFC 27).
+
+libzmq asks once for each connection, when the other end has proved that it has the secret half of a key. The process answers
+in its event loop. So no thread can end and leave the ports open, and while the loop stands, nobody gets in.
+"""
+
+import itertools
+import time
+from collections.abc import Callable
+from typing import Protocol
+
+import zmq
+
+from zraft.errors import ConfigError
+from zraft.keys import Keyring, as_text, fingerprint, new_pair
+from zraft.wire import sockets
+from zraft.wire.handshakes import ACCEPTED, UNDECIDED, UNKNOWN
+from zraft.wire.sockets import Socket, SocketFactory
+from zraft.wire.waiting import readable
+
+CLIENT, EVENTS = "client", "events"
+"""The ports that clients may use with keys of their own. All others are for the secret alone."""
+SELF_TEST_S = 20.0
+_ENDPOINT = "inproc://zeromq.zap.01"
+_QUESTIONS_PER_TURN = 64
+
+
+class Keys(Protocol):
+    """Knows the keys of clients."""
+
+    def admission(self, port: str, key: str) -> int:
+        """Return `ACCEPTED`, `UNKNOWN` or `UNDECIDED` for a public key at `CLIENT` or `EVENTS`."""
+
+
+class Authenticator:
+    """Answers for the ports of one factory. Make it before they are bound, and call `answer` when `socket` is readable.
+
+    Parameters
+    ----------
+    factory
+        It must have the secret.
+    refused
+        Called with the port and the reason for each connection that is refused.
+    """
+
+    def __init__(self, factory: SocketFactory, refused: Callable[[str, str], None]) -> None:
+        assert factory.keyring is not None and factory.keyring.is_secret, "only the secret opens ports"
+        self._factory, self._refused = factory, refused
+        self._secrets = factory.keyring.servers
+        self.keys: Keys | None = None
+        """Until this is set, the keys of clients cannot be checked."""
+        self._numbers = itertools.count(1)
+        self._stranger = new_pair()
+        self.socket = factory.open(zmq.ROUTER, _ENDPOINT, {zmq.SNDHWM: 0, zmq.RCVHWM: 0})
+        self.socket.bind(_ENDPOINT)
+
+    def answer(self) -> None:
+        """Answer a limited number of questions."""
+        for _ in range(_QUESTIONS_PER_TURN):
+            if not sockets.waits(self.socket):
+                return
+            asker, empty, version, sequence, port, address, _, _, *credentials = sockets.receive(self.socket)
+            key = as_text(b"".join(credentials))
+            status = self._admission(port.decode(), key, address.decode())
+            user = f"{next(self._numbers)} {'' if key in self._secrets else key}"
+            sockets.send(self.socket, [asker, empty, version, sequence, b"%d" % status, b"", user.encode(), b""])
+
+    def test(self, port: Socket) -> None:
+        """Connect to a bound port with an unknown key; raise `ConfigError` unless that is refused."""
+        bound = port.get_string(zmq.LAST_ENDPOINT)
+        endpoint = bound.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
+        stranger = SocketFactory(Keyring(self._stranger, self._secrets[:1], "the self-test"))
+        try:
+            socket = stranger.open(zmq.SUB if port.type == zmq.XPUB else zmq.DEALER, endpoint, sockets.CONNECTING)
+            outcomes = sockets.monitor(socket, zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_HANDSHAKE_FAILED_AUTH)
+            socket.connect(endpoint)
+            outcome = self._answer_until(outcomes)
+            socket.disable_monitor()
+        finally:
+            stranger.close(0)
+        if outcome is None:
+            raise ConfigError(
+                f"{bound}: cannot test that an unknown key is refused, since this machine does not reach that port of its own;"
+                " bring up its loopback device, and allow that in its firewall"
+            )
+        if outcome != zmq.EVENT_HANDSHAKE_FAILED_AUTH:
+            raise ConfigError(
+                f"{bound}: libzmq {zmq.zmq_version()} has accepted an unknown key; install pyzmq's own build"
+            )
+
+    def _answer_until(self, outcomes: Socket) -> int | None:
+        until = time.monotonic() + SELF_TEST_S
+        while not sockets.waits(outcomes) and readable([self.socket, outcomes], max(0.0, until - time.monotonic())):
+            self.answer()
+        return next((event for event, _ in sockets.reports(outcomes)), None)
+
+    def _admission(self, port: str, key: str, address: str) -> int:
+        if key in self._secrets:
+            return ACCEPTED
+        if key == self._stranger.public:
+            return UNKNOWN
+        if port not in (CLIENT, EVENTS):
+            status = UNKNOWN
+        else:
+            status = UNDECIDED if self.keys is None else int(self.keys.admission(port, key))
+        if status == UNKNOWN:
+            self._refused(port.removesuffix("s"), f"the key {fingerprint(key)}, from {address}, is not allowed here")
+        return status
+
+
+def user_of(frame: zmq.Frame) -> str | None:
+    """Return what the authenticator has said of the connection of a frame; None if it was not asked.
+
+    It is a number that no other connection has, a blank, and the public key unless that is the secret.
+    """
+    return sockets.property_of(frame, "User-Id")

@@ -1,0 +1,161 @@
+"""Connects a socket again after a failed handshake, and finds out why it fails.
+
+After a refusal libzmq never connects again by itself. With a wrong key of the cluster it tries that same key for ever, and
+reports only that the connection was closed, as it does behind a proxy whose server is down.
+"""
+
+import time
+from math import inf
+
+import zmq
+
+from zraft.keys import Keyring, as_bytes
+from zraft.wire import names, sockets
+from zraft.wire.sockets import Socket
+
+_CLOSED, _MISMATCH = int(zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL), int(zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL)
+_REFUSED, _SUCCEEDED = int(zmq.EVENT_HANDSHAKE_FAILED_AUTH), int(zmq.EVENT_HANDSHAKE_SUCCEEDED)
+FAILURES = _CLOSED | _MISMATCH | _REFUSED
+"""The events of a socket that `Handshakes.failed` takes."""
+ACCEPTED, UNKNOWN, UNDECIDED = 200, 400, 500
+"""The answers of an authenticator (ZeroMQ RFC 27): a node without a majority cannot tell whether a key is unknown."""
+RENEW_S = 0.05
+"""How often to call `Handshakes.renew` while something waits for the connection."""
+PAUSE_MAX_S = 0.8
+"""The pause between two attempts doubles up to this."""
+REFUSED_S = 0.7
+"""A refusal counts once it has lasted so long. A node may have learned of a new key a moment later than the others."""
+FORGOTTEN_S = 2.0
+"""A failure that is not repeated for so long says nothing of the present."""
+
+NEEDS_KEY = "is encrypted, and needs a key"
+NOT_ENCRYPTED = "is not encrypted, but this configuration has a key"
+UNKNOWN_KEY = "does not know this key, or it was revoked"
+OTHER_KEYS = "has another secret"
+NO_MAJORITY = "has no majority, so it cannot check the key"
+
+troubles: dict[str, str] = {}
+"""Why the newest handshakes of this process have failed, by endpoint."""
+
+
+def failures() -> list[str]:
+    """Return a note for each reason for which nodes do not let this process in."""
+    known = dict(troubles)
+    return [
+        f"note: the node at {', '.join(sorted(at for at in known if known[at] == why))} {why}"
+        for why in sorted({*known.values()})
+    ]
+
+
+class Handshakes:
+    """The failed handshakes of one connecting socket, whose `keyring` is None in plain text."""
+
+    def __init__(self, socket: Socket, endpoint: str, keyring: Keyring | None) -> None:
+        self._socket, self._endpoint, self.keyring = socket, endpoint, keyring
+        self._server = keyring.servers[0] if keyring is not None else ""
+        """The key of the cluster that is being tried."""
+        self._is_right_server = False
+        """Whether the other end has that key."""
+        self._attempts = self._closed = 0
+        """How often this has connected again, and how often the other end has closed without a reason."""
+        self._due_at, self._failed_at = inf, -inf
+        self._why, self._since, self._confirmed_at = "", inf, -inf
+        """The reason, and when it was seen first and last."""
+        self._probe: _Probe | None = None
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether a handshake has failed lately, so that a `refusal` or a connection may follow."""
+        return time.monotonic() < self._failed_at + FORGOTTEN_S
+
+    @property
+    def trouble(self) -> str:
+        """Why handshakes fail, as far as that is known; the words follow the name of a node."""
+        return self._why if self.is_failing else ""
+
+    @property
+    def refusal(self) -> str:
+        """The same, if it has lasted, and waiting will not help."""
+        return self.trouble if self._why != NO_MAJORITY and self._confirmed_at >= self._since + REFUSED_S else ""
+
+    def succeeded(self) -> None:
+        """Note that there is a connection."""
+        self._forget()
+        self._due_at, self._failed_at = inf, -inf
+
+    def failed(self, event: int, value: int) -> None:
+        """Note one of the `FAILURES`."""
+        if event == _CLOSED and self.keyring is None:
+            return  # libzmq tries again, and there is nothing else to try.
+        if not self.is_failing:
+            self._forget()
+        now = self._failed_at = time.monotonic()
+        self._is_right_server = event == _REFUSED
+        if why := self._reason(event, value):
+            self._since = self._since if why == self._why else now
+            self._why = troubles[self._endpoint] = why
+            self._confirmed_at = now
+        self._due_at = min(self._due_at, now + min(RENEW_S * (2**self._attempts - 1) / 2, PAUSE_MAX_S))
+
+    def renew(self) -> bool:
+        """Connect again if that is due, with the next key of the cluster if need be; return whether it was."""
+        if time.monotonic() < self._due_at:
+            return False
+        self._due_at, self._attempts = inf, min(self._attempts + 1, 10)
+        if self.keyring is not None:
+            self._take_next_keys(self.keyring)
+        names.reconnect(self._socket)
+        return True
+
+    def close(self) -> None:
+        """Close what this has opened."""
+        if self._probe is not None:
+            self._probe.close()
+        self._probe = None
+
+    def _forget(self) -> None:
+        self.close()
+        self._attempts, self._closed, self._why = 0, 0, ""
+        troubles.pop(self._endpoint, None)
+
+    def _reason(self, event: int, value: int) -> str:
+        if event == _REFUSED:
+            return UNKNOWN_KEY if value == UNKNOWN else NO_MAJORITY
+        if event == _MISMATCH:
+            is_of_mechanism = value == zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH
+            return "" if not is_of_mechanism else NEEDS_KEY if self.keyring is None else NOT_ENCRYPTED
+        assert self.keyring is not None, "ignored in plain text"
+        self._closed += 1
+        if self._probe is None and min(self._closed - 1, self._attempts) >= len(self.keyring.servers):
+            self._probe = _Probe(self._socket)
+        return "" if self._probe is None else self._probe.finding()
+
+    def _take_next_keys(self, keyring: Keyring) -> None:
+        keyring.read_again()
+        own, servers = keyring.own, keyring.servers
+        at = servers.index(self._server) + (not self._is_right_server) if self._server in servers else 0
+        self._server = servers[at % len(servers)]
+        self._socket.set(zmq.CURVE_SERVERKEY, as_bytes(self._server))
+        self._socket.set(zmq.CURVE_PUBLICKEY, as_bytes(own.public))
+        self._socket.set(zmq.CURVE_SECRETKEY, as_bytes(own.secret))
+
+
+class _Probe:
+    """Connects in plain text to where the handshakes of an encrypted socket fail. It never sends a message."""
+
+    def __init__(self, encrypted: Socket) -> None:
+        self._socket = sockets.plain_probe(encrypted)
+        self._monitor = sockets.monitor(self._socket, _MISMATCH | _SUCCEEDED)
+        self._socket.connect(encrypted.get_string(zmq.LAST_ENDPOINT))
+        self._finding = ""
+
+    def finding(self) -> str:
+        """Return what kind of node is there; empty while none has shown itself."""
+        for event, _ in sockets.reports(self._monitor):
+            self._finding = OTHER_KEYS if event == _MISMATCH else NOT_ENCRYPTED
+        return self._finding
+
+    def close(self) -> None:
+        self._socket.disable_monitor()
+        self._monitor.close(0)
+        self._socket.close(0)
