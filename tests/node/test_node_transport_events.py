@@ -159,7 +159,7 @@ def test_replaced_socket_can_bind_again(ends: Ends, kind: str) -> None:
     """ZeroMQ unbinds asynchronously. Without waiting for that, this fails on tcp every few hundred times."""
     station = ends.one(kind)
     for _ in range(1_000):
-        station.transport._replace_events()
+        station.transport.drop_subscribers()
     if kind == "ipc":
         assert Path(station.me.events.removeprefix("ipc://")).is_socket()
     ends.subscriber(station)

@@ -79,6 +79,21 @@ def exposure(path: str | Path) -> str:
     )
 
 
+def node_secret(config: Config) -> tuple[KeyPair, ...]:
+    """Return the keys of the secret file, none for plain text; raise `ConfigError` if a node cannot use them."""
+    security = config.security
+    if security.key is not None:
+        source = config.origins.get("security.key", config.path)
+        raise ConfigError(f"{source}: security.key is for a client; a node needs security.secret_file instead")
+    return () if security.secret_file is None else read_secret(security.secret_file)
+
+
+def node_keyring(config: Config) -> Keyring | None:
+    """Return the keys of a node, which stay until it is started again; raises like `node_secret`."""
+    pairs = node_secret(config)
+    return Keyring.of_secret(pairs, "security.secret_file") if pairs else None
+
+
 def keyring_of(config: Config) -> Keyring | None:
     """Return the keys with which a client or a command connects; None for plain text.
 

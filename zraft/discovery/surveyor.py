@@ -249,7 +249,7 @@ class _Questions:
 
     def __init__(self, port: int, keyring: Keyring | None) -> None:
         self._port = port
-        self._connector = Connector("surveyor", 0)
+        self._connector = Connector("surveyor", 0, keyring)
         self._contacts: dict[str, _Contact] = {}
 
     def close(self) -> None:

@@ -14,7 +14,7 @@ from loguru import logger
 from zraft import __version__
 from zraft.config import Config, Node
 from zraft.config.endpoints import is_private
-from zraft.config.secret import exposure, read_secret
+from zraft.config.secret import exposure, node_secret
 from zraft.discovery.members import endpoints_of
 from zraft.discovery.survey import Survey
 from zraft.errors import ConfigError, StorageError, Unavailable
@@ -77,14 +77,9 @@ def discovery(config: Config, survey: Callable[[], Survey | None]) -> Discovery 
 
 
 def secret(config: Config) -> tuple[KeyPair, ...]:
-    """Return the keys of the secret file, none for plain text; raise `ConfigError` if a node cannot use them."""
-    path = config.security.secret_file
-    if path is None and config.security.key is not None:
-        raise ConfigError(f"{config.path}: this is the file of a client; a node needs security.secret_file")
-    if path is None:
-        return ()
-    pairs = read_secret(path)
-    if warning := exposure(path):
+    """Return what `node_secret` does, and warn if others can read it."""
+    pairs = node_secret(config)
+    if config.security.secret_file is not None and (warning := exposure(config.security.secret_file)):
         logger.warning("{}", warning)
     return pairs
 

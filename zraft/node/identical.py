@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from zraft import config as configuration
 from zraft.config import Config, Node
-from zraft.config.secret import keyring_of
+from zraft.config.secret import node_keyring
 from zraft.discovery.founding import Identity, Terms
 from zraft.discovery.members import node_of
 from zraft.errors import ConfigError
@@ -21,7 +21,7 @@ from zraft.node.volume import ReplicaDirectory
 
 def take_directory(config: Config) -> ReplicaDirectory:
     """Return the directory of this replica; raises like `volume.take_directory`, and `ConfigError` for an unusable secret."""
-    keyring_of(config)  # First, so that a mistake leaves no directory behind.
+    node_keyring(config)  # First, so that a mistake leaves no directory behind.
     return volume.take_directory(Path(config.storage.directory))
 
 

@@ -10,6 +10,7 @@ import zmq
 from loguru import logger
 
 from zraft.config import Config
+from zraft.config.secret import node_keyring
 from zraft.discovery.founding import Founding, Terms
 from zraft.discovery.surveyor import surveyor_of
 from zraft.errors import ProtocolError
@@ -19,6 +20,7 @@ from zraft.node.volume import ReplicaDirectory
 from zraft.signals import StopSignals
 from zraft.system.clock import boot_ms
 from zraft.wire import codec, sockets
+from zraft.wire.authenticator import CLIENT, Authenticator
 from zraft.wire.poller import Poller
 from zraft.wire.requests import Hello, Outcome, Reply
 
@@ -55,18 +57,26 @@ class _Lobby:
         self._rejected = Rejections(boot_ms)
         self._said, self._remind_at = self._founding.waiting, -inf
         self.poller = Poller()
-        factory = ending.enter_context(closing(sockets.SocketFactory()))
-        self._socket = factory.open(zmq.ROUTER, endpoint, CLIENTS | {zmq.LINGER: 0})
+        factory = ending.enter_context(closing(sockets.SocketFactory(node_keyring(config))))
+        self._authenticator = None if factory.keyring is None else Authenticator(factory, self._rejected)
+        self._socket = factory.open(zmq.ROUTER, endpoint, CLIENTS | {zmq.LINGER: 0}, CLIENT)
         files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         ending.enter_context(closing(ConnectionLimit(self._socket, files_max, RareWarning(logger.warning))))
         sockets.bind(self._socket, endpoint, f"client socket of {directory.identity.node}")
         self.poller.register(self._socket)
+        if self._authenticator is not None:
+            self._authenticator.test(self._socket)
+            self.poller.register(self._authenticator.socket)
         self._surveyor = surveyor_of(config)
         self._survey = self._surveyor.look()
 
     def turn(self) -> None:
         """Wait a moment for requests and answer them; then take the next step, if there is a new survey."""
-        if self._socket in self.poller.poll(LOOK_EVERY_MS):
+        ready = self.poller.poll(LOOK_EVERY_MS)
+        if self._authenticator is not None and self._authenticator.socket in ready:
+            self._authenticator.answer()
+            self.poller.touched(self._authenticator.socket)
+        if self._socket in ready:
             self._answer_requests()
         self._rejected.log_rest()
         survey = self._surveyor.look()
