@@ -28,9 +28,10 @@ cluster:
 #   peer    for the other nodes
 #   client  for client requests
 #   events  for monitors
-# HOST must be a name or an address that the others can reach, never * or 0.0.0.0. Messages are neither encrypted nor
-# authenticated: use addresses other than loopback only in a network that you trust. Choose ports below 32768. Linux
-# takes the ports of outgoing connections from 32768 up, and could take a node's port while the node restarts.
+# HOST must be a name or an address that the others can reach, never * or 0.0.0.0. Without security.secret_file, messages
+# are neither encrypted nor authenticated: use addresses other than loopback only in a network that you trust.
+# Choose ports below 32768. Linux takes the ports of outgoing connections from 32768 up, and could take a node's port
+# while the node restarts.
 #
 # Optional keys of a node:
 #   priority: N  0 to 100, default 1. Leadership moves to the node with the highest priority once it has had the whole

@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
-"""Measures the processor time of some kinds of work: compared with an earlier commit, or with a tenth of the size.
+"""Measures the processor time of some kinds of work: compared with an earlier commit, a tenth of the size, or plain text.
 
     scripts/costs.py --against 235df60            # all kinds
     scripts/costs.py --against 235df60 put idle
     scripts/costs.py --growth                     # each operation beside ten times as many keys, watches, leases or waiters
+    scripts/costs.py --encrypted                  # a put over CURVE, against plain tcp
 
 Both sides run a cluster of their own, and take turns in each round. A figure is the mean of the rounds, since a median would
 leave out the rare snapshots. It needs Linux.
@@ -34,6 +35,7 @@ from zraft.machines.kv.commands import Grant, Range, encode
 ROOT = Path(__file__).parent.parent
 VALUE = b"v" * 256
 IN_FLIGHT = 256
+FIRST_PORT = 31_100
 WAIT_S = 4.0
 """How long a round looks at work that only waits."""
 Figures = Iterator[float]
@@ -43,13 +45,31 @@ Figures = Iterator[float]
 class Cluster:
     """A cluster in a directory, and a client of it."""
 
-    def __init__(self, place: str, nodes: int) -> None:
+    def __init__(self, place: str, nodes: int, transport: str) -> None:
         self.place, self.config = place, f"{place}/.zraft/cluster.yaml"
-        self.run("cluster", "up", "--nodes", str(nodes), "--detach", "--timeout", "60")
+        if transport != "ipc":
+            self._configure_tcp(nodes, is_encrypted=transport == "curve")
+        which = ["--nodes", str(nodes)] if transport == "ipc" else ["--config", self.config]
+        self.run("cluster", "up", *which, "--detach", "--timeout", "60")
         self.nodes = [node["pid"] for node in json.loads(self.run("cluster", "status", "--json"))["nodes"]]
         self.supervisor = os.getsid(self.nodes[0])
+        if transport == "curve":  # The nodes check each command of such a key.
+            self.config = f"{place}/writer.yaml"
+            self.run("key", "create", "writer", "--role", "write", "--output", self.config)
         self.client = self.connect()
         self.client.kv.put("ready", b"")
+
+    def _configure_tcp(self, nodes: int, *, is_encrypted: bool) -> None:
+        ports = itertools.count(FIRST_PORT + 100 * is_encrypted)
+        listed = [
+            {"id": f"n{number}"} | {kind: f"tcp://127.0.0.1:{next(ports)}" for kind in ("peer", "client", "events")}
+            for number in range(1, nodes + 1)
+        ]
+        Path(self.config).parent.mkdir(0o700)
+        Path(self.config).write_text(
+            json.dumps({"nodes": listed, "security": {"secret_file": "secret" if is_encrypted else None}})
+        )
+        self.run("secret", "create", ".zraft/secret")
 
     def run(self, *words: str) -> str:
         """Run a command of zraft, and return what it prints."""
@@ -244,11 +264,11 @@ GROWING = ("keys", "old", "watchers", "watches", "grants", "turns")
 # -- two sides -----------------------------------------------------------------------------------------------------------
 
 
-def serve(name: str, size: int) -> None:
+def serve(name: str, size: int, transport: str) -> None:
     """Be one side: print a figure for each line of input."""
     kind = KINDS[name]
     with tempfile.TemporaryDirectory(prefix="zc-") as place:
-        cluster = Cluster(place, kind.nodes)
+        cluster = Cluster(place, kind.nodes, transport)
         try:
             for _, figure in zip(sys.stdin, kind.figures(cluster, size), strict=False):
                 print(figure, flush=True)
@@ -256,14 +276,14 @@ def serve(name: str, size: int) -> None:
             cluster.run("cluster", "down")
 
 
-def compare(name: str, sides: list[tuple[Path, int]], rounds: int) -> list[float]:
-    """Return the figure of each side, which is a directory with a package zraft, and a size. A first round does not count."""
+def compare(name: str, sides: list[tuple[Path, int, str]], rounds: int) -> list[float]:
+    """Return the figure of each side, which is a directory with a package zraft, a size and a transport. A first round does not count."""
     clean = {name: text for name, text in os.environ.items() if not name.startswith("ZRAFT_")}
     found: list[list[float]] = [[] for _ in sides]
     with ExitStack() as stack:
         running = []
-        for code, size in sides:
-            command = [sys.executable, __file__, "--serve", str(size), name]
+        for code, size, transport in sides:
+            command = [sys.executable, __file__, "--serve", str(size), "--transport", transport, name]
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "env": clean | {"PYTHONPATH": str(code)}}
             running.append(stack.enter_context(subprocess.Popen(command, text=True, **pipes)))  # type: ignore[call-overload]  # noqa: S603
         for number in range(rounds + 1):
@@ -279,24 +299,27 @@ def main() -> None:
     what = parser.add_mutually_exclusive_group(required=True)
     what.add_argument("--against", metavar="COMMIT")
     what.add_argument("--growth", action="store_true")
+    what.add_argument("--encrypted", action="store_true")
     what.add_argument("--serve", type=int, help=argparse.SUPPRESS)
+    parser.add_argument("--transport", help=argparse.SUPPRESS)
     parser.add_argument("--rounds", type=int, default=4)
     parser.add_argument("kinds", nargs="*", metavar="KIND", help=", ".join(KINDS))
     args = parser.parse_args()
     if unknown := [name for name in args.kinds if name not in KINDS]:
         parser.error(f"no such kind: {', '.join(unknown)}")
     if args.serve is not None:
-        serve(args.kinds[0], args.serve)
+        serve(args.kinds[0], args.serve, args.transport)
         return
     with tempfile.TemporaryDirectory(prefix="zc-") as place:
         if args.against:
             archive = subprocess.run(["git", "archive", args.against], cwd=ROOT, stdout=subprocess.PIPE, check=True)  # noqa: S603, S607
             subprocess.run(["tar", "-x", "--no-same-permissions"], input=archive.stdout, cwd=place, check=True)  # noqa: S607
             subprocess.run([sys.executable, "-m", "compileall", "-q", f"{place}/zraft", ROOT / "zraft"], check=True)  # noqa: S603
-        for name in args.kinds or (GROWING if args.growth else COMPARED):
+        for name in args.kinds or (GROWING if args.growth else ["put"] if args.encrypted else COMPARED):
             size = KINDS[name].size
-            first = (ROOT, size // 10) if args.growth else (Path(place), size)
-            before, after = compare(name, [first, (ROOT, size)], args.rounds)
+            first = (ROOT, size // 10, "ipc") if args.growth else (Path(place), size, "ipc")
+            sides = [(ROOT, size, "tcp"), (ROOT, size, "curve")] if args.encrypted else [first, (ROOT, size, "ipc")]
+            before, after = compare(name, sides, args.rounds)
             print(
                 f"{name:9}{size:>8,}{before:>11,.2f} ->{after:>9,.2f}{after / before:>8.3f}x  {KINDS[name].figures.__doc__}",
                 flush=True,

@@ -20,6 +20,7 @@ SECTIONS = {
         "leader": "Print, follow or change the leader.",
         "member": "Show and change the members of the cluster.",
         "gateway": "Speak HTTP for the cluster: a page, an API, metrics.",
+        "secret": "Make and change the secret that all nodes share.",
         "node": "Run a single node.",
     },
     "Data": {

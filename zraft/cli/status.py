@@ -41,6 +41,7 @@ _KEYS = (
         "warnings",
         "store_bytes",
         "store_bytes_max",
+        "secrets",
     ),
 )
 _HEADERS = (
@@ -59,6 +60,7 @@ _HEADERS = (
 )
 _WIDE = ("ENDPOINT", "VOTED", "PID")
 """Columns that only --wide shows. Without them, the table fits 80 columns."""
+_PLAIN = "none"
 
 Answers = Mapping[str, Status | None]
 
@@ -170,7 +172,29 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     shown = [Line(tuple(row.cells[place] for place in places), row.style) for row in rows]
     headers = [_HEADERS[place] for place in places]
     store = [f"store: {use}"] if (use := StoreUse.of(answers.values())) else []
-    return [*grid(headers, shown, colour=colour), *store, *scripts, *(f"warning: {warning}" for warning in warnings)]
+    return [
+        *grid(headers, shown, colour=colour),
+        *store,
+        *_secret_lines(answers),
+        *scripts,
+        *(f"warning: {warning}" for warning in warnings),
+    ]
+
+
+def _secret_lines(answers: Answers) -> list[str]:
+    """Return which secrets the nodes have; nothing for a cluster in plain text."""
+    nodes: dict[str, list[str]] = {}
+    for name, answer in answers.items():
+        if answer is not None:
+            nodes.setdefault(_secrets_text(answer), []).append(name)
+    if len(nodes) == 1:
+        return [f"secret: {text}" for text in nodes if text != _PLAIN]
+    return [f"secret of {' '.join(names)}: {text}" for text, names in nodes.items()]
+
+
+def _secrets_text(status: Status) -> str:
+    first, *others = [*map(one_line, status.secrets)] or [_PLAIN]
+    return f"{first}, also accepted: {' '.join(others)}" if others else first
 
 
 def _with_removal(answer: Status | None, others: Iterable[Status | None]) -> Status | None:
@@ -216,6 +240,8 @@ def block(status: Status) -> list[str]:
     }
     if use := StoreUse.of([status]):
         facts["store"] = str(use)
+    if status.secrets:
+        facts["secret"] = _secrets_text(status)
     if status.script is not None:
         facts["leader script"] = _run_text(status.script)
     width = max(map(len, facts))

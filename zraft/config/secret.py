@@ -4,8 +4,10 @@ The file has one secret key a line, and comments after ``#``. A node listens wit
 """
 
 import os
+import re
 import stat
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -13,38 +15,71 @@ from zraft.config.environment import read_text
 from zraft.config.loading import load
 from zraft.config.schema import Config
 from zraft.errors import ConfigError
-from zraft.keys import KeyPair, Keyring, fingerprint, pair_of
+from zraft.keys import KeyPair, Keyring, fingerprint, new_pair, pair_of
 
 KEYS_MAX = 4
 """Of a secret file. Whoever connects tries one after the other."""
 _HEAD = "# The secret of a zraft cluster. Whoever has this file can read and change all data, and have scripts run.\n"
+_COMMENT = re.compile(r"(?:^|\s)#(?!\S{39}(?!\S))")
+"""A key in Z85 has 40 characters, of which the first may be ``#``."""
+_NEW = "new"
+"""The last word of the comment of the secret that is replacing the others."""
+_CURE = "copy the file from a node, or make one for a new cluster: zraft secret create FILE"
 
 
 def read_secret(path: str | Path) -> tuple[KeyPair, ...]:
     """Return the keys of a secret file; raise `ConfigError` if it has none, or anything else."""
-    pairs = []
+    return tuple(_read(path))
+
+
+def new_secret_in(path: str | Path) -> KeyPair | None:
+    """Return the key that `write_secret` has marked as new."""
+    return next((pair for pair, comment in _read(path).items() if comment.split()[-1:] == [_NEW]), None)
+
+
+def _read(path: str | Path) -> dict[KeyPair, str]:
+    """Return the keys, each with its comment."""
+    found: dict[KeyPair, str] = {}
     for number, line in enumerate(read_text(Path(path), "the secret file").removeprefix("\ufeff").splitlines(), 1):
-        words = line.split()
-        if words and (words[0] != "#" and (not words[0].startswith("#") or len(words[0]) == _Z85_LETTERS)):
-            try:
-                pairs.append(pair_of(words[0] if words[1:2] in ([], ["#"]) else line))
-            except ValueError as error:
-                raise ConfigError(f"{path}:{number}: {error}; {_CURE}") from None
-    if not pairs:
+        key, *comment = _COMMENT.split(line.strip(), maxsplit=1)
+        try:
+            found |= {pair_of(key.strip()): "".join(comment)} if key else {}
+        except ValueError as error:
+            raise ConfigError(f"{path}:{number}: {error}; {_CURE}") from None
+        if len(found) > KEYS_MAX:
+            raise ConfigError(f"{path}: the secret file has more than {KEYS_MAX} keys; remove the old ones")
+    if not found:
         raise ConfigError(f"{path}: the secret file has no key; {_CURE}")
-    if len({*pairs}) > KEYS_MAX:
-        raise ConfigError(f"{path}: the secret file has {len(pairs)} keys, and may have {KEYS_MAX}; remove old ones")
-    return tuple(dict.fromkeys(pairs))
+    return found
 
 
-_CURE = "copy the file from a node, or make one for a new cluster: zraft secret create FILE"
-_Z85_LETTERS = 40
-"""Such a key may begin like a comment."""
+def create_secret(path: Path) -> bool:
+    """Write a new secret, unless the file exists; return whether it did not. Of two processes, only one writes it."""
+    if os.path.lexists(path):
+        return False
+    draft = path.with_name(f".{path.name}.{os.urandom(4).hex()}")
+    try:
+        write_secret(draft, [new_pair()])
+        os.link(draft, path)
+    except FileExistsError:
+        return False
+    except ConfigError as error:
+        raise ConfigError(str(error).replace(str(draft), str(path), 1)) from error
+    except OSError as error:
+        raise ConfigError(f"{path}: cannot be written: {error.strerror}; choose another directory") from error
+    finally:
+        with suppress(OSError):
+            draft.unlink()
+    from zraft.files import sync_directory  # noqa: PLC0415 - as in `write_private`
+
+    sync_directory(str(path.parent))
+    return True
 
 
-def write_secret(path: str | Path, pairs: Sequence[KeyPair]) -> None:
-    """Create or replace a secret file; raises like `write_private`."""
-    write_private(path, _HEAD + "".join(f"{pair.secret}  # {fingerprint(pair.public)}\n" for pair in pairs))
+def write_secret(path: str | Path, pairs: Sequence[KeyPair], new: KeyPair | None = None) -> None:
+    """Create or replace a secret file, in which `new` is replacing the other keys; raises like `write_private`."""
+    lines = (f"{pair.secret}  # {fingerprint(pair.public)}{f', {_NEW}' * (pair == new)}\n" for pair in pairs)
+    write_private(path, _HEAD + "".join(lines))
 
 
 def write_private(path: str | Path, text: str) -> None:

@@ -1,0 +1,39 @@
+"""Gives the file of a client other public keys of its cluster, and leaves the rest of its text as it is."""
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from zraft.config.environment import read_text
+from zraft.config.loading import load
+from zraft.config.secret import write_private
+from zraft.errors import ConfigError
+
+
+def set_cluster_keys(files: Sequence[Path], keys: Sequence[str]) -> None:
+    """Set `security.cluster_keys` in all files; raise `ConfigError`, and change none, if one is no file of this cluster's clients."""
+    texts = {file: _with_keys(file, keys) for file in files}
+    for file, text in texts.items():
+        write_private(file, text)
+
+
+def _with_keys(file: Path, keys: Sequence[str]) -> str:
+    text = read_text(file, "the file of a client")
+    known = load(file, text=text, env={}).security.cluster_keys
+    if known is None:
+        raise ConfigError(f"{file}: has no security.cluster_keys; name a file that zraft key create has written")
+    if not {*known.split()} & {*keys}:
+        raise ConfigError(
+            f"{file}: is for another cluster, or has missed a whole change of the secret; in the latter case, put this into it:"
+            f' cluster_keys: "{" ".join(keys)}"'
+        )
+    value: Any = yaml.compose(text, yaml.SafeLoader)
+    for name in ("security", "cluster_keys"):
+        value = next((inner for key, inner in value.value if key.value == name), None)
+        if value is None:
+            raise ConfigError(f"{file}: write security.cluster_keys without a YAML merge, so that it can be changed")
+    before = text[value.start_mark.index : value.end_mark.index]
+    end = value.start_mark.index + len(before.rstrip())
+    return f'{text[: value.start_mark.index]}"{" ".join(keys)}"{text[end:]}'
