@@ -95,7 +95,7 @@ MAY_IMPORT = {
     " client.operations client.session client.transactions client.leases client.locks client.watches",
     "client": "raft.types config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex",
     "cluster": "raft.types config wire storage machines hooks client",
-    "monitor": "raft.types config wire client cluster",
+    "monitor": "raft.types config wire discovery client cluster",
     "gateway": "raft.types config wire machines.*.commands machines.*.records client cluster monitor",
     "cli": "raft.types config wire storage machines hooks discovery replica node simulation client cluster monitor gateway",
 }

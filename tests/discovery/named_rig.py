@@ -126,7 +126,7 @@ class Name:
         return self.said(output)
 
     def start_nodes(self, *, founders: str = "", cluster_id: int = CLUSTER, **hosts) -> None:
-        """Start nodes at these addresses. Those that are no founders wait to be added."""
+        """Start nodes at these addresses. Without founders, they join a cluster."""
         for node, host in hosts.items():
             words = ("node", node, address(host), founders)
             self.nodes[node] = self.start(*words, output=node, ZRAFT_CLUSTER_ID=f"{cluster_id:016x}")

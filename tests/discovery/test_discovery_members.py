@@ -1,9 +1,18 @@
-"""Real nodes that know each other only by the name."""
+"""Real nodes that know each other only by the name, and all that follows them by it."""
+
+import asyncio
+import json
+import re
+import signal
+import urllib.error
+import urllib.request
 
 import pytest
 
 from tests.awaiting import eventually
-from zraft import Client, Unavailable
+from tests.discovery.named_rig import NAME
+from zraft import AsyncClient, Client, Unavailable
+from zraft.errors import ClusterReplaced
 
 pytestmark = pytest.mark.processes
 
@@ -32,12 +41,127 @@ def all_follow(name, **hosts):
     eventually(lambda: f"{wanted}, not {statuses(name, min(hosts.values()))}", agree)
 
 
-def test_nodes_find_each_other_at_new_and_at_swapped_addresses(name):
+def move(name, **hosts):
+    """Start the founders at these addresses, all at once."""
+    name.kill_nodes(*name.nodes)
+    name.has(*hosts.values())
+    name.start_nodes(founders="a b c", **hosts)
+    all_follow(name, **hosts)
+
+
+def fetched(url):
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=20) as answer:
+            return answer.read().decode()
+    except urllib.error.HTTPError as error:
+        return error.read().decode()
+
+
+class Followers:
+    """Programs that begin before the name exists, and have to show what happens from then on."""
+
+    def __init__(self, name):
+        self._name, self._count = name, 0
+        commands = {
+            "monitor": "monitor --plain",
+            "events": "events -f",
+            "leader": "leader --watch",
+            "gateway": "gateway --listen 127.0.0.1:0",
+        }
+        self.processes = [name.start(*words.split(), output=output) for output, words in commands.items()]
+        self.clients = [Client(timeout_s=30), Client(f"tcp://{NAME}:{name.port + 1}", timeout_s=30)]
+        for output in commands:
+            name.says(output, f"waiting: the name {NAME} cannot be looked up")
+        self._watch = None
+
+    def see(self, **hosts):
+        """Check that all have arrived at these members."""
+        name, self._count = self._name, self._count + 1
+        self._watch = self._watch or self.clients[1].kv.watch("turn")
+        self.clients[0].kv.put("turn", f"turn{self._count}".encode())
+        assert self._watch.take(30).entry.value == f"turn{self._count}".encode()
+        for client in self.clients:
+            eventually(
+                "the members",
+                lambda client=client: {*filter(client.status().get, hosts)} == {*hosts} == {*client.status()},
+            )
+
+        def show_leader():
+            members = self.clients[0].members.list()
+            leader, term = members.leader, members.term
+            return f"{leader} leads term {term} ({name.endpoint(hosts[leader])})" in name.said("leader") and all(
+                re.search(rf" {leader} +t{term} ", name.said(output)) for output in ("monitor", "events")
+            )
+
+        eventually(lambda: "\n".join(map(name.said, ("leader", "monitor", "events"))), show_leader)
+        name.says("gateway", "gateway: http")
+        url = re.search("http://.*", name.said("gateway"))[0]
+        eventually(
+            lambda: fetched(f"{url}/nodes"),
+            lambda: (
+                sorted(re.findall(r'"(tcp://[^"]*)"', fetched(f"{url}/nodes")))
+                == sorted(map(name.endpoint, hosts.values()))
+            ),
+        )
+
+
+@pytest.fixture
+def followers(name):
+    made = Followers(name)
+    yield made
+    for client in made.clients:
+        client.close()
+
+
+def test_all_follow_nodes_that_move_swap_and_are_replaced(name, followers):
     for hosts in ({"a": 1, "b": 2, "c": 3}, {"a": 4, "b": 5, "c": 6}, {"a": 5, "b": 6, "c": 4}):
-        name.kill_nodes(*name.nodes)
-        name.has(*hosts.values())
-        name.start_nodes(founders="a b c", **hosts)
-        all_follow(name, **hosts)
-    name.kill_nodes("a", "b")
-    name.start_nodes(founders="a b c", a=6, b=5)
-    all_follow(name, a=6, b=5, c=4)
+        move(name, **hosts)
+        followers.see(**hosts)
+    for process in followers.processes:  # They miss the time in which old and new members overlap.
+        process.send_signal(signal.SIGSTOP)
+    name.has(4, 5, 6, 7)
+    name.start_nodes(d=7)
+    with Client(timeout_s=30) as client:
+        eventually(
+            "a voter", lambda: ("d", "voter") in [(each.node, each.role) for each in client.members.list().members]
+        )
+        client.members.remove("a", "b", "c")
+    name.kill_nodes("a", "b", "c")
+    name.has(7)
+    for process in followers.processes:
+        process.send_signal(signal.SIGCONT)
+    followers.see(d=7)
+    for process in followers.processes:
+        process.terminate()
+    assert [process.wait(30) for process in followers.processes] in ([0, 0, 0, 0], [0, -signal.SIGTERM, 0, 0])
+
+
+def test_a_client_ends_and_a_monitor_goes_on_when_another_cluster_has_the_name(name):
+    name.has(1)
+    name.start_nodes(founders="a", a=1)
+    name.start("monitor", "--plain", output="monitor")
+    with Client(timeout_s=30) as client:
+        client.kv.put("k", b"v")
+        name.says("monitor", " a ")
+        name.kill_nodes("a")
+        name.start_nodes(founders="x", cluster_id=0xD2, x=1)
+        with pytest.raises(ClusterReplaced, match="00000000000000d2"):
+            client.kv.get("k")
+    eventually(lambda: name.said("monitor"), lambda: re.search(r" x +t1 ", name.said("monitor")))
+
+
+def test_commands_need_only_the_variables(name):
+    move(name, a=1, b=2, c=3)
+    name.run("kv", "put", "k", "v")
+
+    async def get():
+        async with AsyncClient() as client:
+            return await client.kv.get("k")
+
+    assert asyncio.run(get()) is not None
+    shown = json.loads(name.run("status", "--json"))["nodes"]
+    assert [each["endpoint"] for each in shown] == [name.endpoint(host) for host in (1, 2, 3)]
+    assert name.endpoint(2, 0) in name.run("member", "list")
+    assert "z does not answer at the name" in name.run("member", "add", "z", code=2)
+    name.run("member", "remove", "c")
+    assert name.endpoint(3, 0) in name.run("member", "add", "c")

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from zraft.cli.options import AsJson, ConfigFile
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.client import load
 from zraft.client.client import Client
 from zraft.client.load import Load, Speed
@@ -37,7 +37,7 @@ def bench(
     at the end.
     """
     wanted = [load.parse(text) for text in loads or load.DEFAULTS]
-    with Client(find_config(config_file), timeout_s=30) as client:
+    with Client(client_config(config_file), timeout_s=30) as client:
         medians = load.compare(client, wanted, rounds, seconds, b"v" * value_bytes)
     print(json.dumps([_as_json(*item) for item in medians.items()]) if as_json else "\n".join(table(medians)))
 

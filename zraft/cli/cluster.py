@@ -21,6 +21,7 @@ from zraft.cluster import faults, launch, output, resize
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.rundirectory import FILE, Scripts
 from zraft.config import Config
+from zraft.config.loading import refuse_discovery
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.system.clock import boot_ms, process_start_ms
 from zraft.text import wants_colour
@@ -368,6 +369,13 @@ def recover(
 
 def _load(directory: Path | None, config_file: Path | None) -> Config:
     """Load the configuration of the cluster, running or not."""
+    refuse_discovery(os.environ.get("ZRAFT_DISCOVERY_DNS"), "zraft cluster")
+    settings = _read(directory, config_file)
+    refuse_discovery(settings.discovery.dns, "zraft cluster")
+    return settings
+
+
+def _read(directory: Path | None, config_file: Path | None) -> Config:
     if directory is not None and config_file is not None:
         raise ConfigError(TWO_CLUSTERS)
     if config_file is None and not os.environ.get("ZRAFT_CONFIG") and os.environ.get("ZRAFT_DIR"):
@@ -385,6 +393,7 @@ def _load_running(directory: Path | None, config_file: Path | None) -> Config:
     If no cluster is named and the one in the run directory does not run, use that of ``config/cluster.yaml`` if it
     runs.
     """
+    refuse_discovery(os.environ.get("ZRAFT_DISCOVERY_DNS"), "zraft cluster")
     named = directory or config_file or os.environ.get("ZRAFT_CONFIG") or os.environ.get("ZRAFT_DIR")
     if not named and not (run_directory() / FILE).exists() and not _CHECKOUT.exists():
         raise Unavailable(f"no cluster is running here ({run_directory()} does not exist); start one: zraft cluster up")

@@ -15,7 +15,7 @@ import typer
 
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.screen import Screen
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config, find_config
 from zraft.cli.terminal import Line, grid
 from zraft.client.client import Client
 from zraft.client.escort import Formation, March, Point, Position
@@ -46,7 +46,7 @@ def move(
 
     Prints the new position of the leader.
     """
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         step = client.escort.move(x, y)
     if as_json:
         print(json.dumps(msgspec.to_builtins(step)))
@@ -73,7 +73,7 @@ def march(
 
     Exit code 1: another march has replaced this one. --timeout applies to each request, not to the march.
     """
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         current = client.escort.march(*to, every_ms=every_ms)
         if not (as_json or current.arrived):
             print(
@@ -120,7 +120,7 @@ def _until_arrival_s(formation: Formation, current: March) -> float:
 @app.command()
 def history(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
     """Print the newest 10,000 moves and steps, oldest first."""
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         steps = client.escort.history()
     if as_json:
         print(json.dumps(msgspec.to_builtins(steps)))

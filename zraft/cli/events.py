@@ -9,9 +9,11 @@ from typing import Annotated, Any
 
 import typer
 
+from zraft.cli.awaited import awaited
 from zraft.cli.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
-from zraft.cli.target import chosen, find_config
+from zraft.cli.target import chosen, client_config
 from zraft.client.eventlog import completed, follow, merged, read_past, readings
+from zraft.client.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, Unavailable
@@ -48,11 +50,14 @@ def events(
 
     --json prints one array; with -f, one event per line.
     """
-    config = find_config(config_file)
+    config = client_config(config_file)
     kinds = list(dict.fromkeys(kind or []))
     for each in kinds:
         if each not in RECORDED:
             raise ConfigError(f"--kind: events of kind {each!r} are not recorded; choose from {_KINDS}")
+    if (located := awaited(config) if follows else refreshed(config)) is None:
+        return
+    config = located
     records, wanted = LocalRecords(config), node or []
     removed = records.former(wanted)
     others = [name for name in wanted if name not in removed]
@@ -64,7 +69,7 @@ def events(
     )
     past = completed(past, records, [*present, *removed], kinds, begin_ms)
     silence = Unavailable(
-        f"none of {', '.join(endpoints)} answers ({config.path}); start the cluster with zraft cluster up"
+        f"none of {', '.join(endpoints)} answers ({config.source}); start the cluster with zraft cluster up"
     )
     is_silent = len(past.unanswered) == len(endpoints) > 0 and not follows
     if is_silent and not past.streams:

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from zraft.cli.options import ConfigFile, Timeout
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.client.client import Client
 from zraft.client.fencing import TOKEN_MAX, show_token
 from zraft.errors import ConfigError
@@ -39,7 +39,7 @@ def fence(
     if not name:
         raise ConfigError("NAME: is empty; name what the token is for")
     number = _number(token)
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         show_token(client, name, number)
     code, reason = become(command, inherited_environment())
     print(f"zraft: {command[0]}: cannot be run: {reason}; correct the command", file=sys.stderr)

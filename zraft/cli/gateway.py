@@ -9,10 +9,11 @@ from typing import Annotated
 
 import typer
 
+from zraft.cli.awaited import awaited
 from zraft.cli.events import print_note
 from zraft.cli.options import ConfigFile, standard_input
 from zraft.cli.requirements import check_file_limit
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.cluster.gateways import HOW_TO_INSTALL
 from zraft.config import Config, endpoints
 from zraft.errors import ConfigError
@@ -80,7 +81,9 @@ def gateway(
         insecure=insecure,
         variables=others,
     )
-    config = find_config(config_file)
+    access.check_protection(settings)  # Before any waiting.
+    if (config := awaited(client_config(config_file))) is None:
+        return
     if unknown := _unknown_url(config, settings.node, settings.advertise):
         print_note(unknown)
     raise typer.Exit(server.run(config, settings, lambda url: print(f"gateway: {url}", flush=True)))
@@ -89,7 +92,7 @@ def gateway(
 def _unknown_url(config: Config, node: str | None, url: str | None) -> str:
     """Return a note if other nodes and clients do not learn the URL of this gateway; empty if they do."""
     known = [each.http for each in config.nodes if each.id == node]
-    if url is None or not known or known == [url]:
+    if url is None or config.discovery.dns is not None or not known or known == [url]:
         return ""
     return f"others do not learn {url}: make it the http endpoint of {node} in {config.path}"
 

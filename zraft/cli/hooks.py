@@ -12,14 +12,14 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft import config
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import find_config, find_path
+from zraft.cli.target import client_config, find_config, load_config
 from zraft.cli.terminal import Line, grid, text_or_dash
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
 from zraft.client.leader import Leader, find_leader
+from zraft.client.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
 from zraft.errors import ConfigError, Unavailable
@@ -38,6 +38,7 @@ from zraft.hooks.programs import (
 from zraft.hooks.scheduler import parts, sentence, waits_ms
 from zraft.system import family
 from zraft.text import iso, wants_colour
+from zraft.wire.names import present
 
 app = typer.Typer(help="Check, list and pause leader scripts.", add_completion=False, no_args_is_help=True)
 
@@ -73,10 +74,10 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
 
     Exit code 2: something is wrong; one line for each mistake.
     """
-    found = with_bundled(config.load(find_path(config_file)))
+    found = with_bundled(load_config(config_file))
     mistakes, warnings = check_hooks(found)
     warnings += [] if family.can_find_descendants() else [_ONLY_GROUPS]
-    settings = None if mistakes else hook_settings(found, found.nodes[0].id, {})
+    settings = None if mistakes else hook_settings(found, found.nodes[0].id if found.nodes else "n1", {})
     if as_json:
         checked = {} if settings is None else {"programs": _as_keys(found, settings), "handover": _handover(settings)}
         print(json.dumps({"mistakes": mistakes, "warnings": [*found.warnings, *warnings], **checked}))
@@ -187,15 +188,17 @@ def run(
         raise ConfigError("only nodes run hooks; add --dry-run to see what a node would run")
     if event not in EVENTS:
         raise ConfigError(f"EVENT: must be one of {', '.join(EVENTS)}, not {event!r}")
-    found = with_bundled(config.load(find_path(config_file)))
+    found = with_bundled(refreshed(load_config(config_file)))
     names = [each.id for each in found.nodes]
     if node is not None and node not in names:
-        raise ConfigError(f"{found.path}: there is no node {node!r} in it; its nodes are {', '.join(names)}")
+        raise ConfigError(f"{found.source}: there is no node {node!r} in it; its nodes are {', '.join(names)}")
     leader = _current_leader(found)
     runs_on = node or (leader.node if leader is not None and leader.node in names else names[0])
-    settings = hook_settings(found, runs_on, {each.id: each.client for each in found.nodes})
+    settings = hook_settings(found, runs_on, {each.id: present(each.client) for each in found.nodes})
     if event not in settings.programs:
-        raise ConfigError(f"{found.path}: hooks.{event}: no program; set it there, or in ZRAFT_HOOKS_{event.upper()}")
+        raise ConfigError(
+            f"{found.path or 'the configuration'}: hooks.{event}: no program; set it there, or in ZRAFT_HOOKS_{event.upper()}"
+        )
     order = run_order(settings, event, 1, _example(event, runs_on, leader))
     if as_json:
         print(json.dumps({name: order[name] for name in ("event", "argv", "env", "cwd", "user", "timeout_ms")}))
@@ -291,7 +294,7 @@ def resume(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJs
 
 
 def _set_paused(paused: bool, config_file: ConfigFile, timeout: float, as_json: bool) -> None:
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         (client.pause_hooks if paused else client.resume_hooks)()
     text = "hooks are paused: none is started or stopped until zraft hooks resume" if paused else "hooks are active"
     print(json.dumps({"paused": paused}) if as_json else text)

@@ -12,7 +12,7 @@ import typer
 from zraft.cli import txntext
 from zraft.cli.kvformats import Format, field, shown
 from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout, standard_input
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.client.client import Client
 from zraft.client.transactions import Delete, end_of_prefix
 from zraft.errors import Compacted, ConfigError, InvalidRequest, NotFound, TooLarge
@@ -323,7 +323,7 @@ def _compacted_as_wrong_argument() -> Iterator[None]:
 
 
 def _client(config_file: Path | None, timeout_s: float, node: str | None) -> Client:
-    return Client(find_config(config_file), timeout_s=timeout_s, node=node)
+    return Client(client_config(config_file), timeout_s=timeout_s, node=node)
 
 
 def _expected(value: str | None, revision: int | None, absent: bool = False) -> bytes | int | None:

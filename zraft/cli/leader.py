@@ -6,9 +6,10 @@ from typing import Annotated
 
 import typer
 
+from zraft.cli.awaited import awaited
 from zraft.cli.leaderwatch import watch
 from zraft.cli.options import AsJson, ConfigFile
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config, find_config
 from zraft.client.leader import Leader, find_leader, transfer
 from zraft.errors import ConfigError, NotFound
 
@@ -49,7 +50,9 @@ def leader(
         raise ConfigError("a command needs --watch: zraft leader --watch -- CMD...")
     if watches and transfer_to is not None:
         raise ConfigError("--watch and --transfer exclude each other")
-    config = find_config(config_file)
+    config = awaited(client_config(config_file)) if watches else find_config(config_file)
+    if config is None:
+        return
     if watches:
         raise typer.Exit(watch(config, lambda found: _print(found, as_json=as_json), command or (), warn=_warn))
     if transfer_to is not None:

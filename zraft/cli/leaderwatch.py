@@ -53,7 +53,7 @@ def watch(
     signals.catch(() if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,))
     leadership = Leadership(config, _now_ms())
     unanswered = (
-        f"no node of {config.cluster.name} answers ({config.path}); watching until one does; see zraft cluster status"
+        f"no node of {config.cluster.name} answers ({config.source}); watching until one does; see zraft cluster status"
     )
     warned_at = -math.inf  # The last answer before the last warning: there is one warning for each silence.
     runner = CommandRunner(arguments, leadership.poller, warn)

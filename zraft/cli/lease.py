@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.cli.txntext import lease_number
 from zraft.client.client import Client
 from zraft.client.leases import RENEWALS, LeaseView
@@ -34,7 +34,7 @@ def grant(
 
     Keys that zraft kv put --lease ID has written are deleted with it. It lasts at least 2 s.
     """
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         number, seconds = client.leases.create(ttl)
     print(json.dumps({"lease": f"{number:x}", "ttl_s": seconds}) if as_json else f"{number:x}")
 
@@ -47,7 +47,7 @@ def revoke(number: Number, *, config_file: ConfigFile = None, timeout: Timeout =
 
     Exit code 1: there is no such lease.
     """
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         if client.leases.view(lease_number(number)) is None:
             raise _missing(number)
         client.leases.end(lease_number(number))
@@ -65,7 +65,7 @@ def keep_alive(
 
     It goes on trying while no node answers, since a new leader gives each lease its full time. Exit code 1: it has ended.
     """
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         view = client.leases.view(lease_number(number), renews=True)
         while view is not None:
             print(f"{view.left_s} s", flush=True)
@@ -96,7 +96,7 @@ def show(number: Number, *, config_file: ConfigFile = None, timeout: Timeout = 5
 
     Exit code 1: there is no such lease.
     """
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         view = client.leases.view(lease_number(number))
     if view is None:
         raise _missing(number)
@@ -111,7 +111,7 @@ def show(number: Number, *, config_file: ConfigFile = None, timeout: Timeout = 5
 @app.command("list")
 def list_leases(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
     """Print the IDs of all leases, oldest first."""
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         numbers = [f"{number:x}" for number in client.leases.numbers()]
     if as_json:
         print(json.dumps(numbers))

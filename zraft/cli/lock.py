@@ -17,7 +17,7 @@ import typer
 from zraft.cli import flock
 from zraft.cli.options import ConfigFile
 from zraft.cli.streams import say
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.client.client import Client
 from zraft.client.leases import RENEWALS
 from zraft.client.locks import Lock
@@ -84,7 +84,7 @@ def lock(
         raise ConfigError("--wait and -w take seconds, not nan")
     if conflict_code is None and (nonblock or timeout is not None):
         conflict_code = flock.CONFLICT
-    config = find_config(config_file)
+    config = client_config(config_file)
     times = _checked_times(config, ttl, grace)
     if shutil.which(command[0]) is None:
         raise typer.Exit(_not_runnable(command[0]))

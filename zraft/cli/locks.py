@@ -7,7 +7,7 @@ from typing import Annotated, Any
 import typer
 
 from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
 from zraft.client.client import Client
 from zraft.client.lockholders import Contender
@@ -34,7 +34,7 @@ def locks(
     """
     if name == "":
         raise ConfigError("NAME: is empty; leave it out to see all locks")
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         found = client.locks(None if name is None else os.fsencode(name))
     if as_json:
         print(json.dumps([_object(each) for each in found]))

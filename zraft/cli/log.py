@@ -137,7 +137,7 @@ def _open_source(target: str, config_file: Path | None, timeout_s: float) -> _So
     try:
         config = find_config(config_file)
         (node,) = chosen(config, [target])
-    except ConfigError:
+    except (ConfigError, Unavailable):
         if Path(target).is_dir():
             return _directory_source(Path(target), config_file)
         raise
@@ -182,7 +182,7 @@ def _ask(config: Config, node: str, timeout_s: float, count: int, until: int) ->
     status = None if reply is None else read_status(reply.result)
     if status is None:
         raise Unavailable(
-            f"{node} does not answer ({config.path}); start it, or read its data directory on its machine:"
+            f"{node} does not answer ({config.source}); start it, or read its data directory on its machine:"
             f" zraft log show {config.data_directory(node)}"
         )
     return status

@@ -16,7 +16,7 @@ import zmq
 from zraft import config as configuration
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile, Timeout, Yes, confirm_removal
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config, find_config
 from zraft.cli.terminal import Line, grid, text_or_dash
 from zraft.client.client import Client
 from zraft.client.members import absolute
@@ -118,7 +118,7 @@ def add(
     Start the node first: zraft node run --join. It joins as a learner, without a vote. The leader promotes it to a
     voter when it has caught up.
 
-    Its addresses are taken from the configuration if it lists the node.
+    Its addresses are taken from the configuration if it lists the node. A node that is found by a name needs none.
     """
     config = find_config(config_file)
     endpoints = endpoints_of(config, node, peer, for_clients, for_monitors)
@@ -146,7 +146,7 @@ def remove(
 
     Exit code 2: one of the nodes is not a member; none is removed.
     """
-    with _client(find_config(config_file), timeout) as client:
+    with _client(client_config(config_file), timeout) as client:
         warning = resize.failures_after_removal(_check_members(client, nodes), nodes)
         said = confirm_removal(warning, yes=yes) if warning else ""
         show(client.members.remove(*nodes), as_json=as_json)
@@ -157,7 +157,7 @@ def remove(
 @app.command()
 def promote(nodes: Names, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
     """Promote learners to voters, all in one change."""
-    with _client(find_config(config_file), timeout) as client:
+    with _client(client_config(config_file), timeout) as client:
         show(client.members.promote(*nodes), as_json=as_json)
 
 
@@ -202,7 +202,7 @@ def replace(
             known = client.members.renew(old)
         else:
             _check_address(config, new, endpoints)
-            url = http or _listed_url(configuration.load(config.path), new)
+            url = http or _listed_url(configuration.load(config.path or None), new)
             known = client.members.add(new, endpoints, manual=_is_manual(config, manual), replaces=old, http=url)
     show(known, as_json=as_json)
 
@@ -243,12 +243,31 @@ def endpoints_of(
     """
     listed = next((each for each in config.nodes if each.id == node), None)
     given = (peer, for_clients, for_monitors)
+    if config.discovery.dns is not None:
+        return _found_endpoints(config, node, given)
     known = (None, None, None) if listed is None else (listed.peer, listed.client, listed.events)
     found = [option or other for option, other in zip(given, known, strict=True)]
     missing = [f"--{name}" for name, value in zip(("peer", "client", "events"), found, strict=True) if value is None]
     if missing:
         raise ConfigError(f"{config.path} does not list {node}; give its addresses with {', '.join(missing)}")
     return Endpoints(*(value or "" for value in found))
+
+
+def _found_endpoints(config: Config, node: NodeId, given: Sequence[str | None]) -> Endpoints:
+    """Return the endpoints of a node that is found by a name; raise InvalidRequest unless it answers there, or is a member."""
+    from zraft.discovery import members, surveyor  # noqa: PLC0415 - most clusters list their nodes
+
+    if any(given):
+        raise ConfigError(f"{node} is found by {config.source}; leave out --peer, --client and --events")
+    sightings = filter(None, surveyor.surveyor_of(config).recent().answers.values())
+    there = {each.node for each in sightings if each.cluster_id in (0, config.cluster_id)}
+    known = {each.id for each in config.nodes}
+    if node not in there | known:
+        others = (
+            f"these do, and are no members: {', '.join(sorted(there - known))}" if there - known else "start it first"
+        )
+        raise InvalidRequest(f"{node} does not answer at {config.source}; {others}")
+    return members.endpoints_of(config, node)
 
 
 def _listed_url(config: Config, node: NodeId) -> str | None:

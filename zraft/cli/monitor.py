@@ -14,6 +14,7 @@ import msgspec
 import typer
 import zmq
 
+from zraft.cli.awaited import awaited
 from zraft.cli.eventprinter import ChroniclePrinter, EventPrinter, line_printer, watch
 from zraft.cli.nodetable import table_lines
 from zraft.cli.options import SINCE_HELP, ConfigFile, since_ms
@@ -90,7 +91,7 @@ def monitor(
         play(arrivals, names, Player(arrivals, speed=speed), None if once else prints, only=only, once=once)
         return
     config = find_config(config_file) if once or since else wait_for_config(config_file)
-    if config is None:
+    if config is None or (config := awaited(config)) is None:
         return
     if once:
         print_once(config, only)

@@ -1,6 +1,7 @@
 """``zraft snapshot``: saves the state of a cluster to a file, inspects such a file, and restores a cluster from it."""
 
 import json
+import os
 import secrets
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -17,6 +18,7 @@ from zraft.client.backup import fetch_state
 from zraft.cluster.recovery import restore as restore_cluster
 from zraft.cluster.rundirectory import new_run_directory
 from zraft.config import Config
+from zraft.config.loading import refuse_discovery
 from zraft.errors import ConfigError
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import count_keys
@@ -135,10 +137,12 @@ def restore(
     The new cluster is not started.
     """
     with opened(file) as saved, ExitStack() as stack:
+        refuse_discovery(os.environ.get("ZRAFT_DISCOVERY_DNS"), "zraft snapshot restore")
         if config_file is not None:
             if nodes is not None:
                 raise ConfigError(f"--nodes is for a new run directory; {config_file} lists its nodes")
             config = configuration.load(config_file)
+            refuse_discovery(config.discovery.dns, "zraft snapshot restore")
             place = directory or Path(config.storage.directory)
             start = f"zraft cluster up --config {config_file}"
         elif directory is not None:

@@ -18,6 +18,7 @@ from zraft.client.verdict import Process, Verdict, judge
 from zraft.config import Config
 from zraft.errors import ConfigError, Unavailable
 from zraft.text import ascii_json, one_line, wants_colour
+from zraft.wire.names import present
 from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
@@ -144,7 +145,7 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
     for name, answer in answers.items():
         known: dict[str, Any] = msgspec.to_builtins(answer) if answer is not None else {}
         shown = {key: known.get(key) for key in _KEYS}
-        shown |= {"node": name, "endpoint": config.node(name).client, "healthy": known.get("healthy", False)}
+        shown |= {"node": name, "endpoint": present(config.node(name).client), "healthy": known.get("healthy", False)}
         if with_log:
             shown["log"] = known.get("log", [])
         nodes.append(shown)
@@ -159,7 +160,7 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
 def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) -> list[str]:
     """Return the table of all nodes, followed by the size of the store, the script lease and the warnings."""
     whole = {name: _with_removal(answer, answers.values()) for name, answer in answers.items()}
-    rows = [_line(name, config.node(name).client, answer) for name, answer in whole.items()]
+    rows = [_line(name, present(config.node(name).client), answer) for name, answer in whole.items()]
     warned = {name: answer.warnings for name, answer in answers.items() if answer is not None}
     warnings = {
         f"{' '.join(name for name in warned if warning in warned[name])}: {one_line(warning)}": None

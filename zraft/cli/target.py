@@ -1,4 +1,7 @@
-"""Which cluster a command means: ``--config``, else ZRAFT_CONFIG, else the run directory, else ``config/cluster.yaml``."""
+"""Which cluster a command means: ``--config``, else ZRAFT_CONFIG, else the run directory, else ``config/cluster.yaml``.
+
+ZRAFT_DISCOVERY_DNS comes before the last two, and needs no file.
+"""
 
 import os
 import sys
@@ -6,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from zraft import config
-from zraft.client.status import survey
+from zraft.client.status import refreshed, survey
 from zraft.config import Config
 from zraft.errors import ConfigError, Unavailable
 from zraft.wire.requests import Hello
@@ -66,17 +69,19 @@ def _has_no_file(option: str | Path | None) -> bool:
 
 
 def find_coming(option: str | Path | None) -> Config | None:
-    """Return what `find_config` returns, or None while there is no cluster yet.
+    """Return what `client_config` returns, or None while there is no cluster yet.
 
     Every checkout has a ``config/cluster.yaml``, while `zraft cluster up` starts its cluster in a run directory. So that file counts
     only if it is named or its cluster runs.
     """
+    if _has_no_file(option):
+        return client_config(option)
     candidates = places(option)
     there = next((path for path in candidates if not _is_missing(path)), None)
     if there is None:
         return None
     if there == candidates[0]:
-        return find_config(option)
+        return client_config(option)
     found = config.load(there)
     return found if _answers(found) else None
 
@@ -93,11 +98,18 @@ def _is_missing(path: Path) -> bool:
 
 
 def find_config(option: str | Path | None) -> Config:
-    """Load the configuration of the cluster that the command means.
+    """Return `client_config` with the id and the members of a cluster that is found by a name; raise `Unavailable` if it is not."""
+    return refreshed(client_config(option))
+
+
+def client_config(option: str | Path | None) -> Config:
+    """Load the configuration of the cluster that the command means. That is enough for a `Client`, which looks for the nodes itself.
 
     If it is in ``.zraft`` only by default, its cluster does not run, and that of ``config/cluster.yaml`` does, the latter is used, with
     a note.
     """
+    if _has_no_file(option):
+        return config.load(None)
     path = find_path(option)
     found = config.load(path)
     named = option or os.environ.get("ZRAFT_CONFIG") or os.environ.get("ZRAFT_DIR")
@@ -116,6 +128,8 @@ def find_config(option: str | Path | None) -> Config:
 def unanswered(config: Config, node: str | None = None) -> Unavailable:
     """Return the error for a cluster, or for one of its nodes, that does not answer."""
     who = f"no node of {config.cluster.name} answers" if node is None else f"{node} does not answer"
+    if config.discovery.dns is not None:
+        return Unavailable(f"{who} at {config.source}; see zraft member list, and the logs of the nodes")
     return Unavailable(f"{who} ({config.path}); start the cluster with zraft cluster up, or see zraft cluster status")
 
 
@@ -124,9 +138,11 @@ def chosen(config: Config, wanted: list[str]) -> list[str]:
     known = [node.id for node in config.nodes]
     for name in wanted:
         if name not in known:
-            raise ConfigError(f"{config.path}: there is no node {name!r} in it; its nodes are {', '.join(known)}")
+            raise ConfigError(f"{config.source}: there is no node {name!r} in it; its nodes are {', '.join(known)}")
     return [name for name in known if name in wanted or not wanted]
 
 
 def _answers(candidate: Config) -> bool:
+    if candidate.discovery.dns is not None:
+        return True  # Whether it does is said in detail later.
     return any(reply is not None for reply in survey(candidate, Hello, timeout_s=_PROBE_S).values())

@@ -58,7 +58,7 @@ class Caller:
         timeout_s: float,
         keyring: Keyring | None = None,
     ) -> None:
-        self._seeds, self.patience_s, self._keyring = seeds, patience_s, keyring
+        self._given, self._seeds, self.patience_s, self._keyring = topology, seeds, patience_s, keyring
         self._newest = _Connected(Connection(topology, seeds, patience_s, timeout_s, keyring))
         self._by_process = {this_process(): self._newest}
         self._is_open = True
@@ -107,10 +107,10 @@ class Caller:
         connection.check_open()
         if connection.topology is None and not connection.known.wait(self.timeout_s):
             raise connection.exclusion or Unavailable(
-                "none of the endpoints answered; is the cluster running? zraft cluster up"
+                connection.absence or "none of the endpoints answered; is the cluster running? zraft cluster up"
             )
         assert connection.topology is not None, "known without a topology"
-        return connection.topology
+        return connection.topology.present()
 
     def submit(self, call: Call[Result]) -> Future[Result]:
         """Send a call, and return its future at once."""
@@ -151,7 +151,8 @@ class Caller:
         return Caller, self._arguments()
 
     def _arguments(self) -> tuple[Topology | None, list[str], float, float, Keyring | None]:
-        return self._newest.connection.topology, self._seeds, self.patience_s, self.timeout_s, self._keyring
+        topology = self._newest.connection.topology or self._given
+        return topology, self._seeds, self.patience_s, self.timeout_s, self._keyring
 
     def __del__(self) -> None:
         if self._is_open and not sys.is_finalizing() and (own := self._by_process.get(this_process())) is not None:

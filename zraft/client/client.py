@@ -2,6 +2,7 @@
 
 import errno
 import functools
+import os
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
@@ -58,7 +59,7 @@ class Client:
     Parameters
     ----------
     config
-        A configuration, or the path of a configuration file.
+        A configuration, or the path of a configuration file. None with ZRAFT_DISCOVERY_DNS: the variables say everything.
     endpoints
         Instead of `config`: client endpoints of one or more nodes. The client learns the other nodes from them.
     timeout_s
@@ -82,6 +83,10 @@ class Client:
         timeout_s: float = 5.0,
         node: NodeId | None = None,
     ) -> None:
+        if config is None and endpoints is None and os.environ.get("ZRAFT_DISCOVERY_DNS"):
+            config = configuration.load(None)
+        elif isinstance(config, str) and config.startswith(("tcp://", "ipc://")) and endpoints is None:
+            endpoints, config = [config], None
         if (config is None) == (endpoints is None):
             raise ConfigError("a client needs either config= or endpoints=")
         if node is not None and config is None:

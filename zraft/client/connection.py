@@ -40,7 +40,7 @@ class Connection:
     Parameters
     ----------
     topology
-        The cluster, or None to learn it from `seeds`.
+        The cluster, or None to learn it from `seeds`. If it has no endpoints, its surveyor finds them.
     seeds
         Endpoints to learn the cluster from.
     patience_s
@@ -62,7 +62,7 @@ class Connection:
         self._keyring = keyring
         self.timeout_s = timeout_s
         self.process = this_process()
-        self.topology = topology
+        self.topology = topology if topology is not None and topology.endpoints else None
         """The cluster; None until it is known."""
         self.known = threading.Event()
         """Set once `topology` is."""
@@ -98,6 +98,11 @@ class Connection:
     def exclusion(self) -> ZraftError | None:
         """Why the cluster has last shut this client out, if it has."""
         return self._session.exclusion
+
+    @property
+    def absence(self) -> str:
+        """Why the cluster is not found at its name; empty if it is, or has none."""
+        return self._session.route.absence
 
     def start(self) -> None:
         """Connect to the nodes and start the I/O thread."""

@@ -10,7 +10,7 @@ import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
-from itertools import chain, product
+from itertools import product
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -167,7 +167,9 @@ def follow(
         files.setdefault(reading.node, []).append(FollowedFile(reading))
     with closing(Subscriptions(config, files, ("status", *events.RECORDED))) as subscriptions:
         while True:
-            due = min((file.deadline for each in files.values() for file in each), default=math.inf) - time.monotonic()
+            due = (
+                min((file.deadline for file in _subscribed(files, subscriptions)), default=math.inf) - time.monotonic()
+            )
             for heard in subscriptions.read(subscriptions.wait(min(due, names.AGAIN_S) * 1_000)):
                 if heard.node not in files:
                     files[heard.node] = [FollowedFile(reading) for reading in of_joined(heard.node)]
@@ -175,10 +177,14 @@ def follow(
                     if found := file.take(heard, time.monotonic()):
                         show(found)
             subscriptions.check_cluster()
-            for file in chain.from_iterable(files.values()):
+            for file in _subscribed(files, subscriptions):
                 if file.is_due(now := time.monotonic()):
                     # Without a connection the question is dropped. The next connection or REPEAT_S causes another one.
                     file.asked(subscriptions.nodes[file.reading.node].questions.send(file.reading.question()), now)
+
+
+def _subscribed(files: "Mapping[NodeId, list[FollowedFile]]", subscriptions: Subscriptions) -> "list[FollowedFile]":
+    return [file for node in subscriptions.nodes for file in files.get(node, ())]
 
 
 def merged(streams: Iterable[Iterable[Event]]) -> list[Event]:

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 import msgspec
 import zmq
@@ -17,6 +18,9 @@ from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import Channel, Connector, check_cluster
 from zraft.wire.sockets import Socket
 from zraft.wire.waiting import IN, OUT, wait
+
+if TYPE_CHECKING:
+    from zraft.discovery.finding import SurveyReader
 
 LEARN_EVERY_S = 1.0
 """How often a busy client asks for the list of nodes. Over time, all nodes that it knew may leave the cluster."""
@@ -46,7 +50,7 @@ class EventLoop:
     Parameters
     ----------
     targets
-        The cluster, or endpoints to learn it from.
+        The cluster, or endpoints to learn it from. A topology without endpoints gets them from its surveyor.
     session
         Decides what is sent, and processes the answers.
     alarm
@@ -97,6 +101,10 @@ class EventLoop:
         """Links that refused a message, to poll until one of them accepts it."""
         self._sources: list[tuple[Socket | int, int]] = []
         """What the loop polls, with flags: the alarm and the links above."""
+        self._surveys: SurveyReader | None = None
+        """None unless the nodes are found by a name."""
+        self._sought: Topology | None = None
+        """What is known of a cluster that has not been found yet."""
         try:
             if isinstance(targets, Topology):
                 self._set_cluster(targets)
@@ -113,6 +121,8 @@ class EventLoop:
 
     def close(self) -> None:
         """Close every socket. ZeroMQ still sends pending messages, for LINGER_MS."""
+        if self._surveys is not None:
+            self._surveys.surveyor.remove_listener(self._alarm.ring)
         self._connector.close(LINGER_MS)
 
     def run_once(self, until: float | None = None) -> None:
@@ -129,6 +139,8 @@ class EventLoop:
             A signal handler raised an exception while the loop slept. The next call continues normally.
         """
         now = time.monotonic()
+        if self._surveys is not None:
+            self._follow_surveys(self._surveys, now)
         refused = self._send_hellos(now) if self._topology is None else self._send_due(now)
         if self._has_missed:
             self._has_missed = False
@@ -165,7 +177,7 @@ class EventLoop:
         if self._topology is not None and self._session.has_new:
             return 0
         times = [at for at in (until, self._session.wakes_at(), *self._hello_at.values()) if at is not None]
-        if self._topology is None and self._writable:
+        if self._topology is None and (self._writable or self._sought):
             times.append(now + RENEW_S)
         return min(times) - now if times else None
 
@@ -195,6 +207,8 @@ class EventLoop:
 
     def _attempt(self, request: PendingRequest, now: float) -> bool:
         """Send `request` to the best node that is connected; return False if none is."""
+        if request.avoid is not None and self._surveys is not None:  # A connection may lead to a former address.
+            self._surveys.surveyor.look()
         for node in self._session.order(request, now):
             self._poll_answers_of(node)
             if id := self._links[node].send(request.message, request.batch):
@@ -248,11 +262,10 @@ class EventLoop:
             self._session.route.answered_invalid(name, str(link.mistake))
         elif self._topology is None:
             try:
-                topology = read_topology(link.cluster_id, name, reply)
-                self._set_cluster(msgspec.structs.replace(topology, keyring=self._connector.keyring))
+                self._set_cluster(read_topology(link.cluster_id, name, reply, self._connector.keyring))
             except (ProtocolError, zmq.ZMQError) as error:
                 self._session.route.answered_invalid(name, str(error))
-            return self.knows_cluster
+            return self._links.get(name) is not link
         elif reply.id == self._asked_for_nodes.get(name):
             del self._asked_for_nodes[name]
             self._add_nodes(read_endpoints(reply), now)
@@ -277,6 +290,8 @@ class EventLoop:
     def _add_nodes(self, endpoints: dict[NodeId, str], now: float) -> None:
         """Connect to nodes that have joined, and to unreachable nodes that have moved to another endpoint."""
         known = {} if self._topology is None else self._topology.endpoints
+        if self._topology is not None and self._surveys is not None:
+            endpoints = self._topology.endpoints_of(endpoints)
         new = {node: at for node, at in endpoints.items() if known.get(node) != at and not self._reaches(node, now)}
         if not new or self._topology is None:
             return
@@ -293,15 +308,57 @@ class EventLoop:
         self._topology = msgspec.structs.replace(self._topology, endpoints=known | new)
         self._on_topology(self._topology)
 
+    def _follow_surveys(self, surveys: "SurveyReader", now: float) -> None:
+        """Act on a new survey, if there is one."""
+        if self._sought is not None:
+            surveys.surveyor.look()
+            self._session.route.absence = str(
+                surveys.trouble or f"the name {surveys.surveyor.name} is still being looked up"
+            )
+        if not surveys.has_news:
+            return
+        found = surveys.read()
+        self._session.route.absence = str(surveys.trouble or "")
+        if isinstance(surveys.trouble, ClusterReplaced):
+            self._session.replaced(str(surveys.trouble))
+        if found is not None and self._sought is not None:
+            self._set_cluster(self._sought.with_found(found))
+        elif found is not None and self._topology is not None and not self._topology.single_node:
+            self._add_nodes(self._topology.endpoints_of(found.members), now)
+            self._drop_nodes(found.gone(self._links), now)
+        for link in self._links.values():
+            names.renew(link.socket)
+
+    def _drop_nodes(self, nodes: list[NodeId], now: float) -> None:
+        if not nodes or self._topology is None:
+            return
+        for node in nodes:
+            self._session.disconnected(node, now)
+            self._session.route.remove(node)
+            self._links.pop(node).close()
+            self._asked_for_nodes.pop(node, None)
+        self._readable, self._writable = self._readable - {*nodes}, self._writable - {*nodes}
+        self._choose_sources()
+        endpoints = {node: at for node, at in self._topology.endpoints.items() if node not in nodes}
+        self._topology = msgspec.structs.replace(self._topology, endpoints=endpoints)
+        self._on_topology(self._topology)
+
     def _set_cluster(self, topology: Topology) -> None:
         """Replace the links to the seeds by links to the nodes of the cluster."""
         links = self._connect(topology.endpoints, topology.addressee)
         for link in self._links.values():
             link.close()
-        self._topology = topology
+        self._topology, self._sought = (topology, None) if links else (None, topology)
         self._hello_at.clear()
         self._connector.set_cluster(topology.cluster_id)
         self._replace_links(links)
+        if topology.surveyor is not None:
+            from zraft.discovery.finding import SurveyReader  # noqa: PLC0415 - most clusters list their nodes
+
+            self._surveys = SurveyReader(topology.surveyor, topology.cluster_id)
+            topology.surveyor.add_listener(self._alarm.ring)
+        if self._topology is None:
+            return
         self._session.set_nodes(list(topology.endpoints), topology.name)
         self._on_topology(topology)
 

@@ -16,6 +16,7 @@ from zraft.client.subscriptions import Subscriptions
 from zraft.config import Config
 from zraft.errors import ClusterReplaced, ConfigError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
+from zraft.wire.names import present
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
 
 ELECTION_S = 1.0
@@ -81,7 +82,7 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
     config, _ = ask_all(config)  # It also finds nodes that have swapped their addresses.
     known = [node.id for node in config.nodes]
     if target not in known:
-        raise ConfigError(f"{config.path}: there is no node {target!r} in it; its nodes are {', '.join(known)}")
+        raise ConfigError(f"{config.source}: there is no node {target!r} in it; its nodes are {', '.join(known)}")
     before = find_leader(config, within_s)
     if before is None:
         raise Unavailable(
@@ -105,14 +106,14 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
 
 def endpoint_of(config: Config, node: NodeId) -> str:
     """Return the client endpoint of `node`; an empty string if the configuration does not have the node."""
-    return next((known.client for known in config.nodes if known.id == node), "")
+    return next((present(known.client) for known in config.nodes if known.id == node), "")
 
 
 def _ask_all(config: Config) -> tuple[Config, Mapping[NodeId, Status | None]]:
     config, answers = ask_all(config)
     if not any(answers.values()):
         raise Unavailable(
-            f"no node of {config.cluster.name} answers ({config.path}); start the cluster with zraft cluster up, or see"
+            f"no node of {config.cluster.name} answers ({config.source}); start the cluster with zraft cluster up, or see"
             " zraft cluster status"
         )
     return config, answers
@@ -151,7 +152,9 @@ class Leadership(Subscriptions):
 
     def deadline(self, now_ms: float) -> float:
         """Return when to call `take` even if no socket is readable."""
-        ask_at = min(self._ask_at.values())
+        ask_at = min(self._ask_at.get(node, now_ms) for node in self.nodes)
+        if self.config.discovery.dns is not None:  # A survey wakes nobody.
+            ask_at = min(ask_at, now_ms + SETTLING_MS)
         return ask_at if now_ms >= self._settled_at else min(ask_at, self._settled_at)
 
     def take(self, ready: list[Any], now_ms: float) -> Leader | None:
@@ -175,6 +178,7 @@ class Leadership(Subscriptions):
                 self._ask_at[node], self._terms_when_asked[node] = now_ms + SILENT_MS, self._terms.get(node, 0)
                 subscription.questions.send(StatusRequest(0))  # If not connected, the next connection causes another.
         self.check_cluster()
+        self._forgetful &= self.nodes.keys()
         if 2 * len(self._forgetful) > len(self.nodes):
             raise ClusterReplaced(
                 f"the nodes of {self.config.cluster.name} have begun anew, without their data: the cluster was replaced;"

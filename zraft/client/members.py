@@ -101,6 +101,8 @@ class MembersClient:
 
 def absolute(endpoints: Endpoints) -> Endpoints:
     """Return endpoints with absolute ipc paths, which every node can use; raise `InvalidRequest` for an invalid one."""
+    if all(map(parsing.is_canonical, msgspec.structs.astuple(endpoints))):
+        return endpoints
     try:
         parsed = [parsing.endpoint(text, Path.cwd(), os.environ) for text in msgspec.structs.astuple(endpoints)]
     except ValueError as error:

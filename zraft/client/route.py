@@ -31,6 +31,8 @@ class Route:
         self._suspicion_s = suspicion_s
         self.leader: NodeId | None = None
         """The leader, according to the newest answer."""
+        self.absence = ""
+        """Why the cluster is not found at its name; empty if it is, or has none."""
         self._suspected_until: dict[NodeId, float] = {}
         self._unreachable_since: dict[NodeId, float] = {}
         """For each node that was not connected when last tried: since when."""
@@ -61,6 +63,12 @@ class Route:
         """Add a node that joined later. It is asked first as long as no leader is known."""
         self._nodes.insert(0, node)
 
+    def remove(self, node: NodeId) -> None:
+        """Forget a node that has left the cluster."""
+        self._nodes.remove(node)
+        for table in (self._suspected_until, self._unreachable_since, self._reasons, self._logged):
+            table.pop(node, None)
+
     def asked(self, node: NodeId) -> None:
         """Record that `node` was asked: its next turn comes after all others."""
         self._nodes.remove(node)
@@ -68,7 +76,7 @@ class Route:
 
     def served(self, node: NodeId) -> None:
         """Record that `node` served a request for the leader, and so is the leader."""
-        self.leader = node
+        self.leader, self.absence = node, ""
         if node != self._served_by:
             _log.info("%s%s leads%s", node, self.of_cluster, f", after {self._served_by}" if self._served_by else "")
             self._served_by = node

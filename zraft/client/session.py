@@ -730,6 +730,8 @@ def _refusal_error(code: int, reason: str, node: NodeId | None) -> ZraftError:
 def _unavailable_error(route: Route, now: float) -> Unavailable:
     if leader := route.busy_leader(now):
         return Unavailable(f"the request was not served in time; nothing happened; {_busy_advice(leader)}")
+    if route.absence:
+        return Unavailable(f"{route.absence}; nothing happened")
     advice = (
         "is the cluster running? zraft cluster up"
         if route.is_disconnected

@@ -70,6 +70,7 @@ def ask_all(config: Config, log: int = 0) -> tuple[Config, dict[NodeId, Status |
     ClusterReplaced
         Another cluster answers in place of this one.
     """
+    config = refreshed(config)
     first = _ask_for_statuses(config, [node.id for node in config.nodes], log, is_all=True)
     answers = _statuses(first)
     met = {each.reached: name for name, each in first.items() if isinstance(each, Misdirected)}
@@ -79,6 +80,15 @@ def ask_all(config: Config, log: int = 0) -> tuple[Config, dict[NodeId, Status |
     whole = grown(config, answers.values())
     new = [node.id for node in whole.nodes if node.id not in answers]
     return whole, answers | (ask_statuses(whole, new, log) if new else {})
+
+
+def refreshed(config: Config) -> Config:
+    """Return the configuration with the present members, if they are found by a name; raises like `finding.relocated`."""
+    if config.discovery.dns is None:
+        return config
+    from zraft.discovery.finding import relocated  # noqa: PLC0415 - most clusters list their nodes
+
+    return relocated(config)
 
 
 def _exchanged(config: Config, moved: Mapping[NodeId, NodeId]) -> Config:
@@ -151,7 +161,7 @@ def grown(config: Config, statuses: Iterable[Status | None]) -> Config:
     """Return the configuration with the nodes added that only these statuses name."""
     nodes = list(config.nodes)
     for members in newest(statuses):
-        nodes += newcomers(members, [node.id for node in nodes])
+        nodes += newcomers(config, members, [node.id for node in nodes])
     return config if len(nodes) == len(config.nodes) else msgspec.structs.replace(config, nodes=tuple(nodes))
 
 
@@ -172,8 +182,12 @@ def is_removed(status: Status, others: Iterable[Status | None]) -> bool:
     return bool(members) and status.last_index > 0 and status.node not in members[0]
 
 
-def newcomers(members: Mapping[NodeId, Endpoints], known: Collection[NodeId]) -> list[Node]:
-    """Return the members that are not in `known`, as configuration entries."""
+def newcomers(config: Config, members: Mapping[NodeId, Endpoints], known: Collection[NodeId]) -> list[Node]:
+    """Return the members that are not in `known`, as entries of `config`."""
+    if config.discovery.dns is not None:
+        from zraft.discovery.members import node_of  # noqa: PLC0415 - as in `refreshed`
+
+        return [node_of(config, name) for name in members if name not in known]
     return [Node(name, at.peer, at.client, at.events, join=True) for name, at in members.items() if name not in known]
 
 

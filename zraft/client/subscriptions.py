@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import pairwise
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 import zmq
@@ -17,7 +17,7 @@ import zmq
 from zraft.client.status import newcomers
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of
-from zraft.errors import KeyRefused
+from zraft.errors import ClusterReplaced, KeyRefused
 from zraft.raft.types import Endpoints, NodeId
 from zraft.wire import names
 from zraft.wire.addressing import Misdirected
@@ -26,6 +26,9 @@ from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import Connector, check_cluster, check_keys
 from zraft.wire.requests import RecentEvents
 from zraft.wire.subscription import Heard, Subscription
+
+if TYPE_CHECKING:
+    from zraft.discovery.finding import SurveyReader
 
 PATIENCE_MS = 100
 """How long to hold back events while waiting for past ones: each event should be shown within 200 ms."""
@@ -58,6 +61,12 @@ class Subscriptions:
         """Polls all sockets. The user may register others."""
         wanted = [config.node(name) for name in nodes]
         self._adds_joined = len(wanted) == len(config.nodes)
+        self._surveys: SurveyReader | None = None
+        """None unless the nodes are found by a name."""
+        if config.discovery.dns is not None:
+            from zraft.discovery.finding import surveys_for  # noqa: PLC0415 - most clusters list their nodes
+
+            self._surveys = surveys_for(config)
         names.prepare(node.events for node in wanted)
         for node in wanted:
             self._subscribe(node)
@@ -74,6 +83,8 @@ class Subscriptions:
 
     def read(self, ready: Collection[Any]) -> list[Heard]:
         """Return what has arrived from the nodes that have a socket in `ready`."""
+        if self._surveys is not None:
+            self._follow_surveys(self._surveys)
         found = [each.take() for each in self.nodes.values() if any(socket in ready for socket in each.sockets)]
         for each in self.nodes.values():
             each.renew()
@@ -82,6 +93,8 @@ class Subscriptions:
 
     def check_cluster(self) -> None:
         """Raise `ClusterReplaced` if another cluster answers in place of this one, and `KeyRefused` if none lets it in."""
+        if self._surveys is not None and isinstance(self._surveys.trouble, ClusterReplaced):
+            raise self._surveys.trouble.with_traceback(None)
         check_cluster([each.questions for each in self.nodes.values()])
         try:
             check_keys([each.watch for each in self.nodes.values()])
@@ -92,13 +105,26 @@ class Subscriptions:
         """Subscribe to the members in these undecoded statuses that are new, or have joined again at other endpoints."""
         for status in statuses if self._adds_joined else ():
             with suppress(msgspec.ValidationError):  # From another version of zraft.
-                for node in newcomers(msgspec.convert(status, _Members).members, ()):
-                    known, has_moved = self.nodes.get(node.id), self._announced.setdefault(node.id, node) != node
-                    if known is None or (has_moved and not known.is_connected):
-                        others = [each for each in self.config.nodes if each.id != node.id]
-                        self.config = msgspec.structs.replace(self.config, nodes=(*others, node))
-                        self._announced[node.id] = node
-                        self._subscribe(node)
+                self._meet_nodes(newcomers(self.config, msgspec.convert(status, _Members).members, ()))
+
+    def _meet_nodes(self, nodes: Iterable[Node]) -> None:
+        for node in nodes:
+            known, has_moved = self.nodes.get(node.id), self._announced.setdefault(node.id, node) != node
+            if known is None or (has_moved and not known.is_connected):
+                others = [each for each in self.config.nodes if each.id != node.id]
+                self.config = msgspec.structs.replace(self.config, nodes=(*others, node))
+                self._announced[node.id] = node
+                self._subscribe(node)
+
+    def _follow_surveys(self, surveys: "SurveyReader") -> None:
+        """Subscribe to the members that a new survey shows, and leave those that have left."""
+        surveys.surveyor.look()
+        if (found := surveys.read()) is not None and self._adds_joined:
+            from zraft.discovery.members import node_of  # noqa: PLC0415 - as above
+
+            self._meet_nodes([node_of(self.config, node) for node in found.members])
+            for node in found.gone(self.nodes):
+                self._unsubscribe(node)
 
     def add_kind(self, kind: str) -> None:
         """Receive events of one more kind from now on."""
@@ -107,11 +133,14 @@ class Subscriptions:
             for each in self.nodes.values():
                 each.subscribe(kind)
 
-    def _subscribe(self, node: Node) -> None:
-        if before := self.nodes.get(node.id):
+    def _unsubscribe(self, node: NodeId) -> None:
+        if before := self.nodes.pop(node, None):
             for socket in before.sockets:
                 self.poller.unregister(socket)
             before.close()
+
+    def _subscribe(self, node: Node) -> None:
+        self._unsubscribe(node.id)
         self.nodes[node.id] = Subscription(self._connector, node.id, node.client, node.events, self._kinds)
         for socket in self.nodes[node.id].sockets:
             self.poller.register(socket, zmq.POLLIN)
@@ -172,7 +201,11 @@ class Sources(Subscriptions):
         news = [News(heard.node, each) for heard in self.read(ready) for each in self._deliveries(heard, now_ms)]
         for node, feed in self._feeds.items():
             news.extend(News(node, delivery) for delivery in feed.expire(now_ms))
-            if feed.wants_recent and self.nodes[node].questions.send(RecentEvents(0, RECENT_MAX)):
+            if (
+                feed.wants_recent
+                and node in self.nodes
+                and self.nodes[node].questions.send(RecentEvents(0, RECENT_MAX))
+            ):
                 feed.wants_recent = False
         return news
 

@@ -1,14 +1,21 @@
 """The nodes, endpoints and limits of a cluster, and how a client that knows only some endpoints learns them."""
 
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
 import msgspec
 
-from zraft.client.status import ask
+from zraft.client.status import ask, refreshed
 from zraft.config import Config, Limits
 from zraft.config.secret import keyring_of
-from zraft.errors import ConfigError, ProtocolError
+from zraft.errors import ClusterReplaced, ConfigError, ProtocolError, Unavailable
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
-from zraft.wire import requests
+from zraft.wire import names, requests
+
+if TYPE_CHECKING:
+    from zraft.discovery.finding import Found
+    from zraft.discovery.surveyor import Surveyor
 
 _ASK_S = 0.8
 """How long to wait for nodes to list the others."""
@@ -27,6 +34,8 @@ class Topology(msgspec.Struct, frozen=True):
     """The cluster's name and configuration file, for error messages; empty when only endpoints are known."""
     keyring: Keyring | None = None
     """The keys with which to connect; None for plain text."""
+    surveyor: "Surveyor | None" = None
+    """Finds the nodes, if they are found by a name. Until it has, there are no endpoints, and the id may be 0."""
 
     @property
     def addressee(self) -> NodeId | None:
@@ -37,13 +46,51 @@ class Topology(msgspec.Struct, frozen=True):
     def of(cls, config: Config) -> "Topology":
         """Return the topology that a configuration describes."""
         endpoints = {node.id: node.client for node in config.nodes}
-        return cls(
+        listed = cls(
             config.cluster_id,
             endpoints,
             config.limits,
-            name=f"{config.cluster.name} ({config.path})",
+            name=f"{config.cluster.name} ({config.source})",
             keyring=keyring_of(config),
         )
+        if config.discovery.dns is None:
+            return listed
+        from zraft.discovery.finding import chosen_id, is_located  # noqa: PLC0415 - most clusters list their nodes
+        from zraft.discovery.surveyor import surveyor_of  # noqa: PLC0415
+
+        known = endpoints if is_located(config) else {}
+        return msgspec.structs.replace(
+            listed, cluster_id=chosen_id(config), endpoints=known, surveyor=surveyor_of(config)
+        )
+
+    def endpoints_of(self, nodes: Iterable[NodeId]) -> dict[NodeId, str]:
+        """Return the client endpoints of nodes that `surveyor` finds."""
+        surveyor = self.surveyor
+        assert surveyor is not None, "the nodes are listed"
+        return {node: names.endpoint_of(node, surveyor.name, surveyor.port + 1) for node in nodes}
+
+    def with_found(self, found: "Found") -> "Topology":
+        """Return the topology that a survey has shown."""
+        assert self.surveyor is not None, "the nodes are listed"
+        return msgspec.structs.replace(
+            self,
+            cluster_id=found.cluster_id,
+            endpoints=self.endpoints if self.single_node else self.endpoints_of(found.members),
+            limits=found.limits,
+            name=f"{found.name} (the name {self.surveyor.name})",
+        )
+
+    def present(self) -> "Topology":
+        """Return it with the present members, if they are found by a name and any answers. That may wait for a survey."""
+        if self.surveyor is not None:
+            from zraft.discovery.finding import cluster_in  # noqa: PLC0415 - as above
+
+            try:
+                return self.with_found(cluster_in(self.surveyor.recent(), self.surveyor, self.cluster_id))
+            except Unavailable as error:
+                if isinstance(error, ClusterReplaced):
+                    raise
+        return self
 
     @classmethod
     def of_one(cls, config: Config, node: NodeId) -> "Topology":
@@ -56,6 +103,7 @@ class Topology(msgspec.Struct, frozen=True):
         ConfigError
             Neither the configuration nor its nodes know a node of that name.
         """
+        config = refreshed(config)
         whole = cls.of(config)
         known = whole.endpoints
         if node not in known:
@@ -74,21 +122,40 @@ class _Hello(msgspec.Struct, frozen=True):
     node: NodeId
     nodes: dict[NodeId, str]
     limits: dict[str, int] = {}
+    discovery: str | None = None
 
 
-def read_topology(cluster_id: int, endpoint: str, reply: requests.Reply) -> Topology:
+def read_topology(cluster_id: int, endpoint: str, reply: requests.Reply, keyring: Keyring | None = None) -> Topology:
     """Return the topology that the answer to a hello holds; raise `ProtocolError` if it is none.
 
-    For the node that answered, `endpoint` replaces its own entry: it works from here, which the node cannot know.
+    For the node that answered, `endpoint` replaces its own entry: it works from here, which the node cannot know. But if
+    that has a name, and the nodes are found by one, then all are found by the name in `endpoint`.
     """
     if reply.outcome != requests.Outcome.DONE:
         raise ProtocolError(f"not an answer to a hello: outcome {reply.outcome}")
+    if not cluster_id:
+        return _found_by_name(endpoint, reply, keyring)
     try:
         hello = msgspec.convert(reply.result, _Hello)
         limits = msgspec.convert(hello.limits, Limits)
     except msgspec.ValidationError as error:
         raise ProtocolError(f"not an answer to a hello: {error}") from error
-    return Topology(cluster_id, hello.nodes | {hello.node: endpoint}, limits)
+    if hello.discovery is not None and names.host_name(endpoint):
+        return _found_by_name(endpoint, reply, keyring)
+    return Topology(cluster_id, hello.nodes | {hello.node: endpoint}, limits, keyring=keyring)
+
+
+def _found_by_name(endpoint: str, reply: requests.Reply, keyring: Keyring | None) -> Topology:
+    """Return the topology of the cluster that has the name in an endpoint, or will have it."""
+    from zraft.discovery.finding import waiting_for  # noqa: PLC0415 - as in `Topology.of`
+    from zraft.discovery.surveyor import surveyor_at  # noqa: PLC0415
+
+    name = names.host_name(endpoint)
+    if name is None:
+        raise ProtocolError(f"it has no cluster yet{waiting_for(reply.result)}")
+    return Topology(
+        0, {}, Limits(), keyring=keyring, surveyor=surveyor_at(name, int(endpoint.rpartition(":")[2]) - 1, keyring)
+    )
 
 
 def read_endpoints(reply: requests.Reply) -> dict[NodeId, str]:

@@ -38,6 +38,7 @@ from zraft.cluster.supervisor import Supervisor
 from zraft.cluster.verdictlines import VerdictLines
 from zraft.config import Config
 from zraft.config.hooklist import set_programs
+from zraft.config.loading import refuse_discovery
 from zraft.config.nodelist import set_gateways
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
@@ -323,6 +324,7 @@ def _create_unless_exists(directory: RunDirectory, options: UpOptions, confirm: 
 def _load(file: Path, environment: dict[str, str], flags: Scripts, text: str | None = None) -> Config:
     """Load the configuration as the nodes will see it; `text` is the content of a file that does not exist yet."""
     settings = config.load(file, text=text, env=environment)
+    refuse_discovery(settings.discovery.dns, "zraft cluster up")
     if len(settings.nodes) > 1 and environment.get("ZRAFT_CONTAINER_PORT"):
         raise ConfigError(
             f"ZRAFT_CONTAINER_PORT: is the port of one node, but {len(settings.nodes)} would share it; unset it"

@@ -65,6 +65,15 @@ def load(
     return settings.config("" if path is None else str(file), tuple(warnings))
 
 
+def refuse_discovery(name: str | None, command: str) -> None:
+    """Raise `ConfigError` if the nodes are found by a name, for a command that needs a list of them."""
+    if name:
+        raise ConfigError(
+            f"{command} needs a list of nodes, but these are found by the name {name} (discovery.dns, ZRAFT_DISCOVERY_DNS);"
+            " start each with zraft node run, and see them with zraft status"
+        )
+
+
 def apply_container_port(config: Config, node_id: NodeId, *, env: Mapping[str, str] | None = None) -> Config:
     """Return the configuration with the endpoints of one node moved to ``ZRAFT_CONTAINER_PORT``, if that is set.
 

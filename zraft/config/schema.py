@@ -274,6 +274,11 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
         return int(sha256(self.cluster.name.encode()).hexdigest()[:16], 16)
 
+    @property
+    def source(self) -> str:
+        """What names the nodes, for messages."""
+        return self.path if self.discovery.dns is None else f"the name {self.discovery.dns}"
+
     def node(self, node_id: NodeId) -> Node:
         """Return the node with that id; raise KeyError if there is none."""
         return {node.id: node for node in self.nodes}[node_id]

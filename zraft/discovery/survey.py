@@ -17,6 +17,11 @@ class Sighting(msgspec.Struct, frozen=True):
     """The whole answer."""
 
     @property
+    def leads(self) -> bool:
+        """Whether the node says that it is the leader."""
+        return self.hello.get("leader") == self.node
+
+    @property
     def members(self) -> dict[NodeId, str]:
         """The members that the node knows, with their client endpoints."""
         found = self.hello.get("nodes")

@@ -51,7 +51,8 @@ class Surveyor:
         """Where each node has answered last, unless another one has since."""
         self._threads: dict[int, threading.Thread] = {}
         """By process. No lock guards this: a fork would copy it locked."""
-        self._waiting: set[threading.Event] = set()
+        self._listeners: dict[Callable[[], object], int] = {}
+        """Each with its process."""
 
     def __reduce__(self) -> tuple[Callable[..., "Surveyor"], tuple[str, int, Keyring | None]]:
         return surveyor_at, (self.name, self.port, self.keyring)
@@ -69,13 +70,21 @@ class Surveyor:
     def wait(self, after: Survey | None, timeout_s: float) -> Survey | None:
         """Wait for a newer survey than `after`; return the newest one, also if the time is over first."""
         until, made = time.monotonic() + timeout_s, threading.Event()
-        self._waiting.add(made)
+        self.add_listener(made.set)
         try:
             while self.look() is after and (left_s := until - time.monotonic()) > 0:
                 made.wait(min(left_s, HURRIED_EVERY_S))
         finally:
-            self._waiting.discard(made)
+            self.remove_listener(made.set)
         return self.newest
+
+    def add_listener(self, listener: Callable[[], object]) -> None:
+        """Have a short function called after each survey, by the thread that makes them."""
+        self._listeners[listener] = this_process()
+
+    def remove_listener(self, listener: Callable[[], object]) -> None:
+        """Undo `add_listener`."""
+        self._listeners.pop(listener, None)
 
     @property
     def is_recent(self) -> bool:
@@ -84,8 +93,8 @@ class Surveyor:
 
     def recent(self) -> Survey:
         """Return a survey of the present. The first one waits some seconds for a slow name server."""
-        before, is_recent = self.newest, self.is_recent
-        found = self.look() if is_recent else self.wait(before, names.SLOW_ANSWER_S + 2 * FIRST_ANSWER_MAX_S)
+        before = self.newest
+        found = self.look() if self.is_recent else self.wait(before, names.SLOW_ANSWER_S + 2 * FIRST_ANSWER_MAX_S)
         return found or Survey(0, {}, NO_ANSWER)
 
     def stop(self) -> None:
@@ -123,21 +132,25 @@ class Surveyor:
         self._place(answers)
         survey = self.newest = Survey(self.newest.number + 1 if self.newest else 1, answers, failure)
         self._made_at = time.monotonic()
-        for made in self._waiting.copy():
-            made.set()
+        for listener, process in self._listeners.copy().items():
+            if process == this_process():
+                listener()
         return survey
 
     def _place(self, answers: dict[str, Sighting | None]) -> None:
-        """Tell `names` where the nodes are. A silent node may be where it was, even if the name no longer has that address."""
+        """Tell `names` where the nodes are: where they answer, or else where others say, or else where they were."""
+        places = {node: tuple(each for each in at if not answers.get(each)) for node, at in self._places.items()}
+        for node, address in _hearsay(answers).items():
+            if not any(each in answers for each in places.get(node, ())):
+                places[node] = (address,)
         found: dict[NodeId, tuple[str, ...]] = {}
-        for address, each in answers.items():
-            if each is not None:
-                found[each.node] = (*found.get(each.node, ()), address)
-        left = {node: tuple(each for each in at if not answers.get(each)) for node, at in self._places.items()}
-        for node, addresses in (left | found).items():
-            if node in found or addresses != self._places[node]:
+        for address, sighting in answers.items():
+            if sighting is not None:
+                found[sighting.node] = (*found.get(sighting.node, ()), address)
+        for node, addresses in (places | found).items():
+            if node in found or addresses != self._places.get(node):
                 names.place(node, self.name, addresses)
-        self._places = {node: addresses for node, addresses in (left | found).items() if addresses}
+        self._places = {node: addresses for node, addresses in (places | found).items() if addresses}
 
 
 _surveyors: dict[tuple[str, int, str | None], Surveyor] = {}
@@ -158,6 +171,17 @@ def surveyor_of(config: Config) -> Surveyor:
     """Return the surveyor for a configuration with `discovery.dns`; raises like `keyring_of`."""
     assert config.discovery.dns is not None, "the nodes are listed"
     return surveyor_at(config.discovery.dns, config.discovery.port, keyring_of(config))
+
+
+def _hearsay(answers: dict[str, Sighting | None]) -> dict[NodeId, str]:
+    """Return the addresses of members according to the nodes that answer, the leader above all. Their name server may know more."""
+    told: dict[NodeId, str] = {}
+    for sighting in sorted(filter(None, answers.values()), key=lambda each: (each.leads, each.node)):
+        for node, endpoint in sighting.members.items():
+            address = names.address_in(str(endpoint))
+            if address is not None and not answers.get(address) and _is_name(node):
+                told[node] = address
+    return told
 
 
 def _outline(survey: Survey) -> object:

@@ -28,6 +28,7 @@ from zraft.gateway.problems import EnvelopeRoute, Json, Problem, refuse_other_me
 from zraft.machines.escort import commands
 from zraft.raft.types import Cause, NodeId, Term
 from zraft.text import iso, spoken
+from zraft.wire.names import present
 from zraft.wire.requests import From, Status
 
 LOG_ENTRIES, LOG_ENTRIES_MAX = 100, 500
@@ -168,7 +169,7 @@ async def _places(
 def _brief(config: Config, node: NodeId, status: Status | None) -> dict[str, Any]:
     return {
         "_name": node,
-        "address": config.node(node).client,
+        "address": present(config.node(node).client),
         "state": None if status is None else status.role,
         "term": None if status is None else status.term,
         "leader": None if status is None else status.leader,
@@ -229,7 +230,7 @@ def _host_and_port(endpoint: str) -> tuple[str | None, int | None]:
     """Return host and port of an endpoint; None for a Unix socket."""
     if not endpoint.startswith("tcp://"):
         return None, None
-    host, _, port = endpoint.removeprefix("tcp://").rpartition(":")
+    host, _, port = present(endpoint).removeprefix("tcp://").rpartition(":")
     return host.strip("[]"), int(port)
 
 

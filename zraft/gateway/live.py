@@ -18,6 +18,7 @@ from fastapi import APIRouter, FastAPI, HTTPException, Request
 from fastapi.responses import StreamingResponse
 
 from zraft import config as configuration
+from zraft.client.status import refreshed
 from zraft.config import Config
 from zraft.gateway.access import Right
 from zraft.gateway.picture import Picture
@@ -190,7 +191,7 @@ class Watcher:
             try:
                 self._follow()
                 if not self._ended.is_set():
-                    self._config = configuration.load(self._config.path)
+                    self._config = refreshed(configuration.load(self._config.path or None))
             except Exception:  # noqa: BLE001 - the pages are to go on once this is repaired
                 traceback.print_exc()
                 self._ended.wait(_AGAIN_S)

@@ -127,7 +127,7 @@ def _with_node(config: Config, node: NodeId | None) -> Config:
     config, _ = ask_all(config)
     known = [each.id for each in config.nodes]
     if node not in known:
-        raise ConfigError(f"{config.path}: there is no node {node!r} in it; its nodes are {', '.join(known)}")
+        raise ConfigError(f"{config.source}: there is no node {node!r} in it; its nodes are {', '.join(known)}")
     return config
 
 

@@ -67,6 +67,8 @@ REASONS = (
 """All values of ZRAFT_REASON."""
 PASSED_THROUGH = ("PATH", "HOME", "USER", "LOGNAME", "LANG", "TZ", "TMPDIR")
 """Variables of the node's environment that a script gets, together with ``LC_*``."""
+FINDING = ("ZRAFT_DISCOVERY_DNS", "ZRAFT_DISCOVERY_PORT", "ZRAFT_SECURITY_SECRET_FILE")
+"""If the first is set, a script gets these too: its commands find the cluster by them."""
 _FIRST_LINE_BYTES = 256
 """Length of the first line that the kernel reads."""
 
@@ -269,6 +271,8 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
         "ZRAFT_CONFIG": settings.config_path,
     }
     passed = {name: text for name, text in settings.base_env.items() if _is_passed_on(name)}
+    if settings.base_env.get(FINDING[0]):
+        passed |= {name: settings.base_env[name] for name in FINDING if name in settings.base_env}
     return passed | dict(program.env) | {name: str(value) for name, value in own.items()}
 
 

@@ -1,10 +1,11 @@
-"""Notices that a configuration file defines another cluster now, as after ``zraft cluster up --fresh``."""
+"""Notices that a configuration file defines another cluster now, as after ``zraft cluster up --fresh``; or its name does."""
 
 import os
 
 from zraft import config
 from zraft.config import Config
-from zraft.errors import ConfigError
+from zraft.discovery.finding import surveys_for
+from zraft.errors import ClusterReplaced, ConfigError
 
 
 class ClusterFile:
@@ -13,9 +14,13 @@ class ClusterFile:
     def __init__(self, loaded: Config) -> None:
         self._loaded = loaded
         self._changed_ns = _changed_ns(loaded.path)
+        self._surveys = None if loaded.discovery.dns is None else surveys_for(loaded)
 
     def is_replaced(self) -> bool:
         """Return whether the file has another cluster id than when it was loaded."""
+        if self._surveys is not None:
+            self._surveys.read()
+            return isinstance(self._surveys.trouble, ClusterReplaced)
         now_ns = _changed_ns(self._loaded.path)
         if now_ns in (self._changed_ns, 0):
             return False

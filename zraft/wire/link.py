@@ -334,12 +334,13 @@ def _wait_for_handshakes(watches: Collection[ConnectionWatch]) -> None:
 def check_cluster(channels: Collection[Channel], *, waits: bool = False) -> None:
     """Raise `ClusterReplaced` if some channels lead to another cluster, and the rest has led nowhere for `ABSENT_S`.
 
-    With `waits`, wait for that time if nothing else is missing. It also raises like `check_keys`.
+    With `waits`, wait for that time if nothing else is missing. It also raises like `check_keys`. Nodes that are found by
+    a name may merely have moved; only a survey tells.
     """
     if waits:
         _wait_for_handshakes(channels)
     check_keys(channels)
-    if not any(each.is_foreign for each in channels):
+    if not any(each.is_foreign and not names.is_member(each.endpoint) for each in channels):
         return
     for each in channels:
         each.read_reports()

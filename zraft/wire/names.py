@@ -211,6 +211,16 @@ def host_name(endpoint: str) -> str | None:
     return match["host"] if match else None
 
 
+def address_in(endpoint: str) -> str | None:
+    """Return the address in an endpoint; None if it has a host name or a path."""
+    from ipaddress import ip_address  # noqa: PLC0415 - as in `look_up`
+
+    try:
+        return str(ip_address(endpoint.removeprefix("tcp://").rpartition(":")[0].strip("[]")))
+    except ValueError:
+        return None
+
+
 def with_address(endpoint: str, address: str) -> str:
     """Return a tcp endpoint with another host."""
     return f"tcp://{f'[{address}]' if ':' in address else address}:{endpoint.rpartition(':')[2]}"
@@ -224,6 +234,11 @@ def is_node_name(text: str) -> bool:
 def endpoint_of(node: str, name: str, port: int) -> str:
     """Return the endpoint of a node that is found by a name."""
     return f"tcp://{node}@{name}:{port}"
+
+
+def is_member(endpoint: str) -> bool:
+    """Return whether an endpoint is one of `endpoint_of`."""
+    return "@" in (host_name(endpoint) or "")
 
 
 def place(node: str, name: str, addresses: Collection[str]) -> None:

@@ -8,7 +8,7 @@ import typer
 from zraft.cli.catalog import broker, partition, producer, topic
 from zraft.cli.catalog.records import metadata_as_json, metadata_as_text, print_events
 from zraft.cli.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.client.client import Client
 
 app = typer.Typer(
@@ -32,7 +32,7 @@ def fetch(
     To update the JSON of an earlier fetch, pass its revision as --since. Replace each record that has the same uuid,
     and remove those whose uuids are in `deleted`.
     """
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         fetched = client.catalog.fetch(since)
     print(json.dumps(metadata_as_json(fetched)) if as_json else "\n".join(metadata_as_text(fetched)))
 
@@ -54,6 +54,6 @@ def events(
     at that time, and the same on all nodes.
     """
     oldest_ms = since_ms(since)
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         found = client.catalog.events(oldest_ms, kind=kind)
     print_events(found, as_json=as_json)

@@ -14,7 +14,7 @@ from zraft.cli.catalog.records import (
     request_one,
 )
 from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.client.client import Client
 
 app = typer.Typer(help="Register, show, change and delete brokers.", add_completion=False, no_args_is_help=True)
@@ -42,7 +42,7 @@ def register(
 
     If there is a broker of this number, the command only prints its uuid.
     """
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         record = client.catalog.broker.register(broker_id, host, port, security_protocol or "PLAINTEXT", rack_id or "")
     given = {"host": host, "port": port, "security_protocol": security_protocol, "rack_id": rack_id}
     print_registered(record, given, as_json=as_json)

@@ -18,7 +18,7 @@ from zraft.cli.catalog.records import (
     request_one,
 )
 from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.client.catalog import CatalogClient
 from zraft.client.client import Client
 from zraft.machines.catalog.records import Partition
@@ -59,7 +59,7 @@ def register(
         "removing_replicas": broker_ids("--removing-replicas", removing),
         "adding_replicas": broker_ids("--adding-replicas", adding),
     }
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         record = client.catalog.partition.register(
             topic,
             partition_id,

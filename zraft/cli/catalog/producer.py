@@ -18,7 +18,7 @@ from zraft.cli.catalog.records import (
     request_one,
 )
 from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.client.catalog import CatalogClient
 from zraft.client.client import Client
 
@@ -40,7 +40,7 @@ def register(
     It gets the current epoch of its broker. If the broker has a producer of this number, the command only prints its
     uuid.
     """
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         record = client.catalog.producer.register(broker_name(broker), producer_id)
     print_registered(record, {}, as_json=as_json)
 

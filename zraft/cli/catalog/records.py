@@ -13,7 +13,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.cli.terminal import Line, grid
 from zraft.client.catalog import CatalogClient, Metadata, missing
 from zraft.client.client import Client
@@ -56,7 +56,7 @@ def request_one(
     key: Key, ask: Callable[[CatalogClient], Record | None], config_file: Path | None, timeout: float, as_json: bool
 ) -> None:
     """Print the record that `ask` returns; raise NotFound if it returns None."""
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         record = ask(client.catalog)
     if record is None:
         raise missing(key)
@@ -71,7 +71,7 @@ def request_many(
     as_json: bool,
 ) -> None:
     """Print the records that `ask` returns; a table shows the names that `names_of` returns instead of uuids."""
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         records = ask(client.catalog)
         names = {} if as_json or names_of is None else names_of(client.catalog)
     if as_json:

@@ -14,7 +14,7 @@ from zraft.cli.catalog.records import (
     topic_key,
 )
 from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.client.client import Client
 
 app = typer.Typer(help="Register, show, rename and delete topics.", add_completion=False, no_args_is_help=True)
@@ -32,7 +32,7 @@ def register(
 
     If there is a topic of this name, the command only prints its uuid.
     """
-    with Client(find_config(config_file), timeout_s=timeout) as client:
+    with Client(client_config(config_file), timeout_s=timeout) as client:
         record = client.catalog.topic.register(name)
     print_registered(record, {}, as_json=as_json)
 

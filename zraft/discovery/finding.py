@@ -1,0 +1,176 @@
+"""What a survey tells a client: which cluster has the name and who its members are, or why there is none."""
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
+
+import msgspec
+
+from zraft.config import Config, Limits
+from zraft.discovery.members import node_of
+from zraft.discovery.survey import Sighting, Survey
+from zraft.discovery.surveyor import Surveyor, surveyor_of
+from zraft.errors import ClusterReplaced, Unavailable
+from zraft.raft.types import NodeId
+from zraft.text import one_line
+from zraft.wire.names import is_member, is_node_name
+
+_NAMED_MAX = 5
+"""How many addresses or nodes a message names."""
+
+
+class Found(NamedTuple):
+    """A cluster, as its leader describes it, or else most of the nodes that answer."""
+
+    cluster_id: int
+    name: str
+    members: tuple[NodeId, ...]
+    limits: Limits
+    staying: frozenset[NodeId] | None
+    """The members, and the other nodes that answer; None if no leader has said who the members are."""
+
+    def gone(self, nodes: Iterable[NodeId]) -> list[NodeId]:
+        """Return those of `nodes` to which no connection is needed any more."""
+        return [] if self.staying is None else [node for node in nodes if node not in self.staying]
+
+
+class _Hello(msgspec.Struct, frozen=True):
+    """The parts of an answer to `Hello` that describe the cluster."""
+
+    cluster: str = "zraft"
+    limits: dict[str, int] = {}
+
+
+def cluster_in(survey: Survey, surveyor: Surveyor, cluster_id: int = 0) -> Found:
+    """Return the cluster with this id; for 0, the only one.
+
+    Raises
+    ------
+    ClusterReplaced
+        All addresses answer, and for another cluster.
+    Unavailable
+        It is not there; the message says what is.
+    """
+    clusters: dict[int, dict[NodeId, Sighting]] = {}
+    for each in survey.answers.values():
+        if each is not None and each.cluster_id:
+            clusters.setdefault(each.cluster_id, {})[each.node] = each
+    if cluster_id in clusters or (len(clusters) == 1 and not cluster_id):
+        return _described(clusters[cluster_id or next(iter(clusters))].values())
+    if not clusters:
+        raise Unavailable(_absence(survey, surveyor))
+    listed = " and ".join(f"{id:016x} ({_some(nodes)})" for id, nodes in sorted(clusters.items()))
+    if not cluster_id:
+        raise Unavailable(
+            f"the name {surveyor.name} leads to {len(clusters)} different clusters: {listed}; stop the nodes of the wrong one,"
+            " or choose one with ZRAFT_CLUSTER_ID or cluster.id"
+        )
+    if survey.failure or None in survey.answers.values():
+        raise Unavailable(f"no node of cluster {cluster_id:016x} answers at the name {surveyor.name}; only {listed}")
+    raise ClusterReplaced(
+        f"the name {surveyor.name} leads to cluster {listed}, not to {cluster_id:016x}: that one was replaced; open a new"
+        " client, or start the command again, with the configuration of the new cluster"
+    )
+
+
+def _described(sightings: Collection[Sighting]) -> Found:
+    """Return what the leader says. Without one, the others outvote a node that joins, or has missed its removal."""
+    counts = Counter(frozenset(each.members) for each in sightings)
+    best = max(sightings, key=lambda each: (each.leads, counts[frozenset(each.members)], len(each.members)))
+    try:
+        hello = msgspec.convert(best.hello, _Hello)
+        limits = msgspec.convert(hello.limits, Limits)
+    except msgspec.ValidationError as error:
+        raise Unavailable(f"the answer of {best.node} cannot be read: {error}; check its version") from error
+    members = tuple(sorted(filter(is_node_name, best.members))) or (best.node,)
+    staying = frozenset((*members, *(each.node for each in sightings))) if best.leads else None
+    return Found(best.cluster_id, one_line(hello.cluster), members, limits, staying)
+
+
+def _absence(survey: Survey, surveyor: Surveyor) -> str:
+    name, empty = surveyor.name, [each for each in survey.answers.values() if each is not None]
+    if empty:
+        return f"the nodes at the name {name} have no cluster yet{waiting_for(min(empty, key=lambda each: each.node).hello)}"
+    if survey.failure:
+        return f"the name {name} cannot be looked up: {survey.failure}; start the nodes, or correct the name"
+    return (
+        f"no node answers at the name {name} ({_some(survey.answers)}; port {surveyor.port + 1}); start the nodes, or correct"
+        " discovery.dns and discovery.port"
+    )
+
+
+def waiting_for(hello: object) -> str:
+    """Return, after a colon, what a node without a cluster waits for; empty if it does not say."""
+    said = hello.get("waiting") if isinstance(hello, dict) else None
+    return f": {one_line(str(said))}" if said else ""
+
+
+def _some(names: Collection[str]) -> str:
+    more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
+    return ", ".join(sorted(names)[:_NAMED_MAX]) + more
+
+
+def chosen_id(config: Config) -> int:
+    """Return the id of the cluster that a configuration means; 0 for whichever has the name."""
+    return config.cluster_id if config.cluster.id else 0
+
+
+def located(config: Config) -> Config:
+    """Return a configuration with `discovery.dns` as that of the cluster which has the name now: its id, name, members and limits.
+
+    It waits for a survey, unless there is a recent one. Raises like `cluster_in`.
+    """
+    surveyor = surveyor_of(config)
+    found = cluster_in(surveyor.recent(), surveyor, chosen_id(config))
+    return msgspec.structs.replace(
+        config,
+        cluster=msgspec.structs.replace(config.cluster, id=f"{found.cluster_id:016x}", name=found.name),
+        nodes=tuple(node_of(config, node) for node in found.members),
+        limits=found.limits,
+    )
+
+
+def is_located(config: Config) -> bool:
+    """Return whether a configuration with `discovery.dns` names a cluster and its members, as after `located`."""
+    return bool(config.cluster.id and config.nodes) and all(is_member(node.client) for node in config.nodes)
+
+
+def relocated(config: Config) -> Config:
+    """Do the same as `located`, but keep the members that are known while none answers."""
+    try:
+        return located(config)
+    except Unavailable as error:
+        if isinstance(error, ClusterReplaced) or not is_located(config):
+            raise
+        return config
+
+
+class SurveyReader:
+    """Reads the surveys for one user that must not wait; `cluster_id` is as for `cluster_in`."""
+
+    def __init__(self, surveyor: Surveyor, cluster_id: int) -> None:
+        self.surveyor, self.cluster_id = surveyor, cluster_id
+        self.trouble: Unavailable | None = None
+        """Why the last survey that was read has not shown the cluster."""
+        self._read: Survey | None = None
+
+    @property
+    def has_news(self) -> bool:
+        """Whether there is a survey of the present that has not been read."""
+        return self.surveyor.newest is not self._read and self.surveyor.is_recent
+
+    def read(self) -> Found | None:
+        """Return the cluster in the newest survey; None if there is no new one, or `trouble`."""
+        if not self.has_news or (survey := self.surveyor.newest) is None:
+            return None
+        self._read, self.trouble = survey, None
+        try:
+            return cluster_in(survey, self.surveyor, self.cluster_id)
+        except Unavailable as error:
+            self.trouble = error.with_traceback(None)
+            return None
+
+
+def surveys_for(config: Config) -> SurveyReader:
+    """Return a reader for a configuration with `discovery.dns`."""
+    return SurveyReader(surveyor_of(config), chosen_id(config))
