@@ -12,7 +12,9 @@ import pytest
 from tests.awaiting import eventually
 from tests.discovery.named_rig import NAME
 from zraft import AsyncClient, Client, Unavailable
-from zraft.errors import ClusterReplaced
+from zraft.config.secret import write_secret
+from zraft.errors import ClusterReplaced, KeyRefused
+from zraft.keys import new_pair
 
 pytestmark = pytest.mark.processes
 
@@ -165,3 +167,26 @@ def test_commands_need_only_the_variables(name):
     assert "z does not answer at the name" in name.run("member", "add", "z", code=2)
     name.run("member", "remove", "c")
     assert name.endpoint(3, 0) in name.run("member", "add", "c")
+
+
+def test_a_key_file_is_all_that_a_client_needs_and_wrong_keys_are_named(name, monkeypatch):
+    for file in ("secret", "other"):
+        write_secret(name.place / file, [new_pair()])
+    secret = {"ZRAFT_SECURITY_SECRET_FILE": str(name.place / "secret")}
+    words = "key create app --role write --output app.yaml --timeout 40"
+    early = name.start(*words.split(), output="key", **secret)
+    name.has(1)
+    name.start_replica(1, ZRAFT_DISCOVERY_EXPECT="1", **secret)
+    assert early.wait(45) == 0, name.said("key")
+
+    assert "needs a key" in name.run("status", code=7)
+    assert "has another secret" in name.run("monitor", code=7, ZRAFT_SECURITY_SECRET_FILE="other")
+    with Client(timeout_s=30) as client, pytest.raises(KeyRefused, match="needs a key"):
+        client.kv.get("k")
+    for variable in ("ZRAFT_DISCOVERY_DNS", "ZRAFT_DISCOVERY_PORT"):
+        monkeypatch.delenv(variable)
+    with Client("app.yaml", timeout_s=30) as client:
+        client.kv.put("k", b"v")
+        assert all(client.status().values())
+    name.run("key", "revoke", "app", **secret)
+    assert "it was revoked" in name.run("kv", "get", "k", "--config", "app.yaml", "--timeout", "30", code=7)

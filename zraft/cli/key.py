@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import find_config
+from zraft.cli.target import client_config
 from zraft.cli.terminal import Line, grid
 from zraft.client.client import Client
 from zraft.client.keyfile import create_key_file, described, encrypted
@@ -58,7 +58,13 @@ def create(
         raise ConfigError("--prefix is empty, which would allow the whole store; leave it out if that is meant")
     path = output or Path(f"{name}.yaml")
     key, is_new = create_key_file(
-        find_config(config_file), path, name, role.value, prefix=os.fsencode(prefix or ""), keep=keep, timeout_s=timeout
+        client_config(config_file),
+        path,
+        name,
+        role.value,
+        prefix=os.fsencode(prefix or ""),
+        keep=keep,
+        timeout_s=timeout,
     )
     if key.prefix and role in (Role.MONITOR, Role.ADMIN):
         like = "only the status" if role is Role.MONITOR else "no more than the role write"
@@ -96,7 +102,7 @@ def revoke(name: Name, *, config_file: ConfigFile = None, timeout: Timeout = 5.0
 
 
 def _client(config_file: Path | None, timeout_s: float) -> Client:
-    config = find_config(config_file)
+    config = client_config(config_file)
     encrypted(config)
     return Client(config, timeout_s=timeout_s)
 

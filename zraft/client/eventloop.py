@@ -222,6 +222,8 @@ class EventLoop:
 
     def _missed(self, name: str, now: float) -> None:
         self._has_missed = True
+        if self._surveys is not None:
+            self._surveys.surveyor.look()
         self._session.route.unreachable(name, now, self._links[name].obstacle)
 
     # Receiving
@@ -319,8 +321,8 @@ class EventLoop:
             return
         found = surveys.read()
         self._session.route.absence = str(surveys.trouble or "")
-        if isinstance(surveys.trouble, ClusterReplaced):
-            self._session.replaced(str(surveys.trouble))
+        if isinstance(surveys.trouble, ClusterReplaced | KeyRefused):
+            self._session.shut_out(surveys.trouble)
         if found is not None and self._sought is not None:
             self._set_cluster(self._sought.with_found(found))
         elif found is not None and self._topology is not None and not self._topology.single_node:

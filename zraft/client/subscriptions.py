@@ -93,7 +93,7 @@ class Subscriptions:
 
     def check_cluster(self) -> None:
         """Raise `ClusterReplaced` if another cluster answers in place of this one, and `KeyRefused` if none lets it in."""
-        if self._surveys is not None and isinstance(self._surveys.trouble, ClusterReplaced):
+        if self._surveys is not None and isinstance(self._surveys.trouble, ClusterReplaced | KeyRefused):
             raise self._surveys.trouble.with_traceback(None)
         check_cluster([each.questions for each in self.nodes.values()])
         try:

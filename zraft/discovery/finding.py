@@ -10,7 +10,7 @@ from zraft.config import Config, Limits
 from zraft.discovery.members import node_of
 from zraft.discovery.survey import Sighting, Survey
 from zraft.discovery.surveyor import Surveyor, surveyor_of
-from zraft.errors import ClusterReplaced, Unavailable
+from zraft.errors import ClusterReplaced, KeyRefused, Unavailable
 from zraft.raft.types import NodeId
 from zraft.text import one_line
 from zraft.wire.names import is_member, is_node_name
@@ -48,9 +48,13 @@ def cluster_in(survey: Survey, surveyor: Surveyor, cluster_id: int = 0) -> Found
     ------
     ClusterReplaced
         All addresses answer, and for another cluster.
+    KeyRefused
+        No address lets this process in.
     Unavailable
         It is not there; the message says what is.
     """
+    if survey.refusal:
+        raise KeyRefused(survey.refusal)
     clusters: dict[int, dict[NodeId, Sighting]] = {}
     for each in survey.answers.values():
         if each is not None and each.cluster_id:
@@ -91,6 +95,8 @@ def _absence(survey: Survey, surveyor: Surveyor) -> str:
     name, empty = surveyor.name, [each for each in survey.answers.values() if each is not None]
     if empty:
         return f"the nodes at the name {name} have no cluster yet{waiting_for(min(empty, key=lambda each: each.node).hello)}"
+    if survey.obstacle:
+        return f"a node at the name {name} {survey.obstacle}; see zraft status on a node"
     if survey.failure:
         return f"the name {name} cannot be looked up: {survey.failure}; start the nodes, or correct the name"
     return (
@@ -150,7 +156,7 @@ class SurveyReader:
 
     def __init__(self, surveyor: Surveyor, cluster_id: int) -> None:
         self.surveyor, self.cluster_id = surveyor, cluster_id
-        self.trouble: Unavailable | None = None
+        self.trouble: Unavailable | KeyRefused | None = None
         """Why the last survey that was read has not shown the cluster."""
         self._read: Survey | None = None
 
@@ -166,7 +172,7 @@ class SurveyReader:
         self._read, self.trouble = survey, None
         try:
             return cluster_in(survey, self.surveyor, self.cluster_id)
-        except Unavailable as error:
+        except (Unavailable, KeyRefused) as error:
             self.trouble = error.with_traceback(None)
             return None
 

@@ -37,3 +37,7 @@ class Survey(msgspec.Struct, frozen=True):
     """By address; None where nothing has answered, or the handshake has failed."""
     failure: str = ""
     """Why the look-up has failed; then the addresses are those of the last one that succeeded."""
+    obstacle: str = ""
+    """Why handshakes fail at some address, in words that follow the name of a node."""
+    refusal: str = ""
+    """The message of `KeyRefused`, if no address lets this process in, and waiting will not help."""

@@ -15,11 +15,13 @@ import zmq
 from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.discovery.survey import Sighting, Survey
+from zraft.errors import KeyRefused
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.system.host import halt_unless, this_process
 from zraft.wire import names
-from zraft.wire.link import FIRST_ANSWER_MAX_S, ROUND_TRIP_MAX_S, Channel, Connector
+from zraft.wire.handshakes import RENEW_S
+from zraft.wire.link import FIRST_ANSWER_MAX_S, ROUND_TRIP_MAX_S, Channel, Connector, check_keys, may_be_refused
 from zraft.wire.requests import Hello, Outcome
 from zraft.wire.waiting import IN, OUT, Source, wait
 
@@ -36,7 +38,6 @@ LAST_ANSWERS_S = 0.1
 ADDRESSES_MAX = 64
 """Each takes a connection."""
 NO_ANSWER = "the name server does not answer"
-_CHECK_S = 0.1
 
 
 class Surveyor:
@@ -121,16 +122,20 @@ class Surveyor:
             before = self.newest
             failure = self._look_ups.renew()
             halt_unless(process)
-            survey = self._publish(questions.ask(self._look_ups.addresses, is_first=not self.is_recent), failure)
+            answers = questions.ask(self._look_ups.addresses, is_first=not self.is_recent)
+            survey = self._publish(answers, failure, questions.obstacle, questions.refusal)
             if before is None or _outline(before) != _outline(survey):
                 changed_at = began
             until = began + (EVERY_S if _is_complete(survey) or began > changed_at + HURRY_S else HURRIED_EVERY_S)
             while (left_s := min(until, self._wanted_until) - time.monotonic()) > 0:
                 questions.listen(left_s)
 
-    def _publish(self, answers: dict[str, Sighting | None], failure: str) -> Survey:
+    def _publish(
+        self, answers: dict[str, Sighting | None], failure: str, obstacle: str = "", refusal: str = ""
+    ) -> Survey:
         self._place(answers)
-        survey = self.newest = Survey(self.newest.number + 1 if self.newest else 1, answers, failure)
+        number = self.newest.number + 1 if self.newest else 1
+        survey = self.newest = Survey(number, answers, failure, obstacle, refusal)
         self._made_at = time.monotonic()
         for listener, process in self._listeners.copy().items():
             if process == this_process():
@@ -149,21 +154,18 @@ class Surveyor:
                 found[sighting.node] = (*found.get(sighting.node, ()), address)
         for node, addresses in (places | found).items():
             if node in found or addresses != self._places.get(node):
-                names.place(node, self.name, addresses)
+                names.place(node, self.name, addresses, self)
         self._places = {node: addresses for node, addresses in (places | found).items() if addresses}
 
 
-_surveyors: dict[tuple[str, int, str | None], Surveyor] = {}
+_surveyors: dict[object, Surveyor] = {}
 
 
 def surveyor_at(name: str, port: int, keyring: Keyring | None) -> Surveyor:
-    """Return the surveyor of this process for a name, the first of the three ports of its nodes, and a key."""
-    made = Surveyor(name, port, keyring)
-    found = _surveyors.setdefault((name, port, None if keyring is None else keyring.own.public), made)
-    if found is made:
-        names.finders.setdefault(name, []).append(made)
-    elif keyring is not None and found.keyring is not None:
-        found.keyring.servers = keyring.servers
+    """Return the surveyor of this process for a name, the first of the three ports of its nodes, and keys."""
+    keys = None if keyring is None else (keyring.own.public, keyring.servers, keyring.source)
+    found = _surveyors.setdefault((name, port, keys), Surveyor(name, port, keyring))
+    names.finders.setdefault(name, found)
     return found
 
 
@@ -279,6 +281,20 @@ class _Questions:
     def close(self) -> None:
         self._connector.close()
 
+    @property
+    def obstacle(self) -> str:
+        """As in `Survey`."""
+        return max((each.failures.trouble for each in self._contacts.values()), default="")
+
+    @property
+    def refusal(self) -> str:
+        """As in `Survey`."""
+        try:
+            check_keys(self._contacts.values())
+        except KeyRefused as error:
+            return str(error)
+        return ""
+
     def ask(self, addresses: Collection[str], *, is_first: bool) -> dict[str, Sighting | None]:
         """Return who answers at each address. An answer that was too late for the last call counts, if no newer one comes."""
         began = time.monotonic()
@@ -291,29 +307,40 @@ class _Questions:
             self.listen(left_s)
             if is_first and _has_majority(each.answer for each in contacts):
                 until = min(until, time.monotonic() + LAST_ANSWERS_S)
-            elif is_first and until <= time.monotonic() < began + FIRST_ANSWER_MAX_S:  # The network may be slow.
-                until = time.monotonic() + max(each.until_silent_s() if each.silent_since else 0 for each in contacts)
+            elif is_first and until <= time.monotonic() < began + FIRST_ANSWER_MAX_S:
+                until = time.monotonic() + self._patience_s()
         answers = {address: self._contacts[address].answer for address in addresses}
         for contact in contacts:
             contact.answer = None
         return answers
+
+    def _patience_s(self) -> float:
+        """Return how much longer to wait for the first answers: the network may be slow, or a refusal may be about to count."""
+        contacts = self._contacts.values()
+        if self.refusal:
+            return 0.0
+        if may_be_refused(contacts):
+            return RENEW_S
+        return max(each.until_silent_s() if each.silent_since else 0.0 for each in contacts)
 
     def listen(self, timeout_s: float) -> None:
         """Wait a moment for answers and connections, and handle them."""
         sources: list[tuple[Source, int]] = []
         for each in self._contacts.values():
             sources += [(each.socket, IN | (OUT if each.is_due else 0)), (each.monitor, IN)]
+        is_failing = any(each.failures.is_failing for each in self._contacts.values())
         if sources:
-            wait(sources, min(timeout_s, _CHECK_S))
+            wait(sources, min(timeout_s, RENEW_S if is_failing else HURRIED_EVERY_S))
         else:
-            time.sleep(min(timeout_s, _CHECK_S))
+            time.sleep(min(timeout_s, HURRIED_EVERY_S))
         for each in self._contacts.values():
             each.advance()
 
     def _connect(self, addresses: Collection[str], now: float) -> None:
         """Have one connection for each address. A silent one is replaced: the machine at its end may have lost that address."""
         for address, contact in list(self._contacts.items()):
-            if address not in addresses or now > (contact.silent_since or now) + FIRST_ANSWER_MAX_S:
+            is_silent = now > (contact.silent_since or now) + FIRST_ANSWER_MAX_S and not contact.failures.is_failing
+            if address not in addresses or is_silent:
                 self._contacts.pop(address).close()
         for address in addresses:
             if address not in self._contacts:

@@ -106,17 +106,19 @@ class _Member(_Host):
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self.is_new = False
+        self.found_by: Finder | None = None
+        """The last one that has said where it is."""
 
     @property
     def complaint(self) -> str:
         return f"it answers at no address of the name {self.name.partition('@')[2]}"
 
     @property
-    def finders(self) -> list[Finder]:
-        return finders.get(self.name.partition("@")[2], [])
+    def finder(self) -> Finder | None:
+        return self.found_by or finders.get(self.name.partition("@")[2])
 
     def look_up(self, port: str, wait_s: float = 0.0) -> None:
-        for finder in self.finders:
+        if (finder := self.finder) is not None:
             finder.look()
 
 
@@ -186,8 +188,8 @@ os.register_at_fork(after_in_child=_running.clear)  # Their threads stay with th
 _waiting: set[threading.Event] = set()
 """Set at the end of each look-up."""
 _hosts: dict[str, _Host] = {}
-finders: dict[str, list[Finder]] = {}
-"""By name; one for each key with which this process connects."""
+finders: dict[str, Finder] = {}
+"""For each name, the last one that has found a node. A process has several if it has several keys, and some may be refused."""
 _connections: "WeakKeyDictionary[zmq.Socket[bytes], _Connection]" = WeakKeyDictionary()
 _mistaken: "WeakKeyDictionary[zmq.Socket[bytes], float]" = WeakKeyDictionary()
 """Sockets that have reached the wrong node, and when to connect each again."""
@@ -241,9 +243,11 @@ def is_member(endpoint: str) -> bool:
     return "@" in (host_name(endpoint) or "")
 
 
-def place(node: str, name: str, addresses: Collection[str]) -> None:
+def place(node: str, name: str, addresses: Collection[str], finder: Finder) -> None:
     """Record at which addresses of a name a node is. The one that is in use stays first."""
     host = _host(f"{node}@{name}")
+    assert isinstance(host, _Member), "its name says so"
+    host.found_by = finders[name] = finder
     host.addresses = tuple(dict.fromkeys([*(each for each in host.addresses if each in addresses), *addresses]))
 
 
@@ -267,7 +271,7 @@ def wait_for_most(endpoints: Collection[str]) -> None:
     """
     prepare(endpoints)
     hosts = [_hosts[name] for name in map(host_name, endpoints) if name is not None]
-    for finder in {each for host in hosts if isinstance(host, _Member) for each in host.finders}:
+    for finder in filter(None, {host.finder for host in hosts if isinstance(host, _Member)}):
         finder.recent()
 
     def is_over() -> bool:
@@ -369,7 +373,7 @@ def _move(socket: "zmq.Socket[bytes]", endpoint: str | None) -> None:
 def moved_to(endpoint: str, bound: str) -> str:
     """Return where an endpoint is now, if its host name no longer means the address in `bound`; else empty. It does not wait."""
     name = host_name(endpoint)
-    if name is None or "@" in name:
+    if name is None or is_member(endpoint):
         return ""
     host = _host(name)
     host.look_up(endpoint.rpartition(":")[2])
