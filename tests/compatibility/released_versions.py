@@ -17,8 +17,10 @@ SECOND = "11ccf7c"
 """Version 0.2.0; its data format is number 2."""
 THIRD = "235df60"
 """Version 0.3.0; its data format is number 3."""
-LATEST = "232baa3"
-"""Version 0.6.0."""
+FOURTH = "232baa3"
+"""Version 0.6.0; its data format is number 4."""
+LATEST = "d8e243b"
+"""Version 0.7.0, the last with that format."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 

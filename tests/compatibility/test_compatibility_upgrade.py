@@ -17,6 +17,7 @@ from tests.compatibility.released_versions import FIRST, LATEST, NEW, ROOT, SECO
 from zraft import Client, config, errors
 from zraft.gateway import metrics
 from zraft.gateway.backend import Backend
+from zraft.keys import new_pair
 
 NODES = ("n1", "n2", "n3")
 
@@ -125,7 +126,12 @@ def await_healthy(cluster: Clusters, node: str) -> None:
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     ("commit", "last_words"),
-    [(FIRST, "requires-zraft-0.2"), (SECOND, "has feature level 4"), (THIRD, "has feature level 4")],
+    [
+        (FIRST, "requires-zraft-0.2"),
+        pytest.param(SECOND, "has feature level 4", marks=pytest.mark.thorough),
+        (THIRD, "has feature level 4"),
+        (LATEST, "has feature level 4"),
+    ],
 )
 def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
     with old_cluster("zu", commit) as (cluster, _):
@@ -150,7 +156,7 @@ def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
         for upgraded, node in enumerate((*NODES, *NODES)):  # To the new version, and once more, as a later restart.
             fill(config, upgraded)
             if upgraded == 2:
-                check_last_node_is_named(cluster, config, has_old_level=commit != THIRD)
+                check_last_node_is_named(cluster, config, commit)
             processes[node].terminate()
             assert processes[node].wait(30) == 0
             writer.goes_on()
@@ -186,10 +192,15 @@ def check_no_alarm(cluster: Clusters) -> None:
     assert not any(row["warnings"] for row in json.loads(cluster.run("status", "--json", **NEW).stdout)["nodes"])
 
 
-def check_last_node_is_named(cluster: Clusters, config: Path, *, has_old_level: bool) -> None:
+def check_last_node_is_named(cluster: Clusters, config: Path, commit: str) -> None:
     eventually("n1 leads", lambda: cluster.run("leader", "--transfer", "n1", code=None, **NEW).returncode == 0)
+    with Client(config, timeout_s=30) as client, pytest.raises(errors.InvalidRequest, match="needs zraft 0.8 .*n3$"):
+        client.keys.add("early", new_pair().public, "read")
+    if commit == LATEST:
+        assert cluster.run("verify", **NEW).stdout.startswith("all 3 nodes agree")
+        return
     assert "n3 runs a version of zraft before 0.4" in cluster.run("verify", code=3, **NEW).stderr
-    if not has_old_level:
+    if commit == THIRD:
         return
     with Client(config, timeout_s=30) as client, pytest.raises(errors.InvalidRequest, match="need zraft 0.3 .*n3$"):
         client.catalog.topic.register("too early")
@@ -202,6 +213,7 @@ def check_new_features(cluster: Clusters, config: Path) -> None:
         names = [topic.name for topic in client.catalog.topic.list() if not topic.name.startswith("topic-")]
         assert names == ["Topic Name -1"], "refused, also in a replay"
         assert {status.store_bytes_max for status in client.status().values()} == {1 << 30}
+        assert [client.keys.add("late", new_pair().public, "read")] == client.keys.list()
         before = client.kv.list("written/0")
         with client.lock("job") as lock:
             assert lock.token > before[0].mod_revision, "the numbers of the store go on"

@@ -189,7 +189,10 @@ class VirtualNode:
             self.replica.receive(packet.source, self.codec.decode(packet.frames, PEER_KINDS).message)
         requests, self.requests = self.requests, []
         for client, request, batch in requests:
-            self.replica.request(client, request, batch)
+            if (public := self.cluster.keys.get(client)) is None:
+                self.replica.request(client, request, batch)
+            elif (key := self.replica.pending.access.check(client, public, request, batch)) is not None:
+                self.replica.request(client, request, batch, key)
         while self.guard.reports:
             self.replica.guard_reported(self.guard.reports.pop(0))
         self.replica.turn()
@@ -244,6 +247,8 @@ class VirtualCluster:
         """One-way links that lose everything."""
         self.refused: set[tuple[NodeId, NodeId]] = set()
         """Links whose socket refuses messages."""
+        self.keys: dict[bytes, str] = {}
+        """The public key of each client that does not have the secret."""
         self.client_codec = Codec(CLUSTER_ID, "client", 1)
         self._answers: dict[int, Reply] = {}
         """Replies to clients, by request id."""
