@@ -35,6 +35,7 @@ from zraft.hooks.scheduler import HookScheduler
 from zraft.keys import Keyring, fingerprint
 from zraft.machines.registry import mount
 from zraft.node import bootstrap, debuglog, logsinks, memory
+from zraft.node.admission import Admission
 from zraft.node.counters import NodeCounters, drops, to_peers
 from zraft.node.digestchild import ForkedDigester
 from zraft.node.diskthread import DiskThread
@@ -187,6 +188,7 @@ class Node:
         self._checkup = bootstrap.health_check(config, node_id)
         self._scheduler = self._new_scheduler()
         self._replica = self._new_replica()
+        self._admission = Admission(self._replica.pending.access, self._transport, self._rejected, self._clock.now_ms)
         logsinks.attach(
             lambda: (self._publisher.role, self._publisher.term),
             lambda level, message: self._publisher.publish("log", level=level, message=message),
@@ -342,7 +344,7 @@ class Node:
         self._do_periodic_work(began)
 
     def _receive_requests(self) -> None:
-        for client, request, batch in self._transport.receive_clients(
+        for client, request, batch, key in self._admission.requests(
             MESSAGES_PER_TURN_MAX, by_clock(self._clock.now_ms)()
         ):
             match request:
@@ -353,7 +355,7 @@ class Node:
                 case CountersRequest():
                     self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counted()))
                 case _:
-                    self._replica.request(client, request, batch)
+                    self._replica.request(client, request, batch, key)
 
     def _counted(self) -> Counters:
         """Return what this node has counted, and the sizes that it knows without asking the disk, which may hang."""

@@ -1,0 +1,36 @@
+"""Joins the `Access` of a replica, which knows the keys of clients, to the sockets of its node."""
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+from zraft.machines.keys.commands import Key
+from zraft.node.transport import Rejections, Transport
+from zraft.replica.access import Access
+from zraft.wire.authenticator import CLIENT, EVENTS
+from zraft.wire.handshakes import ACCEPTED, UNDECIDED, UNKNOWN
+
+_STATUS = {True: ACCEPTED, False: UNKNOWN, None: UNDECIDED}
+
+
+class Admission:
+    """Decides about each connection and each request of a client. Refusals are logged as `Rejections`."""
+
+    def __init__(self, access: Access, transport: Transport, rejected: Rejections, now_ms: Callable[[], float]) -> None:
+        self._access, self._transport, self._now_ms = access, transport, now_ms
+        access.on_refusal, access.drop_subscribers = partial(rejected, CLIENT), transport.drop_subscribers
+        transport.set_keys(self)
+
+    def admission(self, port: str, key: str) -> int:
+        """Answer the authenticator."""
+        return _STATUS[self._access.admits(key, self._now_ms(), to_events=port == EVENTS)]
+
+    def requests(
+        self, count_max: int, is_late: Callable[[], bool]
+    ) -> Iterator[tuple[bytes, Any, bytes | None, Key | None]]:
+        """Yield the requests of `Transport.receive_clients` that are allowed, each with its key; None stands for the secret."""
+        for client, request, batch in self._transport.receive_clients(count_max, is_late):
+            if (public := self._transport.key_of(client)) is None:
+                yield client, request, batch, None
+            elif (key := self._access.check(client, public, request, batch)) is not None:
+                yield client, request, batch, key
