@@ -22,6 +22,8 @@ SECTIONS = {
         "gateway": "Speak HTTP for the cluster: a page, an API, metrics.",
         "secret": "Make and change the secret that all nodes share.",
         "node": "Run a single node.",
+        "health": "Check that the node of this machine works.",
+        "service": "Run the node of this machine under systemd.",
     },
     "Data": {
         "kv": "Read and write the key-value store.",

@@ -13,7 +13,7 @@ from zraft import config
 from zraft.cli import streams
 from zraft.cli.options import ConfigFile
 from zraft.cli.requirements import check_file_limit, check_system
-from zraft.cli.target import find_path, load_config, places
+from zraft.cli.target import find_path, listed_node, load_config, places
 from zraft.config.validation import LEVELS
 from zraft.errors import TRY_AGAIN, ConfigError, TemporaryStorageError
 from zraft.storage.failures import lacks_memory, out_of_memory
@@ -33,19 +33,6 @@ def _interval(seconds: float | None) -> float | None:
     if seconds is not None and not _STATUS_EVERY_MIN_S <= seconds < float("inf"):
         raise typer.BadParameter(f"must be at least {_STATUS_EVERY_MIN_S}, not {seconds:g}")
     return seconds
-
-
-def _listed_node(settings: config.Config, option: Path | None, node: str | None) -> str:
-    """Return the node that the command means; of a configuration with one node, ``--id`` need not name it."""
-    known = [each.id for each in settings.nodes]
-    if not known:
-        raise ConfigError("--id: nodes that are found by discovery.dns choose their ids themselves; leave it out")
-    path = settings.path and find_path(option)
-    if node is None and len(known) > 1:
-        raise ConfigError(f"Missing option '--id': the nodes of {path} are {', '.join(known)}")
-    if node is not None and node not in known:
-        raise ConfigError(f"{path}: there is no node {node!r} in it; its nodes are {', '.join(known)}")
-    return node or known[0]
 
 
 @app.command()
@@ -77,6 +64,7 @@ def run(
     streams.reader_wait_s = 1.0  # A node must exit to be started again. Its log has the reason too.
     if supervised is not None:
         die_with_parent(supervised)  # First, because the supervisor may be killed during the start.
+        os.environ.pop("NOTIFY_SOCKET", None)  # The service is the supervisor, and that goes on when a node stops.
     check_system()
     check_file_limit()
     level = log_level or ("DEBUG" if verbose else None)
@@ -88,7 +76,7 @@ def run(
         )
     settings = load_config(config_file, overrides={"log.level": level, "log.json": log_json})
     if node is not None or settings.discovery.dns is None:
-        node = _listed_node(settings, config_file, node)
+        node = listed_node(settings, config_file, node)
         settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
     os.environ.setdefault("LOGURU_AUTOINIT", "False")  # Else loguru adds a sink that we would have to remove.
     from zraft.node import identical, logsinks, server  # noqa: PLC0415 - only now, after the checks and that variable

@@ -133,6 +133,30 @@ def unanswered(config: Config, node: str | None = None) -> Unavailable:
     return Unavailable(f"{who} ({config.path}); start the cluster with zraft cluster up, or see zraft cluster status")
 
 
+def listed_node(settings: Config, option: Path | None, node: str | None) -> str:
+    """Return the node that the command means; of a configuration with one node, ``--id`` need not name it."""
+    known = [each.id for each in settings.nodes]
+    if not known:
+        raise ConfigError("--id: nodes that are found by discovery.dns choose their ids themselves; leave it out")
+    path = settings.path and find_path(option)
+    if node is None and len(known) > 1:
+        raise ConfigError(f"Missing option '--id': the nodes of {path} are {', '.join(known)}")
+    if node is not None and node not in known:
+        raise ConfigError(f"{path}: there is no node {node!r} in it; its nodes are {', '.join(known)}")
+    return node or known[0]
+
+
+def local_node(settings: Config, node: str | None) -> str | None:
+    """Return `node`, or else the listed node of this machine; None for a replica that is found by a name."""
+    if node is None and settings.discovery.dns is not None:
+        return None
+    if node is None and len(settings.nodes) > 1:
+        from zraft.client.health import node_here  # noqa: PLC0415 - few commands need it
+
+        return node_here(settings)
+    return listed_node(settings, node)
+
+
 def chosen(config: Config, wanted: list[str]) -> list[str]:
     """Return the names in `wanted` in the order of the configuration; all nodes if `wanted` is empty."""
     known = [node.id for node in config.nodes]

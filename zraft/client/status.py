@@ -240,7 +240,7 @@ def ask(
     keyring: Keyring | None = None,
     is_all: bool = False,
 ) -> dict[NodeId, requests.Reply | None]:
-    """Like `survey`, but take client endpoints instead of a configuration.
+    """Like `survey`, but take client endpoints instead of a configuration. An empty name means any node.
 
     If these are all nodes (`is_all`), and another cluster answers in their place, raise `ClusterReplaced`.
     """
@@ -268,7 +268,7 @@ def _answers(
     deadline = time.monotonic() + timeout_s
     answers: dict[NodeId, _Answer] = dict.fromkeys(endpoints)
     with closing(Connector("survey", cluster_id, keyring)) as connector:
-        channels = {name: Channel(connector, endpoint, name, queues=True) for name, endpoint in endpoints.items()}
+        channels = {name: Channel(connector, endpoint, name or None, queues=True) for name, endpoint in endpoints.items()}
         ids = {name: channel.send(request(0)) for name, channel in channels.items()}
         waiting = dict(channels)
         while waiting and (now := time.monotonic()) < deadline + FIRST_ANSWER_MAX_S:

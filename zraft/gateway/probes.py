@@ -14,19 +14,19 @@ So ``/livez`` never depends on other nodes, and an orchestrator restarts nothing
 """
 
 import asyncio
-import functools
 from typing import Annotated, Any
 
 from fastapi import APIRouter, Query
 from fastapi.responses import JSONResponse, PlainTextResponse
 
 from zraft import __version__
+from zraft.client.health import EMPTY_READ, trouble
 from zraft.client.status import TIMEOUT_S, survey
 from zraft.errors import Unavailable
 from zraft.gateway.backend import Backend
 from zraft.gateway.shared import Shared
 from zraft.raft.types import NodeId
-from zraft.wire.requests import From, Outcome, Queries, Status
+from zraft.wire.requests import Outcome
 
 ETCD_SERVER, ETCD_CLUSTER = "3.5.30", "3.5.0"
 """The version of etcd whose API is meant. Clients choose the prefix of their paths by it."""
@@ -75,11 +75,11 @@ class Health:
     async def _ask_work(self) -> str:
         try:
             if self._backend.node is not None:
-                return _trouble(await self._backend.own_status())
+                return trouble(await self._backend.own_status())
             answers = [status for status in (await self._backend.statuses()).values() if status is not None]
         except Unavailable as error:
             return str(error)
-        return min(map(_trouble, answers), default="no node answers")  # An empty text is the smallest.
+        return min(map(trouble, answers), default="no node answers")  # An empty text is the smallest.
 
     async def _ask_read(self) -> str:
         """Read at the node that was asked last. If that fails, look who answers, and read there.
@@ -95,17 +95,12 @@ class Health:
             return str(error)
 
     async def _read_at(self, node: NodeId, timeout_s: float) -> str:
-        """Send a read without queries, which still has to be confirmed by a quorum; return why it fails."""
-        request = functools.partial(Queries, machine="kv", queries=[], source=From.ANY)
+        """Send a read; return why it fails."""
         config = self._backend.config
-        reply = (await self._backend.run(survey, config, request, nodes=[node], timeout_s=timeout_s))[node]
+        reply = (await self._backend.run(survey, config, EMPTY_READ, nodes=[node], timeout_s=timeout_s))[node]
         if reply is None:
             return f"{node} does not answer"
         return "" if reply.outcome == Outcome.DONE else f"{node}: {reply.message}"
-
-
-def _trouble(status: Status) -> str:
-    return "" if status.healthy else f"{status.node}: its event loop, its disk or its guard does not answer in time"
 
 
 def routes(backend: Backend, timeout_s: float) -> APIRouter:

@@ -14,6 +14,7 @@ from zraft.config.secret import node_keyring
 from zraft.discovery.founding import Founding, Terms
 from zraft.discovery.surveyor import surveyor_of
 from zraft.errors import ProtocolError
+from zraft.node import servicemanager
 from zraft.node.connectionlimit import ConnectionLimit, RareWarning
 from zraft.node.transport import CLIENTS, Rejections
 from zraft.node.volume import ReplicaDirectory
@@ -37,11 +38,13 @@ def wait_for_cluster(config: Config, terms: Terms, directory: ReplicaDirectory, 
         signals.catch(() if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,))
         lobby = _Lobby(config, terms, directory, endpoint, ending)
         lobby.poller.register(signals)
+        servicemanager.notify(servicemanager.READY)
         while not signals.numbers and directory.identity.cluster is None:
             lobby.turn()
     if not signals.numbers:
         return None
     logger.info("stopping on {}", signal.Signals(signals.numbers[0]).name)
+    servicemanager.notify(servicemanager.STOPPING)
     return 128 + signal.SIGINT if signal.SIGINT in signals.numbers else 0
 
 

@@ -34,7 +34,7 @@ from zraft.hooks.programs import hook_settings, with_bundled
 from zraft.hooks.scheduler import HookScheduler
 from zraft.keys import Keyring, fingerprint
 from zraft.machines.registry import mount
-from zraft.node import bootstrap, debuglog, logsinks, memory
+from zraft.node import bootstrap, debuglog, logsinks, memory, servicemanager
 from zraft.node.admission import Admission
 from zraft.node.counters import NodeCounters, drops, to_peers
 from zraft.node.digestchild import ForkedDigester
@@ -297,6 +297,7 @@ class Node:
             self._next_line_at = self._clock.now_ms()
         self._peer_membership.connect_new(self._replica.raft)
         self._replica.turn()
+        servicemanager.notify(servicemanager.READY)
         while not self._clean_stop.finished():
             self._turn()
         self._clean_stop.check_guard()
@@ -524,6 +525,7 @@ class CleanStop:
     def _begin(self, reason: str) -> None:
         self._stopping = True
         logger.info("stopping on {}", reason)
+        servicemanager.notify(servicemanager.STOPPING)
         self._publisher.publish("stopping", reason=reason)
         if self._replica.transfer_leadership():
             self.deadline = self._clock.now_ms() + self._patience_ms

@@ -1,0 +1,123 @@
+"""Asks the node of this machine whether it works, and whether it can serve a read. Other nodes and the name are not asked."""
+
+import socket
+import time
+from collections.abc import Callable
+from functools import partial
+
+from zraft.client.status import TIMEOUT_S, ask, read_status
+from zraft.config import Config, Node, listening
+from zraft.config.endpoints import on_this_machine
+from zraft.config.secret import keyring_of
+from zraft.errors import AccessDenied, ConfigError, Unavailable
+from zraft.raft.types import NodeId
+from zraft.wire import names, sockets
+from zraft.wire.requests import From, Hello, Outcome, Queries, Reply, Request, Status, StatusRequest
+
+AGAIN_S = 0.1
+"""Pause before a question is repeated."""
+ATTEMPT_MAX_S = 2.0
+"""A node that has been restarted meanwhile has lost the question."""
+EMPTY_READ = partial(Queries, machine="kv", queries=[], source=From.ANY)
+"""Makes a read without queries, which still has to be confirmed by a quorum."""
+
+
+def trouble(status: Status) -> str:
+    """Return why a node does not work; empty if it does."""
+    return "" if status.healthy else f"{status.node}: its event loop, its disk or its guard does not answer in time"
+
+
+def node_here(config: Config) -> NodeId:
+    """Return which listed node has its data, or else its address, on this machine; raise `ConfigError` unless it is just one."""
+    known = [each.id for each in config.nodes]
+    found = [node for node in known if config.data_directory(node).is_dir()]
+    if len(found) != 1:
+        found = [each.id for each in config.nodes if _is_here(each)]
+    if len(found) != 1:
+        how_many = "several nodes are" if found else "no node is"
+        raise ConfigError(f"{config.path}: {how_many} on this machine; name one with --id: {', '.join(found or known)}")
+    return found[0]
+
+
+def _is_here(node: Node) -> bool:
+    """Return whether this machine has the address of a node."""
+    if not sockets.is_tcp(node.peer):
+        return True
+    endpoint = names.numeric(node.peer)
+    if endpoint is None:
+        return False
+    host = endpoint.removeprefix("tcp://").rpartition(":")[0].strip("[]")
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.bind((host, 0))
+    except OSError:
+        return False
+    return True
+
+
+def check(config: Config, node: NodeId | None, *, ready: bool, timeout_s: float) -> str:
+    """Wait until a node works, or with `ready` until a linearizable read through it succeeds; return a line that says so.
+
+    `node` is None for a replica that is found by a name.
+
+    Raises
+    ------
+    Unavailable
+        The time is over; the text has the last reason.
+    """
+    probe = _Probe(config, node, time.monotonic() + timeout_s)
+    while True:
+        try:
+            return probe.reads() if ready else probe.works()
+        except Unavailable:
+            if time.monotonic() + 2 * AGAIN_S > probe.until:
+                raise
+        time.sleep(AGAIN_S)
+
+
+class _Probe:
+    """The questions to one node; each raises `Unavailable` for a bad answer, or for none."""
+
+    def __init__(self, config: Config, node: NodeId | None, until: float) -> None:
+        self.until = until
+        self._keyring = keyring_of(config)
+        self._node = node or ""
+        if node is None:
+            self._cluster_id, self._endpoint = 0, f"tcp://127.0.0.1:{config.discovery.port + 1}"
+        else:
+            self._cluster_id, self._endpoint = config.cluster_id, on_this_machine(listening(config, node).client)
+
+    def works(self) -> str:
+        if waiting := self._greet():
+            return f"{self._node} works; {waiting}"
+        status = read_status(self._ask(StatusRequest, self._silence).result)
+        if why := f"{self._node} runs another version of zraft" if status is None else trouble(status):
+            raise Unavailable(why)
+        return f"{self._node} works"
+
+    def reads(self) -> str:
+        if waiting := self._greet():
+            raise Unavailable(f"{self._node} is not ready: {waiting}")
+        self._ask(EMPTY_READ, f"{self._node} is not ready: no leader has confirmed a read; see zraft status")
+        return f"{self._node} is ready"
+
+    def _greet(self) -> str:
+        """Learn the ids of the node and of its cluster; return for what it waits, if it has no cluster yet."""
+        hello = self._ask(Hello, self._silence).result
+        self._node, self._cluster_id = hello["node"], hello["cluster_id"]
+        return "" if self._cluster_id else str(hello["waiting"])
+
+    @property
+    def _silence(self) -> str:
+        return f"{self._node or 'the node of this machine'} does not answer at {self._endpoint}; start it, or see its log"
+
+    def _ask(self, request: Callable[[int], Request], silence: str) -> Reply:
+        within_s = min(max(self.until - time.monotonic(), TIMEOUT_S), ATTEMPT_MAX_S)
+        (reply,) = ask(self._cluster_id, {self._node: self._endpoint}, request, within_s, keyring=self._keyring).values()
+        if reply is None:
+            raise Unavailable(silence)
+        if reply.outcome == Outcome.DENIED:
+            raise AccessDenied(reply.message)
+        if reply.outcome != Outcome.DONE:
+            raise Unavailable(f"{self._node} is not ready: {reply.message}")
+        return reply

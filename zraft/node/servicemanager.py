@@ -1,0 +1,24 @@
+"""Tells systemd that the node is ready, or stops (sd_notify(3)). Scripts do not get its variable: see `hooks.programs`."""
+
+import os
+import socket
+
+from loguru import logger
+
+VARIABLE = "NOTIFY_SOCKET"
+READY, STOPPING = "READY=1", "STOPPING=1"
+_SEND_S = 0.2
+"""How long a full socket may delay the node."""
+
+
+def notify(state: str) -> None:
+    """Send `state`, if a service manager has started this process. The node goes on if that fails."""
+    address = os.environ.get(VARIABLE)
+    if not address:
+        return
+    try:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+            manager.settimeout(_SEND_S)
+            manager.sendto(state.encode(), f"\0{address[1:]}" if address.startswith("@") else address)
+    except OSError as error:
+        logger.warning("cannot send {} to the service manager at {}: {}", state, address, error.strerror or error)
