@@ -50,7 +50,7 @@ spec:
       # The pod's first process then reaps what scripts leave behind.
       shareProcessNamespace: true
       # The leader script gets 5 s to end, and the follower script 60 s. Without scripts a node stops at once.
-      terminationGracePeriodSeconds: 80
+      terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001

@@ -10,8 +10,8 @@ RUN python -m venv /opt/zraft && /opt/zraft/bin/pip install --no-cache-dir '.[ga
 FROM python:3.12-slim
 COPY --from=build /opt/zraft /opt/zraft
 # A new named volume gets the owner of the directory on which it is mounted.
-RUN useradd --uid 10001 --user-group --create-home --home-dir /home/zraft zraft \
-    && install -d -o zraft -g zraft -m 0700 /var/lib/zraft /etc/zraft/secret /etc/zraft/gateway
+RUN groupadd --gid 10001 zraft && useradd --uid 10001 --gid 10001 --home-dir /home/zraft --no-create-home zraft \
+    && install -d -o 10001 -g 10001 -m 0700 /home/zraft /var/lib/zraft /etc/zraft/secret /etc/zraft/gateway
 ENV PATH=/opt/zraft/bin:$PATH
 USER 10001:10001
 WORKDIR /home/zraft

@@ -36,7 +36,7 @@ services:
         condition: service_completed_successfully
     restart: unless-stopped
     # The leader script gets 5 s to end, and the follower script 60 s. Without scripts a node stops at once.
-    stop_grace_period: 80s
+    stop_grace_period: 90s
     healthcheck:
       # Docker knows only the exit codes 0 and 1.
       test: [CMD-SHELL, "zraft health || exit 1"]

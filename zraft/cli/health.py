@@ -27,4 +27,4 @@ def health(
     Exit code 3: it does not work, or is not ready, within the timeout.
     """
     config = load_config(config_file)
-    print(one_line(check(config, local_node(config, node), ready=ready, timeout_s=timeout)))
+    print(one_line(check(config, local_node(config, config_file, node), ready=ready, timeout_s=timeout)))

@@ -13,7 +13,7 @@ from zraft import config
 from zraft.cli import streams
 from zraft.cli.options import ConfigFile
 from zraft.cli.requirements import check_file_limit, check_system
-from zraft.cli.target import find_path, listed_node, load_config, places
+from zraft.cli.target import listed_node, load_config, places
 from zraft.config.validation import LEVELS
 from zraft.errors import TRY_AGAIN, ConfigError, TemporaryStorageError
 from zraft.storage.failures import lacks_memory, out_of_memory

@@ -70,7 +70,7 @@ def unit(node: LocalNode = None, config_file: ConfigFile = None) -> None:
     Print it again after a change of the time limits of scripts.
     """
     config = load_config(config_file)
-    print(unit_text(config, local_node(config, node)), end="")
+    print(unit_text(config, local_node(config, config_file, node)), end="")
 
 
 def unit_text(config: Config, node: NodeId | None) -> str:
@@ -120,5 +120,7 @@ def _quoted(word: str) -> str:
 def _unquoted(text: str) -> str:
     """Return the value of a setting that knows neither quotes nor escapes."""
     if not text.isprintable() or text.endswith((" ", "\\")):
-        raise ConfigError(f"{text!r} cannot be written in a unit of systemd; use a name without control characters, and without a blank or backslash at its end")
+        raise ConfigError(
+            f"{text!r} cannot be written in a unit of systemd; use a name without control characters, and without a blank or backslash at its end"
+        )
     return text.replace("%", "%%")

@@ -146,7 +146,7 @@ def listed_node(settings: Config, option: Path | None, node: str | None) -> str:
     return node or known[0]
 
 
-def local_node(settings: Config, node: str | None) -> str | None:
+def local_node(settings: Config, option: Path | None, node: str | None) -> str | None:
     """Return `node`, or else the listed node of this machine; None for a replica that is found by a name."""
     if node is None and settings.discovery.dns is not None:
         return None
@@ -154,7 +154,7 @@ def local_node(settings: Config, node: str | None) -> str | None:
         from zraft.client.health import node_here  # noqa: PLC0415 - few commands need it
 
         return node_here(settings)
-    return listed_node(settings, node)
+    return listed_node(settings, option, node)
 
 
 def chosen(config: Config, wanted: list[str]) -> list[str]:

@@ -109,11 +109,15 @@ class _Probe:
 
     @property
     def _silence(self) -> str:
-        return f"{self._node or 'the node of this machine'} does not answer at {self._endpoint}; start it, or see its log"
+        return (
+            f"{self._node or 'the node of this machine'} does not answer at {self._endpoint}; start it, or see its log"
+        )
 
     def _ask(self, request: Callable[[int], Request], silence: str) -> Reply:
         within_s = min(max(self.until - time.monotonic(), TIMEOUT_S), ATTEMPT_MAX_S)
-        (reply,) = ask(self._cluster_id, {self._node: self._endpoint}, request, within_s, keyring=self._keyring).values()
+        (reply,) = ask(
+            self._cluster_id, {self._node: self._endpoint}, request, within_s, keyring=self._keyring
+        ).values()
         if reply is None:
             raise Unavailable(silence)
         if reply.outcome == Outcome.DENIED:

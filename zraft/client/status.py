@@ -268,7 +268,9 @@ def _answers(
     deadline = time.monotonic() + timeout_s
     answers: dict[NodeId, _Answer] = dict.fromkeys(endpoints)
     with closing(Connector("survey", cluster_id, keyring)) as connector:
-        channels = {name: Channel(connector, endpoint, name or None, queues=True) for name, endpoint in endpoints.items()}
+        channels = {
+            name: Channel(connector, endpoint, name or None, queues=True) for name, endpoint in endpoints.items()
+        }
         ids = {name: channel.send(request(0)) for name, channel in channels.items()}
         waiting = dict(channels)
         while waiting and (now := time.monotonic()) < deadline + FIRST_ANSWER_MAX_S:
