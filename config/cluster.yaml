@@ -78,6 +78,10 @@ membership:
   # When a new node gets a vote. It joins as a learner: it receives the log but does not vote.
   # `auto`: the leader promotes it once it has caught up. `manual`: it waits for `zraft member promote`.
   promote: auto
+  # A file in which the node records the members of its cluster, so that commands find them while it is down. With it,
+  # `nodes` lists only the node of this machine, and `zraft cluster up` does not wait for the others. `zraft init` and
+  # `zraft join` set it: see `zraft help machines`.
+  file: null
 
 heartbeat:
   # Time between two heartbeats of the leader. 100 ms costs little and is ten times a slow round trip between nearby

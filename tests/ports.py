@@ -24,3 +24,11 @@ def free_port(host: str = "127.0.0.1") -> int:
             except OSError:
                 continue
             return port
+
+
+def free_ports_in_a_row(count: int) -> int:
+    """Return the first of so many free ports."""
+    ports = [free_port() for _ in range(count)]
+    while ports[-1] - ports[-count] != count - 1:
+        ports.append(free_port())
+    return ports[-count]

@@ -38,6 +38,10 @@ PROVEN = (
     "zraft cluster recover",
     "--nodes 3 --http",
     "curl -s http",
+    "zraft init --name",
+    "kv put motto",
+    "zraft token revoke",
+    "a$ zraft cluster restart",
 )
 """What tells the README's shell examples apart; each is run by a test: here, in `test_readme`, or in `test_gateway_manual`."""
 WAIT_S = 30

@@ -16,6 +16,7 @@ SAMPLES = {
     "discovery.port": ("8000", 8_000),
     "discovery.remove_after_ms": ("5000", 5_000),
     "membership.promote": ("manual", "manual"),
+    "membership.file": ("/var/members.json", "/var/members.json"),
     "election.timeout_lower_ms": ("700", 700),
     "election.timeout_upper_ms": ("2000", 2_000),
     "heartbeat.interval_ms": ("50", 50),

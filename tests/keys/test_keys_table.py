@@ -17,6 +17,7 @@ from zraft.machines.keys import commands as keys
 from zraft.machines.keys import rights
 from zraft.machines.kv import commands as kv
 from zraft.machines.registry import builtin_machines
+from zraft.raft.types import Endpoints
 from zraft.wire import handshakes, requests, sockets
 from zraft.wire.codec import REQUEST_KINDS
 from zraft.wire.link import Channel
@@ -88,6 +89,7 @@ ROWS = [
     Row(WRITE_INSIDE, requests.CloseSession(0, 1)),
     Row(ADMIN, requests.TransferRequest(0, "nobody")),
     Row(ADMIN, requests.MembershipChange(0)),
+    Row(ADMIN | TOKEN, requests.JoinRequest(0, ("new",), Endpoints("", "", ""))),
     Row(ADMIN, requests.HooksPause(0, paused=False)),
     Row(ADMIN, requests.BackupRequest(0, 1)),
     Row(ADMIN, requests.VerifyRequest(0, 0, 1_000)),

@@ -21,7 +21,8 @@ from tests.networktools import needs_root_and
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_rig import PATIENCE_S
 
-needs_bridge = needs_root_and("ip", "nft", "unshare", "nsenter", untested="machines on a bridge are")
+needs_bridge = needs_root_and("ip", "nft", "unshare", "nsenter", "hostname", untested="machines on a bridge are")
+_OWN = ("--net", "--mount", "--uts")
 _FILTER = """
 table bridge cuts {
     set lost { type ifname . ifname; }
@@ -32,16 +33,17 @@ table bridge cuts {
 
 
 class Machine(Host):
-    """A host on the bridge, with mounts of its own. Its commands start in `directory`."""
+    """A host on the bridge, with mounts and a host name of its own. Its commands start in `directory`."""
 
     def __init__(self, here: Host, name: str) -> None:
         self.name = name
         self.address = ""
         self.directory = here.place.path / name
         self.directory.mkdir(mode=0o700)
-        self.pid = _hold(here, "--net", "--mount", f"--wd={self.directory}")
+        self.pid = _hold(here, *_OWN, f"--wd={self.directory}")
         """Of the process that holds its namespaces."""
-        super().__init__(here.place, here._ending, ["nsenter", f"--target={self.pid}", "--net", "--mount", "--wd"])
+        super().__init__(here.place, here._ending, ["nsenter", f"--target={self.pid}", *_OWN, "--wd"])
+        self.run("hostname", name)
 
     def __repr__(self) -> str:
         return f"{self.name} at {self.address}"

@@ -40,6 +40,9 @@ ConfigFile = Annotated[
     Path | None, typer.Option("--config", metavar="FILE", help="Configuration, instead of a run directory.")
 ]
 NodeName = Annotated[str, typer.Argument(metavar="NODE", help="Node name, leader, or follower.", show_default=False)]
+OwnNode = Annotated[
+    str | None, typer.Argument(metavar="[NODE]", help="Node name, leader, or follower; default: the only node here.")
+]
 StepTimeout = Annotated[float, typer.Option("--timeout", metavar="SECONDS", min=0.1, help="Time limit of each step.")]
 
 
@@ -197,7 +200,7 @@ def logs(
 
 
 @app.command()
-def start(node: NodeName, directory: Directory = None, config_file: ConfigFile = None) -> None:
+def start(node: OwnNode = None, directory: Directory = None, config_file: ConfigFile = None) -> None:
     """Start a node that was stopped or has failed.
 
     A node that waits for its next automatic start is started at once.
@@ -206,7 +209,7 @@ def start(node: NodeName, directory: Directory = None, config_file: ConfigFile =
 
 
 @app.command()
-def stop(node: NodeName, directory: Directory = None, config_file: ConfigFile = None) -> None:
+def stop(node: OwnNode = None, directory: Directory = None, config_file: ConfigFile = None) -> None:
     """Stop a node cleanly.
 
     It stays stopped until zraft cluster start.
@@ -215,7 +218,7 @@ def stop(node: NodeName, directory: Directory = None, config_file: ConfigFile = 
 
 
 @app.command()
-def restart(node: NodeName, directory: Directory = None, config_file: ConfigFile = None) -> None:
+def restart(node: OwnNode = None, directory: Directory = None, config_file: ConfigFile = None) -> None:
     """Stop a node cleanly and start it again."""
     _request("restart", node, directory, config_file)
 
@@ -241,7 +244,7 @@ def resume(node: NodeName, directory: Directory = None, config_file: ConfigFile 
     _request("resume", node, directory, config_file)
 
 
-def _request(verb: str, node: str, directory: Path | None, config_file: Path | None) -> None:
+def _request(verb: str, node: str | None, directory: Path | None, config_file: Path | None) -> None:
     """Send a request to the supervisor, and print its answer."""
     settings = _load_running(directory, config_file)
     with ControlClient.of(settings) as control:

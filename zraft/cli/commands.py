@@ -25,6 +25,11 @@ SECTIONS = {
         "health": "Check that the node of this machine works.",
         "service": "Run the node of this machine under systemd.",
     },
+    "Several machines": {
+        "init": "Begin a cluster that other machines can join.",
+        "join": "Join a cluster with a token.",
+        "token": "Create, list and revoke tokens for zraft join.",
+    },
     "Data": {
         "kv": "Read and write the key-value store.",
         "lock": "Run CMD while no other machine runs one for NAME.",

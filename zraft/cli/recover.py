@@ -10,11 +10,13 @@ from contextlib import contextmanager
 import typer
 
 from zraft.cli.options import standard_input
+from zraft.client.status import ask_all, elected
 from zraft.cluster import recovery
 from zraft.cluster.control import listens
 from zraft.cluster.recovery import Plan, Recovered, Survivor
 from zraft.config import Config
-from zraft.errors import ConfigError
+from zraft.config.members import with_members
+from zraft.errors import ConfigError, InvalidRequest
 from zraft.raft.types import NodeId
 from zraft.storage import failures
 
@@ -48,6 +50,8 @@ def recover(config: Config, *, node: NodeId | None, typed: str | None, dry_run: 
     """
     if listens(config.supervisor.control):
         raise ConfigError(f"{config.path}: this cluster is running; stop it first: zraft cluster down")
+    if config.spans_machines:
+        _refuse_if_led(config)
     if interrupted := recovery.interrupted(config):
         _finish(config, interrupted, dry_run=dry_run)
         return
@@ -63,6 +67,14 @@ def recover(config: Config, *, node: NodeId | None, typed: str | None, dry_run: 
         print(json.dumps(_as_keys(config, plan, survivors, done), indent=2))
     elif done is not None:
         _print_recovered(config, plan, done)
+
+
+def _refuse_if_led(config: Config) -> None:
+    """Raise `InvalidRequest` if the other machines go on: the logs here cannot tell."""
+    answers = ask_all(with_members(config))[1]
+    found = elected({name: each for name, each in answers.items() if each is not None}, len(answers))
+    if found is not None:
+        raise InvalidRequest(f"the quorum is not lost: {found.leader} leads; start this node with: zraft cluster up")
 
 
 def _finish(config: Config, nodes: list[NodeId], *, dry_run: bool) -> None:
@@ -121,9 +133,10 @@ def _print_recovered(config: Config, plan: Plan, done: Recovered) -> None:
     for node, place in done.aside.items():
         print(f"{node}: old data moved to {place}")
     last = done.snapshot.last
+    adding = "zraft token create, and zraft join in new directories" if config.spans_machines else "zraft cluster add 2"
     print(
         f"{plan.chosen.node} continues after entry {last.index}, in term {last.term + 1}, as the only node in"
-        f" {config.path}. Start it with zraft cluster up, then add nodes: zraft cluster add 2"
+        f" {config.path}. Start it with zraft cluster up, then add nodes: {adding}"
     )
 
 

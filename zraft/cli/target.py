@@ -11,6 +11,7 @@ from pathlib import Path
 from zraft import config
 from zraft.client.status import refreshed, survey
 from zraft.config import Config
+from zraft.config.members import with_members
 from zraft.errors import ConfigError, Unavailable
 from zraft.wire.requests import Hello
 
@@ -111,7 +112,7 @@ def client_config(option: str | Path | None) -> Config:
     if _has_no_file(option):
         return config.load(None)
     path = find_path(option)
-    found = config.load(path)
+    found = with_members(config.load(path))
     named = option or os.environ.get("ZRAFT_CONFIG") or os.environ.get("ZRAFT_DIR")
     if named or path == _CHECKOUT or not _CHECKOUT.exists() or _answers(found):
         return found

@@ -22,6 +22,7 @@ from zraft.wire.waiting import readable
 Result = TypeVar("Result")
 PAUSE_S = 0.05
 """The pause before the next attempt with a node that refused or was not connected."""
+NOT_CONNECTED = "not connected"
 _log = logging.getLogger("zraft.client")
 
 
@@ -34,7 +35,7 @@ class _Link(Channel):
         """Ids of requests that were handed to ZeroMQ and whose outcome is unknown."""
         self.due_at = 0.0
         """When to send the request next."""
-        self.reason = "not connected"
+        self.reason = NOT_CONNECTED
         """Why the node has not served the request."""
         self.was_silent = False
         """Whether it has ever left a request unanswered."""
@@ -65,6 +66,11 @@ class LeaderClient:
     def close(self) -> None:
         """Close all connections, and drop the messages that are still pending."""
         self._connector.close()
+
+    @property
+    def reasons(self) -> dict[NodeId, str]:
+        """Why each node has not served the last request."""
+        return {node: link.reason for node, link in sorted(self._links.items())}
 
     def stay(self) -> None:
         """Close all connections but the one on which the last answer has arrived."""
@@ -162,7 +168,7 @@ class LeaderClient:
         return None
 
     def _timeout_error(self, changes: bool, check_with: str) -> Unavailable | OutcomeUnknown:
-        reasons = ", ".join(f"{node} {link.reason}" for node, link in sorted(self._links.items()))
+        reasons = ", ".join(f"{node} {reason}" for node, reason in self.reasons.items())
         if changes and any(link.unresolved for link in self._links.values()):
             return OutcomeUnknown(
                 f"the request was sent and not answered in time ({reasons}); it may still be carried out; "

@@ -7,6 +7,7 @@ import msgspec
 
 from zraft.client.status import ask, refreshed
 from zraft.config import Config, Limits
+from zraft.config.members import with_members
 from zraft.config.secret import keyring_of
 from zraft.errors import ClusterReplaced, ConfigError, ProtocolError, Unavailable
 from zraft.keys import Keyring
@@ -45,7 +46,7 @@ class Topology(msgspec.Struct, frozen=True):
     @classmethod
     def of(cls, config: Config) -> "Topology":
         """Return the topology that a configuration describes."""
-        endpoints = {node.id: node.client for node in config.nodes}
+        endpoints = {node.id: node.client for node in with_members(config).nodes}
         listed = cls(
             config.cluster_id,
             endpoints,

@@ -17,6 +17,8 @@ Reading order:
     effect, and a JSON frame back.
 `resize`, `faults`
     ``zraft cluster add`` and ``remove``; ``partition``, ``isolate`` and ``heal``.
+`machine`, `firstnode`, `joining`
+    ``zraft init`` and ``zraft join``: a run directory with one node of a cluster on several machines.
 `recovery`
     A new cluster from a backup, or from one surviving data directory after the loss of a quorum.
 

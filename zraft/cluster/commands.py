@@ -18,6 +18,8 @@ from zraft.wire.requests import Status
 _ROLES = (Role.LEADER, Role.FOLLOWER)
 _ELECTION_MS = 10_000
 """How long a command for the leader or a follower waits until there is one."""
+_ELECTIONS_ALONE = 3
+"""For how many election timeouts the start of one machine of several waits for a leader."""
 _ROUND_MS = 300
 """How long a status round waits for slow nodes."""
 _EFFECT_MS = 5_000
@@ -146,8 +148,22 @@ def _status(cluster: SupervisedCluster, request: Request) -> Steps:
 
 
 def _wait(cluster: SupervisedCluster, request: Request) -> Steps:
-    yield Wait(lambda: cluster.elected() is not None or cluster.stopping, request.timeout_ms)
+    """Wait for a leader. If the other nodes are on machines that may start later, it is enough that this one runs."""
+
+    def runs_alone() -> bool:
+        return cluster.config.spans_machines and not cluster.stopping and bool(cluster.statuses_since(since_ms))
+
+    def is_over() -> bool:
+        return cluster.elected() is not None or cluster.stopping
+
+    since_ms = cluster.now_ms()
+    yield Wait(lambda: is_over() or runs_alone(), request.timeout_ms)
+    if runs_alone():
+        left_ms = since_ms + request.timeout_ms - cluster.now_ms()
+        yield Wait(is_over, min(_ELECTIONS_ALONE * cluster.config.election.timeout_upper_ms, left_ms / 2))
     found = cluster.elected()
+    if found is None and runs_alone():
+        return Answer(cluster.diagnosis())
     if found is None:
         raise Unavailable(cluster.diagnosis())
     return Answer("", {"leader": found.leader, "term": found.term, "agreeing": list(found.agreeing)})
@@ -163,7 +179,8 @@ def _down(cluster: SupervisedCluster, request: Request) -> Steps:
         raise ZraftError(
             f"{stopped}, but their scripts have left what this user cannot end: {', '.join(cluster.survivors)}; end it as root"
         )
-    return Answer(f"{stopped}; no process of the cluster is left")
+    where = " on this machine" if cluster.config.spans_machines else ""
+    return Answer(f"{stopped}; no process of the cluster is left{where}")
 
 
 def _kill(cluster: SupervisedCluster, request: Request) -> Steps:
@@ -244,6 +261,10 @@ def _which(cluster: SupervisedCluster, request: Request) -> Steps:
 
 def _add(cluster: SupervisedCluster, request: Request) -> Steps:
     """Add a node to the configuration and start it; the client then makes it a member."""
+    if cluster.config.spans_machines:
+        raise InvalidRequest(
+            "nodes join this cluster with a token: zraft token create, then zraft join on their machine"
+        )
     name = request.node or nodelist.next_name(cluster.config)
     if name not in cluster.nodes:
         data = cluster.config.data_directory(name)
@@ -308,8 +329,17 @@ def _node(cluster: SupervisedCluster, request: Request) -> Generator[Wait, bool,
     name = request.node or ""
     if name in cluster.nodes:
         return cluster.nodes[name]
+    known = ", ".join(cluster.nodes)
+    if not name and len(cluster.nodes) == 1:
+        return cluster.nodes[known]
+    if cluster.config.spans_machines:
+        found = _by_role((yield from _poll(cluster)), name) if name == Role.LEADER else None
+        if found is None:
+            raise InvalidRequest(
+                f"{name}: this machine runs only {known}; give this command on the machine of that node"
+            )
+        return cluster.nodes[found]
     if name not in _ROLES:
-        known = ", ".join(cluster.nodes)
         raise InvalidRequest(f"{name or 'no name'}: no such node; there are {known}, and leader and follower")
     deadline_ms = cluster.now_ms() + min(_ELECTION_MS, request.timeout_ms)
     while True:

@@ -33,7 +33,7 @@ from zraft.cluster.rundirectory import (
     lock_files,
     packaged_scripts,
 )
-from zraft.cluster.status import ready_line
+from zraft.cluster.status import ready_text
 from zraft.cluster.supervisor import Supervisor
 from zraft.cluster.verdictlines import VerdictLines
 from zraft.config import Config
@@ -123,6 +123,8 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
         return Launch(settings, environment, lock_data(settings), ("--config", settings.path), notes)
     assert options.directory is not None, "the options name neither a run directory nor a file"
     directory = RunDirectory(options.directory.absolute())
+    if options.fresh or options.nodes not in (None, 1):
+        _refuse_one_of_several(directory, "--fresh" if options.fresh else "--nodes")
     if options.fresh or not directory.file.exists():
         _check_new_cluster(directory, options, environment)
     lock = directory.open()
@@ -199,7 +201,7 @@ def supervise(
                 environment=launch.environment,
                 process_start_ms=process_start_ms,
                 record=processes.add,
-                report=VerdictLines(printer.plain).look if steps else None,
+                report=VerdictLines(printer.plain).look if steps and not launch.settings.spans_machines else None,
             )
             code = supervisor.run()
             return StorageError.exit_code if watch.lost else code
@@ -234,10 +236,14 @@ def detach(launch: Launch, *, timeout_s: float, process_start_ms: float) -> str:
     if supervised(settings.nodes):
         wait_until_open(settings, max(0.0, deadline - time.monotonic()))
         found = _leader_now(settings) or found  # This has taken seconds, and the leader may have changed.
-    return ready_line(found, len(settings.nodes), (boot_ms() - process_start_ms) / 1_000) + addresses(settings)
+    seconds = (boot_ms() - process_start_ms) / 1_000
+    return (reply.message if found is None else ready_text(settings, found, seconds)) + addresses(settings)
 
 
-def _elected(reply: Reply) -> Elected:
+def _elected(reply: Reply) -> Elected | None:
+    """Return the leader in the answer to `wait`; None if the node of this machine runs, and waits for others."""
+    if reply.result is None:
+        return None
     return Elected(reply.result["leader"], reply.result["term"], tuple(reply.result["agreeing"]))
 
 
@@ -301,11 +307,26 @@ def _check_options(options: UpOptions) -> None:
         raise ConfigError(f"--nodes {options.nodes}: a cluster in a run directory has 1 to {NODES_MAX} nodes")
 
 
+def _refuse_one_of_several(directory: RunDirectory, flag: str) -> None:
+    """Raise `ConfigError` if `flag` would put a cluster on this machine in the place of a node of a larger one."""
+    if directory.is_one_of_several():
+        raise ConfigError(
+            f"{flag} is for a cluster on one machine, and {directory.path} holds one node of a cluster on several; start it"
+            f" without {flag}, or choose another directory with --dir"
+        )
+
+
 def _check_new_cluster(directory: RunDirectory, options: UpOptions, environment: dict[str, str]) -> None:
     """Raise `ConfigError` for an invalid new cluster, before any file is created or deleted."""
     text = directory.text(options.nodes or NODES_DEFAULT, options.scripts)
-    settings = _load(directory.file, environment, options.scripts, text)
+    check_text(directory.file, environment, options.scripts, text)
+
+
+def check_text(file: Path, environment: dict[str, str], flags: Scripts, text: str) -> Config:
+    """Return the configuration that a file would have with this text; raise `ConfigError` if it could not be started."""
+    settings = _load(file, environment, flags, text)
     _check_scripts(settings, _default_scripts(settings))
+    return settings
 
 
 def _create_unless_exists(directory: RunDirectory, options: UpOptions, confirm: Callable[[str], bool]) -> bool:
@@ -409,6 +430,8 @@ def _warnings(settings: Config) -> tuple[str, ...]:
 def _reuse_note(directory: RunDirectory, settings: Config) -> str:
     has_data = any(settings.data_directory(node.id).exists() for node in settings.nodes)
     what = "data" if has_data else "configuration"
+    if settings.spans_machines:
+        return f"using existing {what} of {settings.nodes[0].id} in {directory.path}"
     count = len(settings.nodes)
     return f"using existing {what} of {count} node{'s' if count > 1 else ''} in {directory.path} (--fresh starts over)"
 

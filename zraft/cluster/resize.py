@@ -68,7 +68,7 @@ def add(settings: Config, names: Sequence[NodeId | None], timeout_s: float, say:
         say(f"{node} added as a learner; copying the log")
         added.append(node)
     with Client(settings, timeout_s=timeout_s) as client:
-        for text in _progress(client, added, timeout_s):
+        for text in progress(client, added, timeout_s):
             say(text)
 
 
@@ -101,6 +101,10 @@ def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[str
     confirm
         Called with the text of `failures_after_removal`, if there is one; raises an error if nothing may be removed.
     """
+    if settings.spans_machines:
+        raise InvalidRequest(
+            f"the nodes run on several machines: zraft member remove {node}, then zraft cluster down on its machine"
+        )
     with ControlClient.of(settings) as supervisor:
         name = str(supervisor.ask("which", node, timeout_s=timeout_s).result["node"])
         with Client(settings, timeout_s=timeout_s) as client:
@@ -187,6 +191,20 @@ def failures_after_removal(known: Members, removed: Collection[NodeId]) -> str:
     return f"{left}: {f'only {spare}' if spare else 'no'} node{'s' * (spare > 1)} may fail"
 
 
+def may_fail(known: Members) -> int:
+    """Return how many of the voters that answer may fail."""
+    return max(0, _spare([each for each in known.members if each.role == "voter"]))
+
+
+def failures_allowed(known: Members) -> str:
+    """Return how many nodes may fail, such as ``3 voters (a, b, c): 1 node may fail``."""
+    voters, spare = [each for each in known.members if each.role == "voter"], may_fail(known)
+    silent = [each.node for each in voters if not each.answers or each.lost_data]
+    names = ", ".join(each.node for each in voters) + (f"; down: {', '.join(silent)}" if silent else "")
+    text = f"{len(voters)} voter{'s' * (len(voters) > 1)} ({names}): {spare or 'no'} node{'s' * (spare > 1)} may fail"
+    return text if spare or silent else f"{text}; with three, one may"
+
+
 def _spare(voters: Sequence[Member]) -> int:
     """Return how many of these voters may fail before the quorum is lost."""
     return sum(each.answers and not each.lost_data for each in voters) - (len(voters) // 2 + 1)
@@ -209,7 +227,7 @@ def _explained(node: NodeId) -> Iterator[None]:
         ) from error
 
 
-def _progress(client: Client, nodes: Sequence[NodeId], timeout_s: float) -> Iterator[str]:
+def progress(client: Client, nodes: Sequence[NodeId], timeout_s: float) -> Iterator[str]:
     """Yield a line for each change in the progress of a node, until all nodes are done."""
     shown: dict[NodeId, str] = {}
     until = time.monotonic() + timeout_s

@@ -9,7 +9,7 @@ import os
 import secrets
 import shutil
 import stat
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -25,6 +25,8 @@ from zraft.storage.datadirectory import RECOVERING, RESTORING
 
 NODES_DEFAULT, NODES_MAX = 3, 9
 FILE = "cluster.yaml"
+MEMBERS, SECRET = "members.json", "secret"
+"""What `zraft init` and `zraft join` add."""
 _LOCK = "supervisor.lock"
 _DRAFT = f"{FILE}.draft"
 _OWN_ENTRIES = frozenset((FILE, _DRAFT, _LOCK, "data", "log", "run"))
@@ -52,8 +54,10 @@ class RunDirectory:
         self.path = path
         self.file = path / FILE
 
-    def open(self) -> Lock:
+    def open(self, also: Collection[str] = ()) -> Lock:
         """Create the directory if necessary and take its lock; only the holder may start or remove this cluster.
+
+        Without a configuration, it may hold only the files of a run directory, and those in `also`.
 
         Raises
         ------
@@ -63,7 +67,7 @@ class RunDirectory:
         try:
             make_directory(self.path)
             info = self.path.stat()
-            others = sorted(set(os.listdir(self.path)) - _OWN_ENTRIES)
+            others = sorted(set(os.listdir(self.path)) - _OWN_ENTRIES - {*also})
             if others and not self.file.exists():
                 raise ConfigError(
                     f"{self.path}: holds {others[0]} and no {FILE}; choose a new or empty directory with --dir"
@@ -85,6 +89,10 @@ class RunDirectory:
         if not self.file.exists():
             return ()
         return tuple(node.id for node in config.load(self.file, env={}).nodes)
+
+    def is_one_of_several(self) -> bool:
+        """Return whether `zraft init` or `zraft join` has made it."""
+        return self.file.exists() and (self.path / MEMBERS).exists()
 
     def check_size(self, nodes: int | None) -> None:
         """Raise `ConfigError` when its cluster has another number of nodes than `nodes`."""
@@ -211,6 +219,14 @@ def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts)
             f"  - {{id: {n}, peer: ipc://run/{n}.peer, client: ipc://run/{n}.client, events: ipc://run/{n}.events}}"
             for n in names
         ),
+        *places_and_scripts(scripts),
+    ]
+    return "\n".join(lines) + "\n"
+
+
+def places_and_scripts(scripts: Scripts) -> list[str]:
+    """Return the last lines of the configuration in a run directory."""
+    return [
         "storage:",
         "  directory: data",
         "log:",
@@ -222,4 +238,3 @@ def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts)
         f"  leader: {json.dumps(str(scripts.leader))}" if scripts.leader else "#   leader: /path/to/a/program",
         f"  follower: {json.dumps(str(scripts.follower))}" if scripts.follower else "#   follower: /path/to/a/program",
     ]
-    return "\n".join(lines) + "\n"

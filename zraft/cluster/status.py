@@ -138,6 +138,30 @@ def ready_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected | N
     return found if all(node.id in found.agreeing for node in expected) else None
 
 
+def followed_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected | None:
+    """Return the leader, on whichever machine, once all nodes of this one follow it and have applied its entries."""
+    known = {(each.leader, each.term) for each in statuses.values()}
+    is_current = all(each.last_applied >= each.commit_index > 0 for each in statuses.values())
+    if len(statuses) < len(nodes) or len(known) != 1 or not is_current:
+        return None
+    leader, term = known.pop()
+    return None if leader is None else Elected(leader, term, tuple(statuses))
+
+
+def own_diagnosis(own: Status) -> str:
+    """Return what the node of this machine waits for, or who leads."""
+    if is_removed(own, [own]):
+        return f"{own.node} is running, but was removed from the cluster; stop it: zraft cluster down"
+    if own.leader is not None:
+        return f"{own.node} is running, and {own.leader} leads"
+    if not own.last_index:
+        return f"{own.node} is running without data, and waits for a leader to send them; see zraft status"
+    return (
+        f"{own.node} is running, and waits for a majority of {', '.join(own.members)}; on the other machines:"
+        " zraft cluster up --detach"
+    )
+
+
 def _is_member(node: NodeId, leader: Status) -> bool:
     """Return whether the leader counts the node as a member; every node is one if the leader reports no members."""
     return not leader.members or node in leader.members
@@ -173,6 +197,13 @@ def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dic
         "term": status.term if status else None,
         "reason": node.reason,
     }
+
+
+def ready_text(config: Config, found: Elected, seconds: float) -> str:
+    """Return the line that says that the nodes of a configuration are ready, whether they are all or not."""
+    if config.spans_machines:
+        return f"cluster ready: {found.leader} leads term {found.term} (here: {', '.join(found.agreeing)}, {seconds:.1f} s)"
+    return ready_line(found, len(config.nodes), seconds)
 
 
 def ready_line(found: Elected, total: int, seconds: float) -> str:

@@ -21,7 +21,7 @@ from zraft.cluster.gateways import Gateways, addresses, gateway_command
 from zraft.cluster.nodestate import Backoff, ManagedNode, State
 from zraft.cluster.output import OWN_NAME, Printer
 from zraft.cluster.process import NodeProcess, Stream, changed_children, node_command, with_own_code
-from zraft.cluster.status import StatusPoller, ready_line
+from zraft.cluster.status import StatusPoller, ready_text
 from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import ZraftError
@@ -160,11 +160,16 @@ class Supervisor:
 
     def elected(self) -> Elected | None:
         """Return the leader, once the cluster is ready."""
+        if self.config.spans_machines:
+            return status.followed_leader(self.nodes, self._statuses())
         return status.ready_leader(self.nodes, self._statuses())
 
     def diagnosis(self) -> str:
         """Return why the cluster is not ready."""
-        return status.diagnosis(self.nodes, self._statuses())
+        statuses = self._statuses()
+        if self.config.spans_machines and statuses:
+            return status.own_diagnosis(next(iter(statuses.values())))
+        return status.diagnosis(self.nodes, statuses)
 
     def set_config(self, config: Config) -> None:
         """Replace the configuration: add its new nodes, and drop removed ones, which must not be running."""
@@ -181,7 +186,7 @@ class Supervisor:
         """Start to stop all nodes."""
         if self._shutdown is None:
             self._gateways.stop()
-            leader = leading(self._statuses())
+            leader = None if self.config.spans_machines else leading(self._statuses())  # Another machine can take over.
             self._shutdown = Shutdown(
                 self.nodes,
                 leader.node if leader else None,
@@ -229,7 +234,7 @@ class Supervisor:
         due += [task.deadline_ms for task in self._tasks]
         if self._shutdown is not None:
             due.append(self._shutdown.deadline_ms)
-        if self._ready:
+        if self._runs_gateways:
             due.append(self._gateways.deadline_ms)
         return max(0.0, min(due) - self._now_ms)
 
@@ -315,10 +320,15 @@ class Supervisor:
                 node.tick(self._now_ms)
         if self._shutdown is not None:
             self._shutdown.tick(self._now_ms, has_children=self._has_children)
-        elif self._ready:  # Not earlier: the nodes need the processor.
+        elif self._runs_gateways:
             self._gateways.tick(self._now_ms)
         for node in self._polled_nodes():
             self._status_poller.ask(node.id, self._now_ms, self._interval_ms(node))
+
+    @property
+    def _runs_gateways(self) -> bool:
+        """Not before the cluster is ready, since the nodes need the processor; but other machines may stay down for long."""
+        return self._ready or (self.config.spans_machines and any(node.answered for node in self.nodes.values()))
 
     def _report_readiness(self) -> None:
         """Print once that the cluster is ready, or log why it is not; shut down when all nodes have failed."""
@@ -330,7 +340,7 @@ class Supervisor:
         if found is not None:
             self._ready = True
             seconds = (self._now_ms - self._born_ms) / 1_000
-            self._printer.ready(ready_line(found, len(self.nodes), seconds) + addresses(self.config))
+            self._printer.ready(ready_text(self.config, found, seconds) + addresses(self.config))
         elif all(node.state is State.FAILED for node in self.nodes.values()):
             self._exit_code = next(iter(self.nodes.values())).exit_code or 1
             self._log("all nodes have failed; stopping")

@@ -14,6 +14,7 @@ Read the modules in this order:
 * `endpoints`: checks endpoints and makes paths absolute.
 * `validation`: checks values against each other.
 * `nodelist`: adds nodes to a configuration file and removes them.
+* `members`: the members that a node has recorded, where the configuration lists only that node.
 * `secret`: the secret file, and the keys that a configuration gives to a process.
 """
 

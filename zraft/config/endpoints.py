@@ -13,7 +13,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
 SOCKET_PATH_BYTES_MAX = 100
-PATH_KEYS = frozenset(("storage.directory", "log.directory", "security.secret_file"))
+PATH_KEYS = frozenset(("storage.directory", "log.directory", "membership.file", "security.secret_file"))
 ENDPOINT_KEYS = frozenset(("supervisor.control",))
 _PORT_MAX = 65_535
 _TCP = re.compile(

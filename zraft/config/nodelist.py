@@ -192,14 +192,19 @@ def _next_free_endpoint(like: str, taken: set[str]) -> str:
 
 def is_free(host: str, port: int) -> bool:
     """Return whether a socket can listen there."""
+    return bind_error(host, port) is None
+
+
+def bind_error(host: str, port: int) -> OSError | None:
+    """Return why a socket cannot listen there; None if it can."""
     try:
         family, kind, protocol, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
         with socket.socket(family, kind, protocol) as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             probe.bind(address)
-    except OSError:
-        return False
-    return True
+    except OSError as error:
+        return error
+    return None
 
 
 def _write(config: Config, lines: list[str | None], env: Mapping[str, str], names: set[NodeId]) -> Config:

@@ -82,6 +82,8 @@ class Membership(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     promote: str = "auto"
     """``auto``: a learner becomes a voter once it has caught up. ``manual``: it waits for ``zraft member promote``."""
+    file: str | None = None
+    """Where the node records the members, for commands. With it, `nodes` lists only the node of this machine."""
 
 
 class Election(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -288,6 +290,11 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         """The nodes that start a new cluster: all without `join`."""
         return tuple(node.id for node in self.nodes if not node.join)
 
+    @property
+    def spans_machines(self) -> bool:
+        """Whether this describes one machine of several, as after ``zraft init`` and ``zraft join``."""
+        return self.membership.file is not None
+
     def data_directory(self, node_id: NodeId) -> Path:
         """Return the data directory of a node."""
         return Path(self.storage.directory) / node_id
@@ -299,6 +306,8 @@ SECTIONS: dict[str, type[msgspec.Struct]] = {
     if isinstance(field.type, type) and issubclass(field.type, msgspec.Struct)
 }
 """The sections of the file by name, except `nodes`, which is a list, and `machines`, whose keys are not options."""
+SHARED_SECTIONS = ("membership", "election", "heartbeat", "limits", "sessions")
+"""What a node takes over from the leader in ``zraft join``, with `machines`."""
 OPTIONS: dict[str, msgspec.structs.FieldInfo] = {
     f"{section}.{field.name}": field for section, kind in SECTIONS.items() for field in msgspec.structs.fields(kind)
 }

@@ -60,6 +60,11 @@ def warnings(settings: Settings) -> Iterator[str]:
         yield from _plain_text(settings)
 
 
+def is_name(text: str) -> bool:
+    """Return whether a node may have this name."""
+    return _NODE_ID.fullmatch(text) is not None and text not in (".", "..")
+
+
 def _plain_text(settings: Settings) -> Iterator[str]:
     exposed = [
         f"{node['id']} {node[name]}"
@@ -203,7 +208,7 @@ def _nodes(nodes: list[dict[str, Any]], at: dict[str, str]) -> Iterator[str]:
             yield f"{at[where]}: {where}: is for tcp endpoints, and this node has others; remove it"
         if name is None:
             continue
-        if not _NODE_ID.fullmatch(name) or name in (".", ".."):
+        if not is_name(name):
             yield f"{at[key]}: {key}: must be 1 to 64 of A-Z a-z 0-9 . _ -, not {name!r}"
         elif first.setdefault(name, number) != number:
             yield f"{at[key]}: {key}: {name} is the name of nodes[{first[name]}] already; choose another"

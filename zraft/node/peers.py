@@ -11,6 +11,7 @@ from zraft.config import Config
 from zraft.config.endpoints import is_canonical
 from zraft.discovery.members import endpoints_of
 from zraft.node.heartbeats import HeartbeatLane
+from zraft.node.memberfile import MemberFile
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.types import Endpoints, Membership, NodeId
@@ -207,7 +208,10 @@ class PeerMembership:
         log: Callable[[str, str], None],
         on_change: Callable[[dict[NodeId, str]], None],
     ) -> None:
-        listed = {node.id: Endpoints(node.peer, node.client, node.events) for node in config.nodes}
+        self._file = MemberFile(config)
+        listed = self._file.recorded | {
+            node.id: Endpoints(node.peer, node.client, node.events) for node in config.nodes
+        }
         urls = {node.id: node.http for node in config.nodes if node.http is not None}
         self.addresses = Addresses(listed, [node.id for node in config.nodes if node.join], urls)
         if config.discovery.dns is not None:
@@ -240,6 +244,8 @@ class PeerMembership:
         self._peers, self._addresses = peers, None
         self.renew_addresses()
         self._log_membership(current)
+        if current.voters:
+            self._file.record(endpoints)
 
     def renew_addresses(self) -> None:
         """Connect to peers whose address has changed, and tell `on_change`. Called about once a second."""

@@ -39,6 +39,7 @@ from zraft.node.admission import Admission
 from zraft.node.counters import NodeCounters, drops, to_peers
 from zraft.node.digestchild import ForkedDigester
 from zraft.node.diskthread import DiskThread
+from zraft.node.joins import Joins
 from zraft.node.peers import PeerMembership
 from zraft.node.transport import FaultyLinks, Rejections, Transport
 from zraft.node.volume import ReplicaDirectory
@@ -56,7 +57,7 @@ from zraft.wire import names
 from zraft.wire.codec import new_boot_id
 from zraft.wire.counters import Counters
 from zraft.wire.events import Event, Publisher
-from zraft.wire.requests import CountersRequest, LinkFaults, Outcome, PastEvents, Reply
+from zraft.wire.requests import CountersRequest, JoinRequest, LinkFaults, Outcome, PastEvents, Reply
 
 MESSAGES_PER_TURN_MAX = 256
 """How many messages from peers, and how many from clients, one turn of the loop takes."""
@@ -189,6 +190,7 @@ class Node:
         self._scheduler = self._new_scheduler()
         self._replica = self._new_replica()
         self._admission = Admission(self._replica.pending.access, self._transport, self._rejected, self._clock.now_ms)
+        self._joins = Joins(config, self._replica.raft, self._peer_membership.addresses)
         logsinks.attach(
             lambda: (self._publisher.role, self._publisher.term),
             lambda level, message: self._publisher.publish("log", level=level, message=message),
@@ -351,6 +353,8 @@ class Node:
             match request:
                 case PastEvents():
                     self._event_file.ask(client, request)
+                case JoinRequest():
+                    self._transport.reply(client, self._joins.answer(request, self._clock.now_ms()))
                 case LinkFaults():
                     self._transport.reply(client, self._faulty_links.apply(request))
                 case CountersRequest():

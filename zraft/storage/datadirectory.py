@@ -8,13 +8,14 @@ import hashlib
 import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 from zraft.errors import ConfigError, StorageError
+from zraft.files import make_directory
 from zraft.raft.messages import CHUNK_BYTES_MAX, InstallSnapshot
 from zraft.raft.ready import Write
-from zraft.raft.types import EntryId, HardState, NodeId, Recovered, Snapshot, decode_membership
+from zraft.raft.types import Entry, EntryId, HardState, NodeId, Recovered, Snapshot, decode_membership
 from zraft.storage import failures
 from zraft.storage.filesystem import FileSystem, OsFileSystem
 from zraft.storage.segments import serial_of
@@ -133,6 +134,23 @@ def create_from_snapshot(
         storage.settle()  # Without a slot, later damage to this write would look like a crash.
     finally:
         storage.close()
+
+
+def create_from_entries(
+    directory: Path, entries: list[Entry], *, cluster_id: int, node: NodeId, disk_id: str, segment_bytes: int
+) -> None:
+    """Create a data directory whose log has `entries`, durably; the other parameters are those of `create_from_snapshot`."""
+    with failures.as_storage_error("write", str(directory)):
+        make_directory(directory.parent)
+    with closing(OsFileSystem(directory)) as fs, failures.as_storage_error("write", str(directory)):
+        storage = Storage.open(
+            fs, cluster_id=cluster_id, node=node, segment_bytes=segment_bytes, new_disk_id=lambda: disk_id
+        )
+        with closing(storage):
+            assert storage.recovered.blank, f"{directory} has a log already"
+            storage.write([Write(1, entries[-1].term, HardState(entries[-1].term), entries=entries)])
+            storage.settle()
+        OsFileSystem(directory.parent).sync_directory()
 
 
 def describe_snapshot(draft: Draft, pieces: Iterable[bytes]) -> Snapshot:

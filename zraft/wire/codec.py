@@ -64,6 +64,7 @@ REQUEST_KINDS: dict[int, type[msgspec.Struct]] = {
     45: requests.HooksPause,
     46: requests.CountersRequest,
     47: requests.VerifyRequest,
+    53: requests.JoinRequest,
 }
 REPLY_KINDS: dict[int, type[msgspec.Struct]] = {64: requests.Reply}
 

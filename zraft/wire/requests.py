@@ -189,6 +189,18 @@ class MembershipChange(msgspec.Struct, frozen=True, array_like=True):
     """Members that leave."""
 
 
+class JoinRequest(msgspec.Struct, frozen=True, array_like=True):
+    """Asks the leader to add a learner, and to give it the secret; the result is a `Welcome` as a map.
+
+    The leader refuses the request until the learner is committed. So the client repeats it.
+    """
+
+    id: int
+    names: Annotated[tuple[MemberName, ...], msgspec.Meta(min_length=1, max_length=8)]
+    """The node gets the first that is free. With several, it also accepts the name that an earlier request has got."""
+    endpoints: Endpoints
+
+
 class HooksPause(msgspec.Struct, frozen=True, array_like=True):
     """Asks the leader to pause or resume scripts on role changes; answered once this is committed and applied."""
 
@@ -472,6 +484,23 @@ class Members(msgspec.Struct, frozen=True):
     """Voters first, in the order in which they joined."""
 
 
+class Welcome(msgspec.Struct, frozen=True):
+    """The result of `JoinRequest`."""
+
+    node: NodeId
+    """The name of the new learner."""
+    members: dict[NodeId, Endpoints]
+    settings: dict[str, dict[str, Any]]
+    """The options of the leader that all nodes should have alike, by section."""
+    secret: tuple[str, ...]
+    """The keys in the secret file."""
+    has_script: bool = False
+    """Whether the leader has a leader script of the user."""
+
+    def __repr__(self) -> str:
+        return f"Welcome({self.node!r}, ...)"
+
+
 class EventsPage(msgspec.Struct, frozen=True):
     """The result of `PastEvents`: the matching events in a limited part of the file, which may be none."""
 
@@ -513,6 +542,7 @@ Request = (
     | PastEvents
     | MembersRequest
     | MembershipChange
+    | JoinRequest
     | LinkFaults
     | BackupRequest
     | HooksPause

@@ -1,0 +1,204 @@
+"""`zraft init`, `join` and `token` with several directories on this machine."""
+
+import json
+import shutil
+import socket
+import stat
+import subprocess
+import textwrap
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from tests.ports import free_ports_in_a_row
+from tests.promises.promises_hosts import Host
+from tests.promises.promises_rig import LIMIT_S, ZRAFT, Place, wait_for
+from zraft import Client, config
+from zraft.client.tokens import ask_to_join, read_token
+from zraft.config.members import read_members
+from zraft.config.secret import read_secret
+from zraft.errors import InvalidRequest
+from zraft.raft.types import Endpoints
+
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(2 * LIMIT_S)]
+
+
+def listen() -> tuple[str, str]:
+    return "--listen", f"tcp://127.0.0.1:{free_ports_in_a_row(3)}"
+
+
+def init(here: Host, *words: Any) -> str:
+    output = here.zraft("init", "--name", "prod", "--dir", "a", "--id", "a", *listen(), "--json", *words)
+    return json.loads(output[output.index("{") :])["token"]
+
+
+def on(here: Host, directory: str) -> Host:
+    return here.under("env", f"ZRAFT_DIR={directory}")
+
+
+def members(place: Place, directory: str = "a") -> dict[str, str]:
+    with Client(place.path / directory / "cluster.yaml", timeout_s=20) as client:
+        return {each.node: each.role for each in client.members.list().members}
+
+
+def files_of(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def test_commands_work_while_the_own_node_is_down(here: Host, place: Place):
+    """The files of a were written before the others joined, both at once and with the name of the same machine."""
+    token = init(here)
+    joins = [here.start(*ZRAFT, "join", token, "--dir", name, *listen()) for name in "bc"]
+    assert [each.wait(60) for each in joins] == [0, 0], here.output
+    a, b = on(here, "a"), on(here, "b")
+    names = list(members(place))
+    assert list(members(place).values()) == ["voter"] * 3
+    own = config.load(place.path / "a" / "cluster.yaml", env={})
+    wait_for("a has recorded the members", lambda: list(read_members(own)) == names)
+    assert "this machine runs only a" in a.zraft("cluster", "restart", names[1], code=2)
+    assert "zraft token create" in a.zraft("cluster", "add", code=2)
+    assert "zraft member remove" in a.zraft("cluster", "remove", "a", code=2)
+    a.zraft("leader", "--transfer", "a")
+    a.zraft("cluster", "down")
+    a.zraft("kv", "put", "k", "v")
+    assert "transfer" in b.zraft("leaders"), "it has handed over"
+    assert list(a.statuses()) == names
+    assert all(name in a.zraft("monitor", "--once") for name in names)
+    assert names[1] in a.zraft("events", "--node", names[1], "--kind", "started")
+    assert a.zraft("leader").split()[0] in names[1:]
+    assert a.zraft("lock", "l", "--", "echo", "mine") == "mine\n"
+    a.zraft("snapshot", "save", "saved")
+    assert "the quorum is not lost" in a.zraft("cluster", "recover", "--dry-run", code=2)
+    assert "one node of a cluster on several" in a.zraft("cluster", "up", "--fresh", "--yes", code=2)
+
+    dead = here.zraft("join", token, "--dir", "d", *listen(), "--timeout", "1", code=3)
+    assert "a at tcp://127.0.0.1" in dead and "zraft token create" in dead
+    later = json.loads(a.zraft("token", "create", "--json"))["token"]
+    here.zraft("join", later, "--dir", "d", "--id", "d", *listen(), "--no-start")
+    a.zraft("member", "remove", "d")
+    a.start(*ZRAFT, "node", "run")
+    b.leader()
+    here.zraft("join", token, "--dir", "e", "--id", "e", *listen(), "--no-start")  # The follower a names the leader.
+
+
+def test_first_node_without_data_founds_no_second_cluster(here: Host, place: Place):
+    a = on(here, "a")
+    token = init(here, "--no-start")
+    assert not [line for line in place.remains().values() if "zraft" in line]
+    assert stat.S_IMODE((place.path / "a" / "secret").stat().st_mode) == 0o600
+    file = place.path / "a" / "cluster.yaml"
+    file.write_text(file.read_text() + "limits: {key_bytes_max: 99}\nelection: {timeout_upper_ms: 900}\n")
+    a.zraft("cluster", "up", "--detach")
+    assert "no node may fail" in here.zraft("join", token, "--dir", "b", "--id", "b", *listen())
+    copied = yaml.safe_load((place.path / "b" / "cluster.yaml").read_text())
+    assert (copied["limits"], copied["election"]) == ({"key_bytes_max": 99}, {"timeout_upper_ms": 900})
+    (secret,) = read_secret(place.path / "a" / "secret")
+    assert read_secret(place.path / "b" / "secret") == (secret,)
+    a.zraft("cluster", "down")
+    on(here, "b").zraft("cluster", "down")
+    for path, content in (files_of(place.path / "a") | files_of(place.path / "b")).items():
+        assert path.name == "secret" or secret.secret.encode() not in content, path
+        assert token.encode() not in content, path
+    shutil.rmtree(place.path / "a" / "data")
+    assert "a is running without data, and waits" in a.zraft("cluster", "up", "--detach")
+    a.zraft("kv", "put", "k", "v", "--timeout", "1", code=3)
+
+
+def test_join_can_be_repeated_at_any_point(here: Host, place: Place):
+    token, at = init(here), listen()
+    join, b = ("join", token, "--dir", "b", *at), place.path / "b"
+    for lost in (("cluster.yaml", "members.json", "secret"), ("cluster.yaml",), ()):
+        here.zraft(*join, "--no-start")
+        for name in lost:
+            (b / name).unlink()
+    assert list(members(place).values()) == ["voter", "learner"]
+    here.zraft("token", "revoke", token, "--dir", "a")
+    assert "and votes" in here.zraft(*join)
+    assert "and votes" in here.zraft(*join)
+    assert list(members(place).values()) == ["voter", "voter"]
+    assert "holds the node" in here.zraft("join", token, "--dir", "b", *listen(), code=2)
+    assert "holds the node" in here.zraft(*join, "--id", "other", code=2)
+    here.zraft("member", "remove", list(members(place))[1], "--dir", "a")
+    assert "was removed from the cluster" in here.zraft(*join, code=2)
+
+
+def test_token_takes_over_no_member(here: Host, place: Place):
+    token = read_token(init(here), "")
+    own = config.load(place.path / "a" / "cluster.yaml", env={}).nodes[0]
+    first, free = Endpoints(own.peer, own.client, own.events), Endpoints(*(f"tcp://127.0.0.1:{n}" for n in (1, 2, 3)))
+    for names, endpoints, why in (
+        (("a",), free, "there is a member a already"),
+        (("a",), first, "is an address of the member a"),
+        (("x", "y"), first, "is an address of the member a"),
+        (("..",), free, "invalid node name"),
+        (("x",), Endpoints("ipc:///a", "ipc:///b", "ipc:///c"), "invalid endpoints"),
+    ):
+        with pytest.raises(InvalidRequest, match=why):
+            ask_to_join(token, names, endpoints, 20)
+    assert members(place) == {"a": "voter"}
+
+
+def test_tokens_expire_and_are_revoked(here: Host, place: Place):
+    first, a = init(here), on(here, "a")
+    short, other = (json.loads(a.zraft("token", "create", "--json", "--ttl", ttl)) for ttl in ("1", "600"))
+    assert 3_500 < read_token(first, "").ends_s - time.time() <= 3_600
+    names = [read_token(first, "").name, other["name"]]
+    wait_for(
+        "a token expires", lambda: [row["name"] for row in json.loads(a.zraft("token", "list", "--json"))] == names
+    )
+    assert "has expired" in here.zraft("join", short["token"], "--dir", "b", *listen(), code=7)
+    with Client(place.path / "a" / "cluster.yaml") as client:
+        client.keys.add("app", read_token(short["token"], "").keyring.own.public, "write")
+    a.zraft("token", "revoke", "app", code=1)
+    a.zraft("token", "revoke", other["name"])
+    a.zraft("token", "revoke", other["name"], code=1)
+    for refused in (other, short):  # The second is the key of a client now.
+        here.zraft("join", refused["token"], "--dir", "b", *listen(), code=7)
+    assert not (place.path / "b").exists() and members(place) == {"a": "voter"}
+    (place.path / "token.txt").write_text(f"\ufeff{first}\r\n")
+    pieces = textwrap.wrap(first, 80)
+    for name, words, given in (("b", ["token.txt"], ""), ("c", [], "\n".join(pieces)), ("d", pieces, "")):
+        here.zraft("join", *words, "--dir", name, "--id", name, *listen(), "--no-start", given=given)
+    assert list(members(place)) == ["a", "b", "c", "d"]
+
+
+def test_init_and_join_destroy_nothing(here: Host, place: Place):
+    token = init(here, "--no-start")
+    here.zraft("init", "--name", "prod", "--dir", "other", *listen(), "--no-start")
+    ids = {config.load(place.path / name / "cluster.yaml", env={}).cluster_id for name in ("a", "other")}
+    assert len(ids) == 2, "the same name, and another id"
+    other = place.path / "other"
+    for gone, says in (("", "holds a"), ("cluster.yaml", "holds the data"), ("data", "secret")):
+        if gone:
+            (other / gone).rename(place.path / f"{gone}.aside")
+        before = files_of(other)
+        for command in (("init",), ("join", token)):
+            assert says in here.zraft(*command, "--dir", "other", *listen(), code=2)
+        assert files_of(other) == before
+
+
+@pytest.mark.parametrize(
+    ("words", "says"),
+    [
+        ("--listen 0.0.0.0", "must be one of this machine"),
+        ("--listen tcp://[::]:7100", "must be one of this machine"),
+        ("--listen 127.0.0.1:7200", "such as tcp://127.0.0.1:7200"),
+        ("--listen tcp://127.0.0.1", "such as tcp://127.0.0.1:7100"),
+        ("--listen ::1", "such as tcp://[::1]:7100"),
+        ("--listen tcp://127.0.0.1:65534", "the next two ports"),
+        ("--listen {busy}", "the port is in use"),
+        ("--listen {free} --id leader", "--id: must be"),
+        ("--listen {free} --name a/b", "--name: must be"),
+        ("--listen {free} --leader-script missing", "missing"),
+    ],
+)
+def test_init_explains_a_mistake_and_writes_nothing(place: Place, words: str, says: str):
+    first = free_ports_in_a_row(3)
+    with socket.create_server(("127.0.0.1", first + 2)):
+        given = words.format(busy=f"tcp://127.0.0.1:{first}", free=listen()[1]).split()
+        done = subprocess.run([*ZRAFT, "init", *given], cwd=place.path, env=place.environment, capture_output=True, text=True, check=False)  # fmt: skip
+    assert (done.returncode, says in done.stderr) == (2, True), done.stderr
+    assert not (place.path / ".zraft").exists()

@@ -1,0 +1,61 @@
+"""``zraft init``: begins a cluster that other machines can join."""
+
+import json
+from typing import Annotated
+
+import typer
+
+from zraft.cli import machineoptions as options
+from zraft.cli.events import print_note
+from zraft.cli.options import AsJson
+from zraft.cli.requirements import check_file_limit, check_system
+from zraft.cli.target import run_directory
+from zraft.cli.token import invitation, token_keys
+from zraft.cluster import firstnode
+from zraft.cluster.machine import Machine
+from zraft.cluster.rundirectory import Scripts
+from zraft.config.endpoints import is_private
+from zraft.errors import ZraftError
+from zraft.system.clock import process_start_ms
+
+app = typer.Typer(add_completion=False)
+
+
+@app.command()
+def init(
+    *,
+    listen: options.Listen,
+    name: Annotated[str, typer.Option("--name", metavar="NAME", help="Name of the cluster.")] = "zraft",
+    node: options.Id = None,
+    directory: options.Directory = None,
+    bind: options.Bind = None,
+    leader_script: options.LeaderScript = None,
+    follower_script: options.FollowerScript = None,
+    no_start: options.NoStart = False,
+    timeout: options.StepTimeout = 30,
+    as_json: AsJson = False,
+) -> None:
+    """Begin a cluster that other machines can join.
+
+    The cluster is encrypted. The command makes the secret,
+    starts the first node in the background, and prints a token for zraft join. The token
+    lasts an hour, and is worth the secret until then.
+
+    It never changes a directory that holds a cluster. See zraft help machines.
+    """
+    check_system()
+    check_file_limit()
+    machine = Machine.of(directory or run_directory(), node, listen, bind, Scripts(leader_script, follower_script))
+    settings, token = firstnode.create(machine, name)
+    where = options.where(settings, directory)
+    try:
+        state = options.not_started(settings, directory) if no_start else machine.start(timeout, process_start_ms())
+    except ZraftError as error:
+        cure = f"the files are written, so go on with: zraft cluster up --detach{where}, then zraft token create{where}"
+        raise type(error)(f"{error}; {cure}") from error
+    if is_private(machine.endpoints.peer):
+        print_note(f"{machine.endpoints.peer} is a loopback address, so only nodes on this machine can join")
+    if as_json:
+        print(json.dumps(options.node_keys(settings, started=not no_start) | token_keys(token), indent=2))
+        return
+    print(f"created the cluster {name} in {machine.directory.path}", state, invitation(token), sep="\n")

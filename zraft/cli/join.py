@@ -1,0 +1,130 @@
+"""``zraft join``: makes this machine a node of a cluster."""
+
+import json
+import os
+import sys
+import time
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from zraft.cli import machineoptions as options
+from zraft.cli.events import print_note
+from zraft.cli.options import AsJson, standard_input
+from zraft.cli.requirements import check_file_limit, check_system
+from zraft.cli.target import run_directory
+from zraft.client.status import ask_statuses
+from zraft.client.tokens import Token, looks_like_token, read_token
+from zraft.cluster import joining, resize
+from zraft.cluster.control import listens
+from zraft.cluster.machine import Machine
+from zraft.cluster.rundirectory import Scripts
+from zraft.config import Config
+from zraft.errors import ConfigError, ZraftError
+from zraft.system.clock import process_start_ms
+from zraft.wire.requests import Members
+
+app = typer.Typer(add_completion=False)
+
+_TEXT_BYTES_MAX = 1 << 16
+_QUIET_S = 2.0
+"""Progress is printed only after this time."""
+
+
+@app.command()
+def join(
+    words: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[TOKEN]", help="The token, or a file that has it; default, and -: standard input."),
+    ] = None,
+    *,
+    listen: options.Listen,
+    node: options.Id = None,
+    directory: options.Directory = None,
+    bind: options.Bind = None,
+    leader_script: options.LeaderScript = None,
+    follower_script: options.FollowerScript = None,
+    no_start: options.NoStart = False,
+    timeout: options.StepTimeout = 15,
+    as_json: AsJson = False,
+) -> None:
+    """Join a cluster with a token.
+
+    The command gets the secret from the leader, starts a node in the background, and returns when that votes. If it is
+    interrupted, repeat it. See zraft help machines.
+
+    Exit code 7: the token has expired, or was revoked.
+    """
+    check_system()
+    check_file_limit()
+    machine = Machine.of(directory or run_directory(), node, listen, bind, Scripts(leader_script, follower_script))
+    settings = joining.enter(machine, _token(words or ["-"]), timeout, print_note)
+    known = None if no_start else _take_part(machine, settings, timeout)
+    if known is None:
+        lines = [f"{settings.nodes[0].id} may join {settings.cluster.name}", options.not_started(settings, directory)]
+    else:
+        lines = [_joined(settings, known), resize.failures_allowed(known)]
+    if not as_json:
+        print(*lines, sep="\n")
+        return
+    keys = options.node_keys(settings, started=not no_start)
+    if known is not None:
+        keys |= {
+            "voters": [each.node for each in known.members if each.role == "voter"],
+            "may_fail": resize.may_fail(known),
+        }
+        if not keys["may_fail"]:
+            print_note(lines[-1])
+    print(json.dumps(keys, indent=2))
+
+
+def _token(words: list[str]) -> Token:
+    """Return the token that the arguments give; it has become several if it was pasted with line breaks."""
+    if words == ["-"]:
+        return read_token(_from_input(), "standard input")
+    if len(words) > 1 or not os.path.exists(words[0]):
+        if not looks_like_token("".join(words)):
+            raise ConfigError("TOKEN: is neither a token nor a file; zraft init and zraft token create print one")
+        return read_token("".join(words), "TOKEN")
+    try:
+        with Path(words[0]).open("rb") as file:
+            return read_token(file.read(_TEXT_BYTES_MAX).decode(errors="ignore"), words[0])
+    except OSError as error:
+        raise ConfigError(f"{words[0]}: cannot be read: {error.strerror}") from error
+
+
+def _from_input() -> str:
+    """Return standard input; from a terminal, up to the end of a token or an empty line."""
+    stream = standard_input().buffer
+    if not stream.isatty():
+        return stream.read(_TEXT_BYTES_MAX).decode(errors="ignore")
+    print("token: ", end="", file=sys.stderr, flush=True)
+    text = ""
+    while not text.endswith("0") and (line := stream.readline().decode(errors="ignore").strip()):
+        text += line
+    return text
+
+
+def _take_part(machine: Machine, settings: Config, timeout_s: float) -> Members:
+    """Start the node unless it runs, also under systemd; wait until it votes."""
+    node, began = settings.nodes[0].id, time.monotonic()
+
+    def say(line: str) -> None:
+        if time.monotonic() - began > _QUIET_S:
+            print(line, file=sys.stderr, flush=True)
+
+    if not listens(settings.supervisor.control) and ask_statuses(settings, [node])[node] is None:
+        try:
+            machine.start(max(timeout_s, 30), process_start_ms())
+        except ZraftError as error:
+            raise type(error)(f"{error}; {node} was let in, so correct that, and repeat this command") from error
+    began = time.monotonic()
+    return joining.await_vote(settings, timeout_s, say)
+
+
+def _joined(settings: Config, known: Members) -> str:
+    node = settings.nodes[0].id
+    if any(each.node == node and each.role == "voter" for each in known.members):
+        return f"{node} has joined {settings.cluster.name}, and votes; {known.leader} leads"
+    return f"{node} has joined {settings.cluster.name} as a learner; make it a voter with: zraft member promote {node}"

@@ -1,0 +1,61 @@
+"""The options and the output that ``zraft init`` and ``zraft join`` share."""
+
+import os
+import shlex
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from zraft.config import Config
+
+Listen = Annotated[
+    str,
+    typer.Option(
+        metavar="tcp://HOST:PORT",
+        help="Where the other machines reach this one. The node takes this port and the next two.",
+        show_default=False,
+    ),
+]
+Bind = Annotated[
+    str | None,
+    typer.Option(metavar="ADDRESS", help="Listen here instead, such as 0.0.0.0: behind NAT or in a container."),
+]
+Id = Annotated[
+    str | None, typer.Option("--id", metavar="NODE", help="Name of the node; default: that of this machine.")
+]
+Directory = Annotated[
+    Path | None, typer.Option("--dir", metavar="DIR", help="Where everything is kept; default: ZRAFT_DIR, else .zraft.")
+]
+NoStart = Annotated[bool, typer.Option("--no-start", help="Only write the files.")]
+LeaderScript = Annotated[Path | None, typer.Option(metavar="PROGRAM", help="Run it when this node becomes leader.")]
+FollowerScript = Annotated[
+    Path | None, typer.Option(metavar="PROGRAM", help="Run it when this node starts, or stops leading.")
+]
+StepTimeout = Annotated[float, typer.Option("--timeout", metavar="SECONDS", min=0.1, help="Time limit of each step.")]
+
+
+def where(settings: Config, directory: Path | None) -> str:
+    """Return the words that a command needs at its end to find this node; empty if it needs none."""
+    named = directory or (Path(settings.path).parent if os.environ.get("ZRAFT_CONFIG") else None)
+    return "" if named is None else f" --dir {shlex.quote(str(named))}"
+
+
+def not_started(settings: Config, directory: Path | None) -> str:
+    """Return the line for ``--no-start``."""
+    return (
+        f"{settings.nodes[0].id} is not started; start it with: zraft cluster up --detach{where(settings, directory)}"
+    )
+
+
+def node_keys(settings: Config, *, started: bool) -> dict[str, object]:
+    """Return what both commands print with ``--json``."""
+    own = settings.nodes[0]
+    return {
+        "cluster": settings.cluster.name,
+        "cluster_id": f"{settings.cluster_id:016x}",
+        "node": own.id,
+        "endpoints": {"peer": own.peer, "client": own.client, "events": own.events},
+        "directory": str(Path(settings.path).parent),
+        "started": started,
+    }

@@ -1,0 +1,112 @@
+"""`zraft join`: asks a cluster to let the node of this machine in, writes its files, and waits until it votes.
+
+It can be repeated at any point. Before the configuration exists, the node has never run, and the leader knows it again by its
+endpoints. After that, the token is no longer needed.
+"""
+
+import os
+from collections.abc import Callable
+
+from zraft import config
+from zraft.client.client import Client
+from zraft.client.tokens import Token, ask_to_join
+from zraft.cluster import resize
+from zraft.cluster.machine import Machine
+from zraft.cluster.rundirectory import SECRET
+from zraft.config import Config
+from zraft.config.schema import SHARED_SECTIONS
+from zraft.config.secret import read_secret
+from zraft.errors import ConfigError, InvalidRequest, Unavailable
+from zraft.keys import pair_of
+from zraft.raft.types import NodeId
+from zraft.wire.requests import Member, Members
+
+
+def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str], None]) -> Config:
+    """Make the node a learner and write its files, unless they are there; return its configuration.
+
+    Raises
+    ------
+    ZraftError
+        The directory holds something else, the node could not start, or the cluster does not let it in.
+    """
+    if machine.directory.file.exists():
+        return _entered(machine, token)
+    machine.checked(machine.text(machine.names[0], token.cluster, token.cluster_id, {}))
+    with machine.locked():
+        _refuse_other_secret(machine, token)
+        welcome = ask_to_join(token, machine.names, machine.endpoints, timeout_s)
+        shared = {name: options for name, options in welcome.settings.items() if name in (*SHARED_SECTIONS, "machines")}
+        text = machine.text(welcome.node, token.cluster, token.cluster_id, shared)
+        settings = machine.checked(text)
+        machine.write(text, [pair_of(key) for key in welcome.secret], welcome.members)
+    if welcome.has_script and settings.hooks.leader is None:
+        note(f"the leader has a leader script, and {welcome.node} has none; repeat --leader-script on each machine")
+    return settings
+
+
+def _entered(machine: Machine, token: Token) -> Config:
+    """Return the configuration that an earlier join has written; raise `ConfigError` if it is of another node."""
+    settings, path = config.load(machine.directory.file, env=machine.environment), machine.directory.path
+    if settings.cluster_id != token.cluster_id or not settings.spans_machines:
+        raise ConfigError(
+            f"{path}: holds another cluster ({settings.cluster.name}, {settings.cluster_id:016x}), which is left as it is;"
+            " choose another directory with --dir"
+        )
+    own = settings.nodes[0]
+    if own.peer != machine.endpoints.peer or machine.names[1:] == () and machine.names[0] != own.id:
+        raise ConfigError(
+            f"{path}: holds the node {own.id} of this cluster already, at {own.peer}; for another node on this machine,"
+            " choose another directory with --dir"
+        )
+    return settings
+
+
+def _refuse_other_secret(machine: Machine, token: Token) -> None:
+    """Raise `ConfigError` if the directory has a secret that no interrupted join of this cluster has left."""
+    path = machine.directory.path / SECRET
+    if os.path.lexists(path) and not {pair.public for pair in read_secret(path)} & {*token.keyring.servers}:
+        raise ConfigError(f"{path}: is the secret of another cluster; move it away, or choose another --dir")
+
+
+def await_vote(settings: Config, timeout_s: float, say: Callable[[str], None]) -> Members:
+    """Wait until the running node votes, or only waits for its promotion; return the members.
+
+    `say` gets the progress. `timeout_s` is how long there may be none.
+    """
+    node = settings.nodes[0].id
+    with Client(settings, timeout_s=timeout_s) as client:
+        _own(settings, client.members.list())
+        try:
+            for line in resize.progress(client, [node], timeout_s):
+                say(line)
+        except Unavailable as error:
+            if _own(settings, known := client.members.list()).answers:
+                raise
+            raise Unavailable(_unreachable(settings, known.leader)) from error
+        _own(settings, known := client.members.list())
+    return known
+
+
+def _own(settings: Config, known: Members) -> Member:
+    """Return the node of this machine; raise `InvalidRequest` if it cannot take part as it is."""
+    node = settings.nodes[0].id
+    own = next((each for each in known.members if each.node == node), None)
+    if own is None:
+        raise InvalidRequest(
+            f"{node} was removed from the cluster; to join again: zraft cluster down, move {os.path.dirname(settings.path)}"
+            " away, and repeat this command"
+        )
+    if own.lost_data:
+        raise InvalidRequest(
+            f"{node} is a member that has lost its data; to get them again: zraft member replace {node}"
+        )
+    return own
+
+
+def _unreachable(settings: Config, leader: NodeId) -> str:
+    own = settings.nodes[0]
+    return (
+        f"{own.id} is running, but the leader {leader} gets no answer from {own.peer}; let the machines reach each other's"
+        f" three ports, and repeat this command; or give up: zraft member remove {own.id}, then zraft cluster down"
+    )

@@ -1,0 +1,198 @@
+"""The run directory of one machine of several: what `zraft init` and `zraft join` check and write.
+
+Its configuration lists only the node of this machine, with ``join: true``, so that the node never founds a cluster. The
+configuration is written last: without it, the directory holds no node.
+"""
+
+import errno
+import json
+import os
+import re
+import secrets
+import socket
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from zraft import config
+from zraft.cluster import launch
+from zraft.cluster.rundirectory import MEMBERS, SECRET, RunDirectory, Scripts, places_and_scripts
+from zraft.config import Config, endpoints
+from zraft.config.members import write_members
+from zraft.config.nodelist import bind_error
+from zraft.config.secret import write_secret
+from zraft.config.validation import is_name
+from zraft.errors import ConfigError
+from zraft.files import why_unwritable
+from zraft.keys import KeyPair
+from zraft.raft.types import Endpoints, NodeId
+from zraft.wire import names
+from zraft.wire.sockets import own_address
+
+_PORTS = 3
+_PORT_MAX = 65_535
+_RESERVED = ("leader", "follower", "supervisor")
+"""Commands take these for something else than a node."""
+_WRITTEN = ("nodes", "cluster.id", "cluster.name", "membership.file", "security.secret_file", "security.key", "discovery.dns")  # fmt: skip
+"""Options that must be as they are written here."""
+_FILES = tuple(name + end for name in (SECRET, MEMBERS) for end in ("", ".draft"))
+
+
+class Machine(NamedTuple):
+    """What the user has said about the node of this machine."""
+
+    directory: RunDirectory
+    names: tuple[NodeId, ...]
+    """Names for the node, the best first."""
+    endpoints: Endpoints
+    bind: str | None
+    """The address on which it listens, if that is not the one in its endpoints."""
+    scripts: Scripts
+    environment: dict[str, str]
+
+    @classmethod
+    def of(cls, directory: Path, node: NodeId | None, listen: str, bind: str | None, scripts: Scripts) -> "Machine":
+        """Return the machine that the options of a command describe; raise `ConfigError` if they are invalid."""
+        try:
+            bind = None if bind is None else endpoints.listener(bind)
+        except ValueError as error:
+            raise ConfigError(f"--bind: {error}") from None
+        absolute = Scripts(*(path and path.absolute() for path in scripts))
+        return cls(RunDirectory(directory.absolute()), _names(node), _endpoints(listen), bind, absolute, {**os.environ})
+
+    def text(self, node: NodeId, cluster: str, cluster_id: int, shared: Mapping[str, Mapping[str, Any]]) -> str:
+        """Return its configuration; `shared` has the options that it takes over from the cluster, by section."""
+        at = self.endpoints
+        own = {"id": node, "peer": at.peer, "client": at.client, "events": at.events, "join": True}
+        sections = {
+            **shared,
+            "membership": {**shared.get("membership", {}), "file": MEMBERS},
+            "security": {"secret_file": SECRET},
+        }
+        lines = [
+            "# One node of a cluster; you may change this file. config/cluster.yaml of zraft explains every option.",
+            "# Paths are relative to the directory of this file.",
+            *_section("cluster", {"name": cluster, "id": f"{cluster_id:016x}", "faults": "disabled"}),
+            f"# Only the node of this machine. It records the other members in {MEMBERS}.",
+            "nodes:",
+            f"  - {{{', '.join(_pairs(own | ({'listen': self.bind} if self.bind else {})))}}}",
+            *(line for name, options in sections.items() for line in _section(name, options)),
+            *places_and_scripts(self.scripts),
+        ]
+        return "\n".join(lines) + "\n"
+
+    def checked(self, text: str) -> Config:
+        """Return the configuration with this text; raise `ConfigError` if its node could not start here."""
+        settings = launch.check_text(self.directory.file, self.environment, self.scripts, text)
+        for key in _WRITTEN:
+            if key in settings.origins:
+                raise ConfigError(
+                    f"{settings.origins[key]}: would take the place of what this command writes; unset it"
+                )
+        _check_ports(settings, self.environment)
+        return settings
+
+    @contextmanager
+    def locked(self) -> Iterator[None]:
+        """Hold the lock of the directory, which must have no node yet. If nothing is written, it is left as it was."""
+        directory, existed = self.directory, self.directory.path.exists()
+        lock = directory.open(_FILES)
+        try:
+            if directory.file.exists():
+                raise ConfigError(f"{directory.path}: another command has just put a node here; see zraft status")
+            data = directory.path / "data"
+            if data.is_dir() and any(data.iterdir()):
+                raise ConfigError(
+                    f"{data}: holds the data of a node; move it away, or choose another directory with --dir"
+                )
+            yield
+        finally:
+            if os.listdir(directory.path) == [lock.path.name]:
+                lock.path.unlink()
+            lock.release()
+            with suppress(OSError):  # It is not empty.
+                if not existed:
+                    directory.path.rmdir()
+
+    def write(self, text: str, secret: list[KeyPair], members: Mapping[NodeId, Endpoints]) -> None:
+        """Write the secret, the members, and then the configuration."""
+        write_secret(self.directory.path / SECRET, secret)
+        try:
+            write_members(config.load(self.directory.file, text=text, env={}), members)
+        except OSError as error:
+            raise ConfigError(f"{error.filename}: cannot be written: {why_unwritable(error)}") from error
+        self.directory.write(text)
+
+    def start(self, timeout_s: float, process_start_ms: float) -> str:
+        """Start the node as `zraft cluster up --detach` does; return the line that says how it is."""
+        options = launch.UpOptions(directory=self.directory.path, scripts=self.scripts)
+        prepared = launch.prepare(options, self.environment, lambda _: False)
+        return launch.detach(prepared, timeout_s=timeout_s, process_start_ms=process_start_ms)
+
+
+def _section(name: str, options: Mapping[str, Any]) -> list[str]:
+    return [f"{name}:", *(f"  {pair}" for pair in _pairs(options))]
+
+
+def _pairs(options: Mapping[str, Any]) -> list[str]:
+    return [f"{key if key.isidentifier() else json.dumps(key)}: {json.dumps(value)}" for key, value in options.items()]
+
+
+def _names(given: NodeId | None) -> tuple[NodeId, ...]:
+    """Return the name that the user has chosen, or else that of the machine, and one for the case that this is taken."""
+    if given is not None:
+        if not is_name(given) or given in _RESERVED or given.startswith("-"):
+            raise ConfigError(
+                f"--id: must be 1 to 64 of A-Z a-z 0-9 . _ -, and not {', '.join(_RESERVED)}; not {given!r}"
+            )
+        return (given,)
+    host = re.sub(r"[^A-Za-z0-9_-]", "", socket.gethostname().partition(".")[0]).strip("-")[:48]
+    host = "node" if host in ("", "localhost", *_RESERVED) else host
+    return host, f"{host}-{secrets.token_hex(2)}"
+
+
+def _endpoints(listen: str) -> Endpoints:
+    """Return the three endpoints for the value of ``--listen``."""
+    listen = listen.strip().removesuffix("/")
+    place = listen.rpartition("://")[2]
+    host, port = place.rsplit(":", 1) if re.search(r"^[^:]*:\d*$|\]:\d*$", place) else (place, "")
+    if host in ("0.0.0.0", "*", "[::]", "::", ""):  # noqa: S104 - refused
+        raise ConfigError(
+            f"--listen {listen}: the other machines connect to this address, so it must be one of this machine, such as"
+            f" tcp://10.0.0.1:{port or 7100}; behind NAT, add --bind 0.0.0.0"
+        )
+    if not listen.startswith("tcp://") or not port:
+        shown = "HOST" if "/" in host or listen.startswith("ipc:") else host
+        shown = f"[{shown}]" if ":" in shown and not shown.startswith("[") else shown
+        raise ConfigError(f"--listen {listen}: must be tcp://HOST:PORT, such as tcp://{shown}:{port or 7100}")
+    try:
+        peer = endpoints.endpoint(listen, Path("/"), {})
+    except ValueError as error:
+        raise ConfigError(f"--listen: {error}") from None
+    if int(port) + _PORTS - 1 > _PORT_MAX:
+        raise ConfigError(f"--listen {listen}: a node also takes the next two ports; choose one up to {_PORT_MAX - 2}")
+    return Endpoints(*(endpoints.with_port(peer, int(port) + step) for step in range(_PORTS)))
+
+
+def _check_ports(settings: Config, environment: Mapping[str, str]) -> None:
+    """Raise `ConfigError` unless the node can listen on its three ports."""
+    own = config.listening(settings, settings.nodes[0].id, env=environment)
+    for endpoint in (own.peer, own.client, own.events):
+        address = own_address(endpoint, "node")
+        host, _, port = address.removeprefix("tcp://").rpartition(":")
+        if (name := names.host_name(endpoint)) and endpoints.is_private(address):
+            raise ConfigError(
+                f"--listen: on this machine, {name} is the loopback address {host}, which other machines cannot reach; give"
+                " an address in the network, or add --bind 0.0.0.0"
+            )
+        if (error := bind_error(host.strip("[]"), int(port))) is not None:
+            cure = _CURES.get(error.errno or 0, f"{error.strerror}; choose another address")
+            raise ConfigError(f"cannot listen on {address}: {cure}")
+
+
+_CURES = {
+    errno.EADDRINUSE: "the port is in use; a node takes the port of --listen and the next two, so choose others",
+    errno.EADDRNOTAVAIL: "this machine does not have that address; give --listen one that it has, or behind NAT add --bind 0.0.0.0",
+    errno.EACCES: "only root may use that port; choose one from 1024 up",
+}
