@@ -23,7 +23,7 @@ from zraft import config
 from zraft.discovery.members import node_of
 from zraft.wire import names
 from zraft.wire.codec import REQUEST_KINDS, Codec
-from zraft.wire.requests import Outcome, Reply
+from zraft.wire.requests import Hello, Outcome, Reply
 
 NAME = "nodes.test"
 CLUSTER = 0xC1
@@ -75,7 +75,7 @@ class Name:
 
     @contextmanager
     def greeter(self, host, node: str, cluster_id: int = CLUSTER, *, delay_s: float = 0, **more) -> Iterator[None]:
-        """Answer each `Hello` at an address."""
+        """Answer each `Hello` at an address, and refuse other requests."""
         ended, codec = threading.Event(), Codec(cluster_id, node, 1)
 
         def serve() -> None:
@@ -83,8 +83,9 @@ class Name:
                 if listener.poll(10) and not ended.wait(delay_s):
                     client, *frames = listener.recv_multipart()
                     request = codec.of_sender(frames).decode(frames, REQUEST_KINDS).message
+                    outcome = Outcome.DONE if isinstance(request, Hello) else Outcome.REFUSED
                     hello = {"node": node, "nodes": {}, "discovery": NAME} | more
-                    listener.send_multipart([client, *codec.encode(Reply(request.id, Outcome.DONE, hello))])
+                    listener.send_multipart([client, *codec.encode(Reply(request.id, outcome, hello))])
 
         with zmq.Context() as context, context.socket(zmq.ROUTER) as listener:
             listener.set(zmq.LINGER, 0)
@@ -151,7 +152,7 @@ def _run_node(node: str, host: str, founders: str) -> int:
     """Run a node that listens at one address, so that several fit on this machine."""
     from zraft.node import logsinks, server  # noqa: PLC0415 - commands start faster without it
 
-    loaded = config.load(None, overrides={"election.timeout_lower_ms": 400, "election.timeout_upper_ms": 600})
+    loaded = config.load(None)
     nodes = [node_of(loaded, each) for each in founders.split()] or [node_of(loaded, node, join=True)]
     loaded = msgspec.structs.replace(loaded, nodes=tuple(nodes))
     logsinks.configure(loaded, node, file=None, quiet=False)

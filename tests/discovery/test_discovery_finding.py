@@ -1,14 +1,18 @@
 """What clients and commands make of a survey, and what they say when there is no cluster."""
 
 import multiprocessing
+import socket
 import time
+from contextlib import closing
 
 import pytest
 
 from tests.awaiting import eventually
-from tests.discovery.named_rig import CLUSTER, NAME
+from tests.discovery.named_rig import CLUSTER, NAME, address
 from zraft import Client, Unavailable, config
 from zraft.cli import commands
+from zraft.client import eventloop
+from zraft.client.subscriptions import Subscriptions
 from zraft.discovery.finding import cluster_in, located
 from zraft.discovery.survey import Sighting, Survey
 from zraft.discovery.surveyor import Surveyor
@@ -134,3 +138,36 @@ def test_commands_for_a_list_of_nodes_say_so_and_leave_nothing(name, words, monk
     with pytest.raises(ConfigError, match=f"needs a list of nodes, but these are found by the name {NAME}"):
         commands.run(words.split())
     assert sorted(each.name for each in name.place.iterdir()) == ["answers", "own.yaml"]
+
+
+@pytest.mark.parametrize("text", ["node:7100", "tcp://node", "a b", "a,b", "a@b", "n" * 255])
+def test_a_name_is_one_host_name(text):
+    with pytest.raises(ConfigError, match=r"ZRAFT_DISCOVERY_DNS: discovery\.dns: must be one host name"):
+        config.load(None, env={"ZRAFT_DISCOVERY_DNS": text})
+
+
+def test_an_endpoint_with_the_name_gets_past_a_paused_node(name, monkeypatch):
+    monkeypatch.setattr(eventloop, "FIRST_ANSWER_MAX_S", 0.5)
+    name.has(1, 2)
+    paused = socket.create_server((address(1), name.port + 1))
+    with paused, name.greeter(2, "b"), Client(f"tcp://{NAME}:{name.port + 1}", timeout_s=15) as client:
+        assert members_of(client) == ["b"]
+
+
+def test_another_cluster_at_a_former_address_has_not_replaced_this_one(name):
+    name.has(1)
+    with name.greeter(1, "a"):
+        client = Client(timeout_s=1)
+        assert members_of(client) == ["a"]
+    name.has(2)
+    with client, name.greeter(1, "x", 0xD2), pytest.raises(Unavailable) as raised:
+        client.kv.get("k")
+    assert not isinstance(raised.value, ClusterReplaced)
+
+
+def test_subscriptions_follow_the_members_that_a_leader_names(name):
+    name.has(1)
+    with name.greeter(1, "a"):
+        subscriptions = Subscriptions(located(config.load(None)), ["a"], ())
+    with closing(subscriptions), name.greeter(1, "b", leader="b"):
+        eventually("only b", lambda: subscriptions.read([]) or [*subscriptions.nodes] == ["b"], 15)

@@ -1,6 +1,7 @@
 """Real nodes that know each other only by the name, and all that follows them by it."""
 
 import asyncio
+import itertools
 import json
 import re
 import signal
@@ -17,6 +18,7 @@ from zraft.errors import ClusterReplaced, KeyRefused
 from zraft.keys import new_pair
 
 pytestmark = pytest.mark.processes
+_DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def statuses(name, host):
@@ -53,7 +55,7 @@ def move(name, **hosts):
 
 def fetched(url):
     try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=20) as answer:
+        with _DIRECT.open(url, timeout=20) as answer:
             return answer.read().decode()
     except urllib.error.HTTPError as error:
         return error.read().decode()
@@ -75,6 +77,12 @@ class Followers:
         for output in commands:
             name.says(output, f"waiting: the name {NAME} cannot be looked up")
         self._watch = None
+
+    def page_shows(self, node):
+        """Return True once the live page has this node as its leader."""
+        url = re.search("http://.*", self._name.said("gateway"))[0]
+        with _DIRECT.open(f"{url}/live", timeout=20) as stream:
+            return any(f"{node} leads".encode() in line for line in itertools.islice(stream, 200))
 
     def see(self, **hosts):
         """Check that all have arrived at these members."""
@@ -133,6 +141,8 @@ def test_all_follow_nodes_that_move_swap_and_are_replaced(name, followers):
     for process in followers.processes:
         process.send_signal(signal.SIGCONT)
     followers.see(d=7)
+    assert [list(each.topology().endpoints) for each in followers.clients] == [["d"]] * 2
+    assert followers.page_shows("d")
     for process in followers.processes:
         process.terminate()
     assert [process.wait(30) for process in followers.processes] in ([0, 0, 0, 0], [0, -signal.SIGTERM, 0, 0])
@@ -190,3 +200,17 @@ def test_a_key_file_is_all_that_a_client_needs_and_wrong_keys_are_named(name, mo
         assert all(client.status().values())
     name.run("key", "revoke", "app", **secret)
     assert "it was revoked" in name.run("kv", "get", "k", "--config", "app.yaml", "--timeout", "30", code=7)
+
+
+def test_a_script_gets_the_present_address_and_finds_the_cluster(name):
+    script = name.place / "leader"
+    script.write_text(
+        f'#!/bin/sh\necho "$ZRAFT_LEADER_ENDPOINT $ZRAFT_DISCOVERY_DNS $ZRAFT_DISCOVERY_PORT" >> {name.place}/seen\n'
+    )
+    script.chmod(0o700)
+    (name.place / "seen").touch()
+    name.has(1)
+    name.start_replica(
+        1, ZRAFT_DISCOVERY_EXPECT="1", ZRAFT_HOOKS_LEADER=str(script), ZRAFT_HOOKS_CHECK_PERMISSIONS="false"
+    )
+    name.says("seen", f"{name.endpoint(1)} {NAME} {name.port}\n")

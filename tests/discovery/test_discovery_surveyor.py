@@ -131,3 +131,13 @@ def test_the_endpoints_of_a_member_may_enter_the_log(name):
     assert at.events == f"tcp://a.1@{NAME}:{name.port + 2}"
     assert is_canonical(at.peer)
     assert not any(map(is_canonical, ("tcp://@x:1", "tcp://a@:1", "tcp://a@x:70000", "tcp://a@b@x:1")))
+
+
+def test_surveys_are_frequent_only_while_something_is_missing(name, surveys, monkeypatch):
+    monkeypatch.setattr(surveyor, "EVERY_S", 30)
+    name.has(1)
+    with name.greeter(1, "a", 0):
+        assert surveys.wait(shows(surveys, {1: "a"}), 15).number > 1
+    with name.greeter(1, "b"):
+        survey = shows(surveys, {1: "b"})
+        assert surveys.wait(survey, 0.5) is survey

@@ -15,7 +15,7 @@ from zraft.raft.types import NodeId
 from zraft.system.descriptors import Bell
 from zraft.wire import names, requests
 from zraft.wire.handshakes import RENEW_S
-from zraft.wire.link import Channel, Connector, check_cluster
+from zraft.wire.link import FIRST_ANSWER_MAX_S, Channel, Connector, check_cluster
 from zraft.wire.sockets import Socket
 from zraft.wire.waiting import IN, OUT, wait
 
@@ -87,6 +87,8 @@ class EventLoop:
         self._patience_s = patience_s
         self._hello_at: dict[str, float] = {}
         """While the cluster is not known: when the next hello is due at each endpoint that has got one."""
+        self._try_others_at = time.monotonic() + FIRST_ANSWER_MAX_S
+        """And when to try other addresses of their names: the one in use may be that of a paused node."""
         self._topology: Topology | None = None
         """None until the cluster is known."""
         self._learn_at = time.monotonic() + LEARN_EVERY_S
@@ -186,6 +188,10 @@ class EventLoop:
     def _send_hellos(self, now: float) -> set[str]:
         """Send a hello to each endpoint where one is due; return the endpoints that are not connected."""
         refused = set()
+        if now >= self._try_others_at:
+            self._try_others_at = now + FIRST_ANSWER_MAX_S
+            for link in self._links.values():
+                names.try_another(link.socket)
         for endpoint, link in self._links.items():
             if now < self._hello_at.get(endpoint, now):
                 continue

@@ -16,6 +16,7 @@ SOCKET_PATH_BYTES_MAX = 100
 PATH_KEYS = frozenset(("storage.directory", "log.directory", "membership.file", "security.secret_file"))
 ENDPOINT_KEYS = frozenset(("supervisor.control",))
 _PORT_MAX = 65_535
+_HOST_NAME_MAX = 254
 _TCP = re.compile(
     r"tcp://(?:\[(?P<v6>[0-9A-Fa-f:.]+(?:%[A-Za-z0-9._-]+)?)\]|(?P<host>[^\s:/\[\]]+)):(?P<port>[0-9]{1,5})"
 )
@@ -113,6 +114,11 @@ def is_canonical(text: str) -> bool:
         return endpoint(text, Path("/"), {}) == text
     except ValueError:
         return False
+
+
+def is_host_name(text: str) -> bool:
+    """Return whether `text` is a host name, or an IPv4 address."""
+    return len(text) <= _HOST_NAME_MAX and _HOST_NAME.fullmatch(text) is not None
 
 
 def is_private(text: str) -> bool:

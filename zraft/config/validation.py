@@ -34,6 +34,11 @@ def mistakes(settings: Settings) -> Iterator[str]:
     value["log.level"] = level
     if (promote := value["membership.promote"]) not in PROMOTE:
         yield f"{at['membership.promote']}: membership.promote: must be {' or '.join(PROMOTE)}, not {promote!r}"
+    if (name := value["discovery.dns"]) is not None and not endpoints.is_host_name(name):
+        yield (
+            f"{at['discovery.dns']}: discovery.dns: must be one host name, such as node or zraft.default.svc, not"
+            f" {name[:80]!r}; the port is discovery.port"
+        )
     if settings.nodes is not None:
         yield from _nodes(settings.nodes, at)
         yield from endpoints_used_twice(settings.nodes, value.get("supervisor.control"), at, settings.origins)

@@ -13,7 +13,7 @@ from zraft.discovery.surveyor import Surveyor, surveyor_of
 from zraft.errors import ClusterReplaced, KeyRefused, Unavailable
 from zraft.raft.types import NodeId
 from zraft.text import one_line
-from zraft.wire.names import is_member, is_node_name
+from zraft.wire.names import is_member
 
 _NAMED_MAX = 5
 """How many addresses or nodes a message names."""
@@ -86,7 +86,7 @@ def _described(sightings: Collection[Sighting]) -> Found:
         limits = msgspec.convert(hello.limits, Limits)
     except msgspec.ValidationError as error:
         raise Unavailable(f"the answer of {best.node} cannot be read: {error}; check its version") from error
-    members = tuple(sorted(filter(is_node_name, best.members))) or (best.node,)
+    members = tuple(sorted(best.members)) or (best.node,)
     staying = frozenset((*members, *(each.node for each in sightings))) if best.leads else None
     return Found(best.cluster_id, one_line(hello.cluster), members, limits, staying)
 

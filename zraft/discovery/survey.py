@@ -1,10 +1,18 @@
 """What one look-up of the name has shown, and who has answered at its addresses."""
 
+import re
 from typing import Any
 
 import msgspec
 
 from zraft.raft.types import NodeId
+
+_NODE_ID = re.compile(r"[A-Za-z0-9._-]{1,64}")
+
+
+def is_node_id(value: object) -> bool:
+    """Return whether a node can have this id. Anything may answer at an address."""
+    return isinstance(value, str) and _NODE_ID.fullmatch(value) is not None
 
 
 class Sighting(msgspec.Struct, frozen=True):
@@ -25,7 +33,8 @@ class Sighting(msgspec.Struct, frozen=True):
     def members(self) -> dict[NodeId, str]:
         """The members that the node knows, with their client endpoints."""
         found = self.hello.get("nodes")
-        return found if self.cluster_id and isinstance(found, dict) else {}
+        listed = found.items() if self.cluster_id and isinstance(found, dict) else ()
+        return {node: str(endpoint) for node, endpoint in listed if is_node_id(node)}
 
 
 class Survey(msgspec.Struct, frozen=True):

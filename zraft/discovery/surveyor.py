@@ -14,7 +14,7 @@ import zmq
 
 from zraft.config import Config
 from zraft.config.secret import keyring_of
-from zraft.discovery.survey import Sighting, Survey
+from zraft.discovery.survey import Sighting, Survey, is_node_id
 from zraft.errors import KeyRefused
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
@@ -48,8 +48,8 @@ class Surveyor:
         self.newest: Survey | None = None
         self._made_at = self._wanted_until = -inf
         self._look_ups = _LookUps(name)
-        self._places: dict[NodeId, tuple[str, ...]] = {}
-        """Where each node has answered last, unless another one has since."""
+        self.places: dict[NodeId, tuple[str, ...]] = {}
+        """Where the nodes are. It is replaced when one has moved, and only then."""
         self._threads: dict[int, threading.Thread] = {}
         """By process. No lock guards this: a fork would copy it locked."""
         self._listeners: dict[Callable[[], object], int] = {}
@@ -65,7 +65,8 @@ class Surveyor:
             thread = threading.Thread(target=self._run, args=(process,), name=f"survey-{self.name}", daemon=True)
             if self._threads.setdefault(process, thread) is thread and (failure := _start(thread)):
                 del self._threads[process]
-                self._publish(dict.fromkeys(self._look_ups.addresses), failure)
+                if not self.is_recent:  # A listener may look again at once.
+                    self._publish(dict.fromkeys(self._look_ups.addresses), failure)
         return self.newest
 
     def wait(self, after: Survey | None, timeout_s: float) -> Survey | None:
@@ -75,6 +76,7 @@ class Surveyor:
         try:
             while self.look() is after and (left_s := until - time.monotonic()) > 0:
                 made.wait(min(left_s, HURRIED_EVERY_S))
+                made.clear()
         finally:
             self.remove_listener(made.set)
         return self.newest
@@ -144,7 +146,7 @@ class Surveyor:
 
     def _place(self, answers: dict[str, Sighting | None]) -> None:
         """Tell `names` where the nodes are: where they answer, or else where others say, or else where they were."""
-        places = {node: tuple(each for each in at if not answers.get(each)) for node, at in self._places.items()}
+        places = {node: tuple(each for each in at if not answers.get(each)) for node, at in self.places.items()}
         for node, address in _hearsay(answers).items():
             if not any(each in answers for each in places.get(node, ())):
                 places[node] = (address,)
@@ -153,9 +155,10 @@ class Surveyor:
             if sighting is not None:
                 found[sighting.node] = (*found.get(sighting.node, ()), address)
         for node, addresses in (places | found).items():
-            if node in found or addresses != self._places.get(node):
+            if node in found or addresses != self.places.get(node):
                 names.place(node, self.name, addresses, self)
-        self._places = {node: addresses for node, addresses in (places | found).items() if addresses}
+        places = {node: addresses for node, addresses in (places | found).items() if addresses}
+        self.places = self.places if places == self.places else places
 
 
 _surveyors: dict[object, Surveyor] = {}
@@ -180,8 +183,8 @@ def _hearsay(answers: dict[str, Sighting | None]) -> dict[NodeId, str]:
     told: dict[NodeId, str] = {}
     for sighting in sorted(filter(None, answers.values()), key=lambda each: (each.leads, each.node)):
         for node, endpoint in sighting.members.items():
-            address = names.address_in(str(endpoint))
-            if address is not None and not answers.get(address) and _is_name(node):
+            address = names.address_in(endpoint)
+            if address is not None and not answers.get(address):
                 told[node] = address
     return told
 
@@ -262,12 +265,8 @@ class _Contact(Channel):
             self.is_due = False
         for reply in self.replies():
             hello = reply.result
-            if reply.outcome == Outcome.DONE and isinstance(hello, dict) and _is_name(hello.get("node")):
+            if reply.outcome == Outcome.DONE and isinstance(hello, dict) and is_node_id(hello.get("node")):
                 self.answer, self.silent_since = Sighting(hello["node"], self.cluster_id, hello), None
-
-
-def _is_name(node: object) -> bool:
-    return isinstance(node, str) and names.is_node_name(node)
 
 
 class _Questions:

@@ -88,7 +88,9 @@ def heal_network(path: str) -> str:
 
 def load(path: str) -> Config:
     """Return the configuration as it is now; raise `InvalidRequest` if it does not allow faults."""
-    settings = configuration.load(path)
+    settings = configuration.load(path or None)
+    if settings.discovery.dns is not None:
+        raise InvalidRequest("faults need a cluster of zraft cluster up")
     if settings.cluster.faults == "disabled":
         raise InvalidRequest(f"{path}: cluster.faults: disabled")
     return settings

@@ -153,6 +153,8 @@ class Node:
 
     _longest_turn_ms = 0.0
     """Since the last status."""
+    _places: object = None
+    """The places of the surveyor that the connections have followed."""
     on_voting: Callable[[], None] | None = None
     """Called every second while this node is a voter and has a leader."""
 
@@ -382,6 +384,9 @@ class Node:
         if now >= self._next_line_at:
             self._next_line_at = now + self._line_every_ms
             logger.info("status {}", logtext.status_line(self._replica.status()))
+        if self._surveyor is not None and self._surveyor.places is not self._places:
+            self._places = self._surveyor.places
+            self._peer_membership.renew_addresses()
         if now < self._next_status_at:
             return
         self._next_status_at = max(now - STATUS_SLACK_MS, self._next_status_at) + STATUS_EVERY_MS

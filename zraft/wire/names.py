@@ -37,7 +37,6 @@ _HEAD_START_S, _LAST_PROBE_S = 0.1, 1.0
 """Of a host with several addresses: how long one is tried before the next is too, and how long the last one is."""
 _NAMED = re.compile(r"tcp://(?P<host>[^\[\]]*[^\[\]0-9.:][^\[\]]*):(?P<port>[0-9]+)")
 """An endpoint with a host name. Addresses consist of digits and dots, or stand in brackets."""
-_NODE_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
 
 
 class Finder(Protocol):
@@ -228,11 +227,6 @@ def with_address(endpoint: str, address: str) -> str:
     return f"tcp://{f'[{address}]' if ':' in address else address}:{endpoint.rpartition(':')[2]}"
 
 
-def is_node_name(text: str) -> bool:
-    """Return whether a node can have this id."""
-    return _NODE_NAME.fullmatch(text) is not None
-
-
 def endpoint_of(node: str, name: str, port: int) -> str:
     """Return the endpoint of a node that is found by a name."""
     return f"tcp://{node}@{name}:{port}"
@@ -330,6 +324,14 @@ def connect_again(socket: "zmq.Socket[bytes]") -> bool:
     _mistaken.setdefault(socket, time.monotonic() + MISTAKEN_S)
     renew(socket)  # The time of an earlier call may be over.
     return socket not in _mistaken
+
+
+def try_another(socket: "zmq.Socket[bytes]") -> None:
+    """Connect a socket to the next address of its host at once, if that has several."""
+    connection = _connections.get(socket)
+    if connection is not None and len(addresses := connection.host.addresses) > 1:
+        connection.host.addresses = (*addresses[1:], addresses[0])
+        _move(socket, _first_endpoint(connection))
 
 
 def renew(socket: "zmq.Socket[bytes]") -> None:
