@@ -12,6 +12,7 @@ from tests.discovery.named_rig import CLUSTER, NAME, address
 from zraft import Client, Unavailable, config
 from zraft.cli import commands
 from zraft.client import eventloop
+from zraft.client.leader import SILENT_MS, Leadership
 from zraft.client.subscriptions import Subscriptions
 from zraft.discovery.finding import cluster_in, located
 from zraft.discovery.survey import Sighting, Survey
@@ -171,3 +172,16 @@ def test_subscriptions_follow_the_members_that_a_leader_names(name):
         subscriptions = Subscriptions(located(config.load(None)), ["a"], ())
     with closing(subscriptions), name.greeter(1, "b", leader="b"):
         eventually("only b", lambda: subscriptions.read([]) or [*subscriptions.nodes] == ["b"], 15)
+
+
+def test_a_new_leader_is_reported_once_it_has_been_reached_or_stays_silent(name):
+    name.has(1)
+    with name.greeter(1, "a", nodes={"a": "", "b": name.endpoint(2)}):
+        found = located(config.load(None))
+        for heard, now_ms in (("b", 1_001), (None, 1_000 + SILENT_MS)):
+            with closing(Leadership(found, 0)) as leadership:
+                leadership._note("a", {"term": 2, "leader": "b"}, 0, 1_000)
+                assert leadership.take([], 1_000) is None
+                if heard:
+                    leadership._note(heard, {"term": 2, "leader": "b"}, 0, now_ms)
+                assert leadership.take([], now_ms) == ("b", 2, name.endpoint(2))

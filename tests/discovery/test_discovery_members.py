@@ -96,14 +96,19 @@ class Followers:
                 lambda client=client: {*filter(client.status().get, hosts)} == {*hosts} == {*client.status()},
             )
 
-        def show_leader():
+        def behind():
             members = self.clients[0].members.list()
             leader, term = members.leader, members.term
-            return f"{leader} leads term {term} ({name.endpoint(hosts[leader])})" in name.said("leader") and all(
-                re.search(rf" {leader} +t{term} ", name.said(output)) for output in ("monitor", "events")
-            )
+            line = re.escape(f"{leader} leads term {term} ({name.endpoint(hosts[leader])})")
+            wanted = {"leader": line, "monitor": f" {leader} +t{term} ", "events": f" {leader} +t{term} "}
+            said = {output: name.said(output) for output in wanted}
+            return [
+                f"{each} in {said[output][-1_500:]}"
+                for output, each in wanted.items()
+                if not re.search(each, said[output])
+            ]
 
-        eventually(lambda: "\n".join(map(name.said, ("leader", "monitor", "events"))), show_leader)
+        eventually(lambda: "\n".join(behind()), lambda: not behind())
         name.says("gateway", "gateway: http")
         url = re.search("http://.*", name.said("gateway"))[0]
         eventually(

@@ -148,6 +148,8 @@ class Leadership(Subscriptions):
         """When to report a leader even if not all nodes have answered."""
         self._newest: tuple[int, NodeId] = (0, "")
         """The newest term that has a leader, and the leader."""
+        self._named_at = now_ms
+        """When that became known."""
         self._reported_term = 0
 
     def deadline(self, now_ms: float) -> float:
@@ -186,10 +188,16 @@ class Leadership(Subscriptions):
             )
         term, leader = self._newest
         is_settled = now_ms >= self._settled_at or len(self._terms) == len(self.nodes)
-        if term <= self._reported_term or not is_settled:
+        if term <= self._reported_term or not is_settled or self._may_have_moved(now_ms):
             return None
         self._reported_term = term
         return Leader(leader, term, endpoint_of(self.config, leader))
+
+    def _may_have_moved(self, now_ms: float) -> bool:
+        """Return whether to wait for a word from a leader that is found by a name. Until then its address may be an old one."""
+        term, leader = self._newest
+        is_unheard = self._terms.get(leader, 0) < term and now_ms < self._named_at + SILENT_MS
+        return is_unheard and self.config.discovery.dns is not None
 
     def _note(self, node: NodeId, data: object, lowest_term: int, now_ms: float) -> None:
         """Take in a status or a `role` event. The node was in `lowest_term` before it made that."""
@@ -205,7 +213,7 @@ class Leadership(Subscriptions):
             self._terms[node] = report.term
             self._forgetful.discard(node)
         if report.leader is not None and report.term > term:
-            self._newest = (report.term, report.leader)
+            self._newest, self._named_at = (report.term, report.leader), now_ms
 
 
 class _Report(msgspec.Struct):
