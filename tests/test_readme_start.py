@@ -35,6 +35,7 @@ PROVEN = (
     "zraft catalog",
     "zraft escort",
     "zraft snapshot save",
+    "zraft key create app --role write --prefix app/",
     "zraft cluster recover",
     "--nodes 3 --http",
     "curl -s http",

@@ -11,6 +11,7 @@ from zraft import Client, DistDict, errors
 from zraft.client import transactions
 from zraft.client.asynchronous import AsyncKeyValueClient
 from zraft.client.history import HistoryClient
+from zraft.client.keys import KeysClient
 from zraft.client.kv import KeyValueClient
 from zraft.client.leaseclient import LeaseClient
 from zraft.client.leases import Lease
@@ -23,6 +24,7 @@ CLASSES = {
     "client": Client,
     "kv": KeyValueClient,
     "members": MembersClient,
+    "keys": KeysClient,
     "history": HistoryClient,
     "leases": LeaseClient,
     "lease": Lease,
@@ -33,7 +35,7 @@ CLASSES = {
 }
 
 
-@pytest.mark.parametrize("noun", ["client", "kv", "members", "history"])
+@pytest.mark.parametrize("noun", ["client", "kv", "members", "keys", "history"])
 def test_every_method_is_on_the_page(noun: str) -> None:
     names = [name for name, found in vars(CLASSES[noun]).items() if inspect.isfunction(found)]
     missing = [name for name in names if not name.startswith(("_", "submit_")) and f"`{noun}.{name}(" not in PAGE]

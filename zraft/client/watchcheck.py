@@ -2,7 +2,8 @@
 
 A watch asks any node, which may be behind or belong to another cluster. So no answer to a watch decides that. A linearizable
 read of the client does: it fails if another cluster has taken the place, and has a lower revision or term than an earlier
-answer if the cluster has begun anew with the same id. The read also teaches the client the nodes that have joined.
+answer if the cluster has begun anew with the same id. The read also teaches the client the nodes that have joined, and whether
+its key is still let in.
 """
 
 import time
@@ -13,7 +14,7 @@ from functools import partial
 
 from zraft.client.connection import Connection
 from zraft.client.session import Call
-from zraft.errors import ClusterReplaced, Unavailable
+from zraft.errors import AccessDenied, ClusterReplaced, Unavailable
 from zraft.wire.requests import From, Header, Reply
 
 AGAIN_S = 0.2
@@ -30,10 +31,15 @@ class ClusterCheck:
     read
         Returns a call for some read.
     end
-        Ends all watches with `ClusterReplaced` and this text. Any thread may call it.
+        Ends all watches with this error. Any thread may call it.
     """
 
-    def __init__(self, connection: Connection, read: Callable[[], Call[int]], end: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        read: Callable[[], Call[int]],
+        end: Callable[[ClusterReplaced | AccessDenied], None],
+    ) -> None:
         self._connection, self._read, self._end = connection, read, end
         self._seen = Header(0, 0)
         """The highest revision and term that the watches know of."""
@@ -72,12 +78,13 @@ class ClusterCheck:
 
     def _judge(self, call: Call[int], seen: Header, _: Future[int]) -> None:
         error, now = call.exception(), call.header
-        if isinstance(error, ClusterReplaced):
-            self._end(str(error))
+        if isinstance(error, ClusterReplaced | AccessDenied):
+            self._end(error)
         elif isinstance(error, Unavailable):
             self.is_needed = True
         elif now is not None and (now.revision < seen.revision or now.term < seen.term):
-            self._end(
+            why = (
                 f"the cluster has gone back from revision {seen.revision} in term {seen.term} to revision {now.revision} in"
                 f" term {now.term}: it was replaced by one with the same id; open a new client, or start the command again"
             )
+            self._end(ClusterReplaced(why))

@@ -31,7 +31,7 @@ from zraft.client.operations import Program, Wait, operation
 from zraft.client.session import Call
 from zraft.client.watchcheck import ClusterCheck
 from zraft.client.watchlink import WatchLink, hear
-from zraft.errors import ClusterReplaced, Compacted, ProtocolError, Unavailable
+from zraft.errors import AccessDenied, ClusterReplaced, Compacted, ProtocolError, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, MACHINE, Change, KeyValue, News
 from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
@@ -510,12 +510,12 @@ class Watcher:
     def _present(self) -> list[Watch]:
         return [watch for each in self._watches.valuerefs() if (watch := each()) is not None]
 
-    def _end_all(self, why: str) -> None:
+    def _end_all(self, why: ClusterReplaced | AccessDenied) -> None:
         if watches := self._present():
             _log.warning("all watches end: %s", why)
         for watch in watches:
             self.remove(watch)
-            watch.end_with(ClusterReplaced(why))
+            watch.end_with(type(why)(str(why)))
         self.wake()
 
     # -- the thread ------------------------------------------------------------------------------------------------------

@@ -20,6 +20,7 @@ from fastapi.responses import StreamingResponse
 from zraft import config as configuration
 from zraft.client.status import refreshed
 from zraft.config import Config
+from zraft.errors import AccessDenied
 from zraft.gateway.access import Right
 from zraft.gateway.picture import Picture
 from zraft.monitor.feed import LiveFeed
@@ -187,11 +188,17 @@ class Watcher:
             self._thread.join()
 
     def _run(self) -> None:
+        has_warned = False
         while not self._ended.is_set():
             try:
                 self._follow()
                 if not self._ended.is_set():
                     self._config = refreshed(configuration.load(self._config.path or None))
+            except AccessDenied as error:  # Its file may get a new key.
+                if not has_warned:
+                    _warn(f"the live page stands still: {error}")
+                has_warned = True
+                self._ended.wait(_AGAIN_S)
             except Exception:  # noqa: BLE001 - the pages are to go on once this is repaired
                 traceback.print_exc()
                 self._ended.wait(_AGAIN_S)

@@ -21,7 +21,7 @@ from prometheus_client.registry import Collector
 
 from zraft.client.status import TIMEOUT_S, StoreUse, survey
 from zraft.client.status import differences as known_differences
-from zraft.errors import Unavailable
+from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import FRESH_S, Backend
 from zraft.gateway.shared import Shared
 from zraft.raft.types import Role
@@ -280,7 +280,7 @@ async def read(backend: Backend) -> Reading:
 async def _read_differences(backend: Backend) -> Sequence[Difference] | None:
     try:
         statuses = (await backend.statuses()).values()
-    except Unavailable:
+    except (Unavailable, AccessDenied):
         return None
     return known_differences(statuses) if any(statuses) else None
 
@@ -289,7 +289,7 @@ async def _read_own(backend: Backend) -> Reading:
     try:
         status = await backend.own_status()
         replies = await backend.run(survey, backend.config, CountersRequest, nodes=[status.node], timeout_s=TIMEOUT_S)
-    except Unavailable:
+    except (Unavailable, AccessDenied):
         return Reading(None, None)
     return Reading(status, _decode(replies[status.node]))
 

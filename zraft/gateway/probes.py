@@ -22,7 +22,7 @@ from fastapi.responses import JSONResponse, PlainTextResponse
 from zraft import __version__
 from zraft.client.health import EMPTY_READ, trouble
 from zraft.client.status import TIMEOUT_S, survey
-from zraft.errors import Unavailable
+from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import Backend
 from zraft.gateway.shared import Shared
 from zraft.raft.types import NodeId
@@ -77,7 +77,7 @@ class Health:
             if self._backend.node is not None:
                 return trouble(await self._backend.own_status())
             answers = [status for status in (await self._backend.statuses()).values() if status is not None]
-        except Unavailable as error:
+        except (Unavailable, AccessDenied) as error:
             return str(error)
         return min(map(trouble, answers), default="no node answers")  # An empty text is the smallest.
 
@@ -91,7 +91,7 @@ class Health:
                 return ""
             self._reader = (await self._backend.own_status()).node
             return await self._read_at(self._reader, self._timeout_s)
-        except Unavailable as error:
+        except (Unavailable, AccessDenied) as error:
             return str(error)
 
     async def _read_at(self, node: NodeId, timeout_s: float) -> str:

@@ -7,7 +7,7 @@ from fastapi import APIRouter, HTTPException, Request
 from fastapi.responses import Response
 from pydantic import BaseModel, ConfigDict
 
-from zraft.errors import Unavailable
+from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import Backend
 from zraft.gateway.problems import METHODS, EnvelopeRoute, Json, Problem, refuse_other_methods
 from zraft.gateway.settings import Settings
@@ -75,8 +75,8 @@ class RaftRoute(EnvelopeRoute):
         backend: Backend = request.app.state.backend
         try:
             answers = [status for status in (await backend.statuses()).values() if status is not None]
-        except Unavailable:
-            answers = []  # The gateway has too many requests under way.
+        except (Unavailable, AccessDenied):
+            answers = []  # The gateway has too many requests under way, or its key is revoked.
         leader = next((status.leader for status in answers if status.leader is not None), None)
         fields = ErrorFields(
             code=code.name,

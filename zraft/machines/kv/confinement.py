@@ -111,7 +111,13 @@ def _check_range(key: Key, start: bytes, end: bytes | None = None) -> None:
 def outside(key: Key, start: bytes, end: bytes | None) -> str:
     """Return the refusal of a range that does not lie under the prefix of a key."""
     shown = printable(start[:_SHOWN_MAX])
-    asked = shown if end is None else f"the range from {shown}" if start.strip(b"\0") else "the whole store"
+    asked = (
+        shown
+        if end in (None, start + b"\0")
+        else f"the range from {shown}"
+        if start.strip(b"\0")
+        else "the whole store"
+    )
     return f"the key {key.name} may use only what begins with {printable(key.prefix)}; {asked} goes beyond that"
 
 
