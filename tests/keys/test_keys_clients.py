@@ -178,7 +178,7 @@ def test_gateway_goes_as_far_as_its_key(cluster: KeyedCluster) -> None:
     assert code("/get_topic/") == code("/nodes/position") == 403
     cluster.admin.keys.revoke(file.stem)
     eventually("it is not ready", lambda: (code("/readyz"), code("/status"), code("/api/v1/raft/")) == (503, 403, 403))
-    assert code("/metrics") == 200
+    assert code("/metrics") == 200, cluster.output("gateway")
     eventually("it says why", lambda: "the live page stands still" in cluster.output("gateway"))
     gateway.terminate()
     gateway.wait(PATIENCE_S)
