@@ -7,7 +7,9 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from zraft import config
+from zraft.config.secret import write_secret
 from zraft.discovery.surveyor import surveyor_of
+from zraft.keys import new_pair
 
 pytestmark = pytest.mark.processes
 
@@ -81,3 +83,31 @@ def test_replica_with_a_mistake_ends_before_it_waits(name):
     assert "missing" in name.run("node", "run", code=2, ZRAFT_SECURITY_SECRET_FILE="missing")
     assert not (name.place / "data").exists()
     assert "script: there is no such file" in name.run("node", "run", code=2, ZRAFT_HOOKS_LEADER="/no/such/script")
+
+
+def test_replicas_are_restored_from_a_backup(name):
+    name.has(1)
+    alone = name.start_replica(1, ZRAFT_DISCOVERY_EXPECT="1")
+    before = led(1)[0]["cluster_id"]
+    name.run("kv", "put", "greeting", "hello")
+    name.run("snapshot", "save", "backup")
+    stop(alone)
+    assert "data: is not empty" in name.run("snapshot", "restore", "backup", code=2)
+    (name.place / "data").rename(name.place / "old")
+    (name.place / "data" / "lost+found").mkdir(parents=True)
+    restored = json.loads(name.run("snapshot", "restore", "backup", "--json"))
+    name.has(1, 2, 3)
+    running = [name.start_replica(host) for host in (1, 2, 3)]
+    assert {each["node"] for each in led(3)} == restored["directories"].keys()
+    assert hellos()[0]["cluster_id"] == int(restored["cluster_id"], 16) != before
+    assert name.run("kv", "get", "greeting").strip() == "hello"
+    stop(*running)
+
+
+def test_replicas_with_different_secrets_found_nothing(name):
+    name.has(1, 2)
+    for host in (1, 2):
+        write_secret(name.place / f"secret{host}", [new_pair()])
+        name.start_replica(host, ZRAFT_DISCOVERY_EXPECT="1", ZRAFT_SECURITY_SECRET_FILE=f"secret{host}")
+    name.says("1", "waiting for an answer from 127.0.33.2: a node there")
+    assert "waiting for an answer" in name.run("status", code=3, ZRAFT_SECURITY_SECRET_FILE="secret1")

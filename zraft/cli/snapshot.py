@@ -11,14 +11,12 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft import config as configuration
 from zraft.cli.options import AsJson, ConfigFile
-from zraft.cli.target import find_config
+from zraft.cli.target import find_config, load_config
 from zraft.client.backup import fetch_state
 from zraft.cluster.recovery import restore as restore_cluster
 from zraft.cluster.rundirectory import new_run_directory
 from zraft.config import Config
-from zraft.config.loading import refuse_discovery
 from zraft.errors import ConfigError
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import count_keys
@@ -129,7 +127,7 @@ def restore(
 
     Without --config, the command makes a run directory, as zraft cluster up does. With --config, it writes the data
     directories of all nodes. The configuration must then have a new cluster.id or cluster.name. Directories must be
-    empty.
+    empty. With discovery.dns, it writes those of discovery.expect identical replicas.
 
     Terms (and so fencing tokens) and revisions continue 1,000,000 above those in FILE. So none is used twice, unless
     the old cluster has used more than that since FILE was saved. Client sessions of the old cluster are ended.
@@ -137,14 +135,18 @@ def restore(
     The new cluster is not started.
     """
     with opened(file) as saved, ExitStack() as stack:
-        refuse_discovery(os.environ.get("ZRAFT_DISCOVERY_DNS"), "zraft snapshot restore")
-        if config_file is not None:
+        if config_file is not None or os.environ.get("ZRAFT_DISCOVERY_DNS"):
+            config = load_config(config_file)
             if nodes is not None:
-                raise ConfigError(f"--nodes is for a new run directory; {config_file} lists its nodes")
-            config = configuration.load(config_file)
-            refuse_discovery(config.discovery.dns, "zraft snapshot restore")
+                instead = "set discovery.expect" if config.discovery.dns else f"{config_file} lists its nodes"
+                raise ConfigError(f"--nodes is for a new run directory; {instead}")
             place = directory or Path(config.storage.directory)
             start = f"zraft cluster up --config {config_file}"
+            if config.discovery.dns is not None:
+                from zraft.node.volume import restoring  # noqa: PLC0415 - loads what only nodes need
+
+                config = stack.enter_context(restoring(config, place))
+                start = "zraft node run, in each replica"
         elif directory is not None:
             config = stack.enter_context(new_run_directory(directory, nodes))
             place = Path(config.storage.directory)

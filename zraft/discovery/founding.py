@@ -175,7 +175,8 @@ class Founding:
         if self._terms.cluster is not None or self._terms.join:
             return f"for a node of the cluster at {dns}; with {'--join' if self._terms.join else 'cluster.id'}, none is founded"
         if silent := [address for address, each in survey.answers.items() if each is None]:
-            return f"for an answer from {_some(silent)}: every address of {dns} must run a node, with the same secret"
+            why = f"a node there {survey.obstacle}" if survey.obstacle else f"every address of {dns} must run a node"
+            return f"for an answer from {_some(silent)}: {why}"
         return self._shortage(standings)
 
     def _shortage(self, standings: dict[NodeId, Standing]) -> str:

@@ -62,7 +62,7 @@ def _say_cluster(identity: Identity) -> None:
     if identity.founders:
         logger.info("founded the cluster {}: {}", identity.cluster, ", ".join(identity.founders))
     else:
-        logger.info("found the cluster {}; waiting until its leader adds this node", identity.cluster)
+        logger.info("joining the cluster {}, which exists already", identity.cluster)
 
 
 def _of_member(config: Config, directory: ReplicaDirectory) -> Config:

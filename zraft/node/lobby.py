@@ -4,7 +4,6 @@ import resource
 import secrets
 import signal
 from contextlib import ExitStack, closing, suppress
-from math import inf
 
 import zmq
 from loguru import logger
@@ -29,6 +28,8 @@ LOOK_EVERY_MS = 50
 """How often to look for a new survey. Another thread makes them."""
 REMIND_EVERY_MS = 30_000.0
 """How often the log repeats for what the node waits."""
+_FIRST_SURVEY_MS = 2_000.0
+"""Only a first survey that takes longer is worth a line."""
 _REQUESTS_PER_TURN_MAX = 256
 
 
@@ -58,7 +59,7 @@ class _Lobby:
         self._founding = Founding(directory.identity, terms, secrets.randbits)
         self._codec = codec.Codec(0, directory.identity.node, codec.new_boot_id())
         self._rejected = Rejections(boot_ms)
-        self._said, self._remind_at = self._founding.waiting, -inf
+        self._said, self._remind_at = self._founding.waiting, boot_ms() + _FIRST_SURVEY_MS
         self.poller = Poller()
         factory = ending.enter_context(closing(sockets.SocketFactory(node_keyring(config))))
         self._authenticator = None if factory.keyring is None else Authenticator(factory, self._rejected)

@@ -12,19 +12,26 @@ the voters of the last membership, and not nodes that were removed or never adde
 
 import secrets
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
 from loguru import logger
+from msgspec.structs import replace
 
+from zraft.config import Config
 from zraft.discovery.founding import Identity
-from zraft.errors import StorageError
+from zraft.discovery.members import node_of
+from zraft.errors import ConfigError, StorageError
 from zraft.files import Lock, make_directory, replace_text
 from zraft.storage.datadirectory import has_log, is_set_aside, set_aside
 from zraft.storage.failures import as_storage_error
 from zraft.storage.segments import IDENTITY_NAME, REPLICA_LOCK_NAME
 
 VOTED_NAME = "voted"
+_LOST_AND_FOUND = "lost+found"
+"""A new file system has that directory, and only root may read it."""
 
 
 class ReplicaDirectory:
@@ -48,7 +55,7 @@ class ReplicaDirectory:
 
     def note_log(self) -> None:
         """Record that there is a log now, before the node promises anything in it."""
-        self.store(msgspec.structs.replace(self.identity, has_log=True))
+        self.store(replace(self.identity, has_log=True))
 
     def note_voting(self) -> None:
         """Record that the node is a voter now. A thread does it, because a file system may hang."""
@@ -83,11 +90,33 @@ def take_directory(volume: Path) -> ReplicaDirectory:
         return _create(volume, None)
 
 
+@contextmanager
+def restoring(config: Config, volume: Path) -> Iterator[Config]:
+    """Yield the configuration of a new cluster of `discovery.expect` replicas; the block writes their logs to `volume`.
+
+    Raises
+    ------
+    ConfigError
+        The volume is not empty.
+    """
+    with as_storage_error("use", str(volume)):
+        if volume.exists() and {path.name for path in volume.iterdir()} - {_LOST_AND_FOUND}:
+            raise ConfigError(
+                f"{volume}: is not empty; stop all replicas and move its content away, or name another directory (--dir)"
+            )
+    cluster = config.cluster.id.lower() if config.cluster.id else secrets.token_hex(8)
+    nodes = tuple(node_of(config, _new_id()) for _ in range(config.discovery.expect))
+    yield replace(config, nodes=nodes, cluster=replace(config.cluster, id=cluster))
+    with as_storage_error("write", str(volume)):
+        for node in nodes:
+            _write(volume / node.id, Identity(node.id, cluster, has_log=True))
+
+
 def _directories(volume: Path) -> list[Path]:
     """Return the directories of replicas. Refuse other data, beside which an empty cluster might be founded."""
     found = []
     for path in volume.iterdir():
-        if is_set_aside(path) or path.name == "lost+found":  # Only root may read that one.
+        if is_set_aside(path) or path.name == _LOST_AND_FOUND:
             continue
         is_data = has_log(path)  # First: a replica that starts now writes its identity before its log.
         if path.is_dir() and (path / IDENTITY_NAME).exists():
@@ -110,12 +139,16 @@ def _rank(path: Path) -> tuple[float, str]:
 
 def _create(volume: Path, cluster: str | None) -> ReplicaDirectory:
     """Make a directory for a node with a new id. Other replicas see it only when it is locked and has its identity."""
-    identity = Identity(secrets.token_hex(4), cluster)
+    identity = Identity(_new_id(), cluster)
     path = volume / identity.node
     make_directory(path)
     lock = Lock(path / REPLICA_LOCK_NAME)
     _write(path, identity)
     return ReplicaDirectory(path, lock, identity)
+
+
+def _new_id() -> str:
+    return secrets.token_hex(4)
 
 
 def _succeed(lost: ReplicaDirectory) -> ReplicaDirectory:
