@@ -42,6 +42,27 @@ def test_expired_token_is_denied_on_its_connection_and_gets_no_other(cluster: Ke
     eventually("it is refused", lambda: late.renew() and late.failures.trouble == handshakes.UNKNOWN_KEY)
 
 
+def test_request_waits_through_refusals_until_its_key_is_known(
+    cluster: KeyedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A refusal takes away the socket's queue, also between the start of an attempt and the sending."""
+    pair, send = new_pair(), sockets.send
+    channel = cluster.channel(cluster.keyring(pair))
+
+    def send_after_refusal(socket: sockets.Socket, frames: list[bytes]) -> None:
+        if socket is channel.socket:
+            eventually("it is refused", lambda: not sockets.is_connected(socket))
+        send(socket, frames)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(sockets, "send", send_after_refusal)
+        id = channel.send(Hello(0))
+        eventually("it connects again", channel.renew)
+    cluster.admin.keys.add("late", pair.public, "monitor")
+    (reply,) = eventually("it is answered", lambda: not channel.renew() and list(channel.replies()))
+    assert reply.id == id
+
+
 def test_thousand_idle_connections_keep_nobody_out(cluster: KeyedCluster) -> None:
     leader, (soft, hard) = cluster.leader, resource.getrlimit(resource.RLIMIT_NOFILE)
     with ExitStack() as ending:

@@ -194,13 +194,12 @@ def test_without_a_key_or_with_a_wrong_one_nothing_is_answered(cluster: KeyedClu
     }
     session, revision = session_of(cluster.channel(cluster.keyring(cluster.secret))), cluster.admin.kv.revision()
     channels = [cluster.channel(keyrings[why], node.id) for node in cluster.config.nodes]
-    unsent = list(itertools.product(channels, ROWS))
+    assert all(channel.send(*message(row, session)) for channel in channels for row in ROWS)
 
     def are_refused() -> bool:
-        unsent[:] = [(channel, row) for channel, row in unsent if channel.send(*message(row, session)) is None]
         for channel in channels:
             channel.renew()
-        return not unsent and all(channel.failures.refusal == why for channel in channels)
+        return all(channel.failures.refusal == why for channel in channels)
 
     eventually(f"each node says that it {why}", are_refused)
     assert not any(channel.handshakes or sockets.waits(channel.socket) for channel in channels)

@@ -36,6 +36,7 @@ GRPC_CODES = {
     "unknown": "Unknown",
     "session_expired": "NotFound",
     "invalid": "InvalidArgument",
+    "denied": "PermissionDenied",
 }
 """The outcomes of requests as gRPC names them. ``Aborted`` is no failure: the client asks the leader next."""
 

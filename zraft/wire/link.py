@@ -8,6 +8,7 @@ import itertools
 import os
 import time
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from typing import NamedTuple, cast
 
 import msgspec
@@ -212,7 +213,8 @@ class Channel(ConnectionWatch):
         except zmq.Again:
             names.renew(self.socket)
             self.renew()
-            return None
+            if self._queued is None or not self.failures.is_failing:  # Otherwise it waits for the next attempt.
+                return None
         if self._queued is not None:
             self._queued.append(frames)
         self._unanswered += 1
@@ -222,8 +224,9 @@ class Channel(ConnectionWatch):
         """Connect again if a handshake has failed; return whether it did. `send` does that too if it fails."""
         if not super().renew():
             return False
-        for frames in self._queued or ():
-            sockets.send(self.socket, frames)
+        with suppress(zmq.Again):  # This attempt is refused already, and the next one sends them.
+            for frames in self._queued or ():
+                sockets.send(self.socket, frames)
         return True
 
     def _connected(self) -> None:
