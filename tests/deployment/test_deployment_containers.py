@@ -16,7 +16,6 @@ import yaml
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.manual import ROOT
-from tests.ports import free_port
 from zraft import __version__, config
 from zraft.cli.service import unit_text
 
@@ -39,6 +38,14 @@ def moved(text, root):
 
 def mounts(service):
     return {each.split(":")[0]: each.split(":")[1] for each in SERVICES[service]["volumes"]}
+
+
+def get(url):
+    try:
+        with urlopen(url, timeout=10) as answer:
+            return answer.read().decode()
+    except OSError:
+        return ""
 
 
 def stop_s():
@@ -71,7 +78,6 @@ def test_gateway_has_not_the_secret():
 @pytest.mark.processes
 def test_commands_of_compose_lead_to_the_live_page_also_a_second_time(name):
     """The rig gives the name and its port; the volumes are directories."""
-    port = free_port()
     for service in SERVICES:
         for path in mounts(service).values():
             Path(moved(path, name.place)).mkdir(parents=True, exist_ok=True)
@@ -84,14 +90,7 @@ def test_commands_of_compose_lead_to_the_live_page_also_a_second_time(name):
     def words(service):
         program, *rest = SERVICES[service]["command"]
         assert program == "zraft"
-        return [moved(word, name.place).replace("0.0.0.0:2379", f"127.0.0.1:{port}") for word in rest]
-
-    def get(path):
-        try:
-            with urlopen(f"http://127.0.0.1:{port}{path}", timeout=10) as answer:
-                return answer.read().decode()
-        except OSError:
-            return ""
+        return [moved(word, name.place).replace("0.0.0.0:2379", "127.0.0.1:0") for word in rest]
 
     def up(*hosts):
         name.has()
@@ -100,16 +99,20 @@ def test_commands_of_compose_lead_to_the_live_page_also_a_second_time(name):
         nodes = [name.start_replica(host, **variables("node")) for host in hosts]
         name.has(*hosts)
         assert key.wait(PATIENCE_S) == 0, name.said("key")
-        gateway = name.start(*words("gateway"), output="gateway", **variables("gateway"))
-        eventually(lambda: f"the gateway is ready: {name.said('gateway')}", lambda: get("/readyz") == "ok")
-        assert "<title>" in get("/")
-        with urlopen(f"http://127.0.0.1:{port}/live", timeout=PATIENCE_S) as stream:
+        output = f"gateway{hosts[0]}"
+        gateway = name.start(*words("gateway"), output=output, **variables("gateway"))
+        name.says(output, "gateway: http://")
+        url = re.search(r"gateway: (\S+)", name.said(output))[1]
+        eventually(lambda: f"the gateway is ready: {name.said(output)}", lambda: get(f"{url}/readyz") == "ok")
+        assert "<title>" in get(url)
+        with urlopen(f"{url}/live", timeout=PATIENCE_S) as stream:
             assert any(b'"leader"' in line for line in stream)
         for each in (gateway, *nodes):
             each.terminate()
         assert [each.wait(PATIENCE_S) for each in (gateway, *nodes)] == [0] * 4
         return {path: path.read_bytes() for path in (name.place / "etc").rglob("*") if path.is_file()}
 
+    assert "--insecure" in words("gateway"), "on 0.0.0.0 it would not start otherwise"
     assert words("node") == ["node", "run"]
     assert up(1, 2, 3) == up(4, 5, 6), "secret and key stay"
 

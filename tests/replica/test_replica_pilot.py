@@ -183,7 +183,7 @@ def test_gone_voters_are_removed_after_the_set_time_one_by_one():
     assert {*cluster.membership.voters} == FIVE
     cluster.until_members(FIVE - {*gone})
     assert [len(event.data["voters"]) for event in leader.events if event.kind == "membership"][-4:] == [4, 4, 3, 3]
-    assert len(said(leader, "it will be removed in 10 s")) == len(said(leader, "which has been gone for")) == 2
+    assert len(said(leader, "it will be removed within 10 s")) == len(said(leader, "which has been gone for")) == 2
 
 
 def test_voters_never_fall_below_expect():

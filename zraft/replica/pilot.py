@@ -168,7 +168,7 @@ class Pilot:
                 self._log("INFO", f"{node} no longer counts as gone: it answers, or the name has its address again")
         for node in gone:
             if node not in self._gone_since:
-                plan = f"it will be removed in {self._discovery.remove_after_ms / 1_000:g} s"
+                plan = f"it will be removed within {self._discovery.remove_after_ms / 1_000:g} s"
                 if node in voters and len(voters) <= expect:
                     plan = f"it stays a voter until a newcomer replaces it, since discovery.expect is {expect}"
                 self._log("WARNING", f"{node} is gone: it is silent, and at no address of the name; {plan}")
