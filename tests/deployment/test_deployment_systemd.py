@@ -89,11 +89,12 @@ def test_unit_has_time_for_the_scripts_and_names_no_relative_path(tmp_path, no_v
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="NOT ROOT, so no data can be given to another user")
 def test_node_runs_as_the_owner_of_its_data(tmp_path):
-    settings = config.load(tmp_path / "c.yaml", text=NODE, env={})
+    """Before there is any, that of its secret."""
+    settings = config.load(tmp_path / "c.yaml", text=NODE + "security: {secret_file: secret}", env={})
     assert settings_of(unit_text(settings, "n1"))["User"] == "root"
-    (tmp_path / "data").mkdir()
-    for uid, user in ((1, pwd.getpwuid(1).pw_name), (54_321, "54321")):
-        os.chown(tmp_path / "data", uid, 0)
+    for path, uid, user in (("secret", 1, pwd.getpwuid(1).pw_name), ("data", 54_321, "54321")):
+        (tmp_path / path).touch()
+        os.chown(tmp_path / path, uid, 0)
         assert settings_of(unit_text(settings, "n1"))["User"] == user
 
 

@@ -85,7 +85,7 @@ def unit_text(config: Config, node: NodeId | None) -> str:
     stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
     return _UNIT.format(
         description=f"zraft node {node}" if node else f"zraft node of {_unquoted(config.discovery.dns or '')}",
-        user=_owner(Path(config.storage.directory)),
+        user=_owner(config.storage.directory, config.security.secret_file),
         directory=_unquoted(str(directory)),
         environment="".join(f"Environment={_quoted(f'{name}={value}')}\n" for name, value in variables.items()),
         command=" ".join([_program(sys.executable), *(_quoted(word).replace("$", "$$") for word in words)]),
@@ -93,9 +93,9 @@ def unit_text(config: Config, node: NodeId | None) -> str:
     )
 
 
-def _owner(data: Path) -> str:
-    """Return the owner of the data, since the unit is often printed with sudo; the present user if there is none yet."""
-    uid = data.stat().st_uid if os.path.exists(data) else os.getuid()
+def _owner(*paths: str | None) -> str:
+    """Return the owner of the first path that exists, since the unit is often printed with sudo; or else the present user."""
+    uid = next((os.stat(path).st_uid for path in paths if path and os.path.exists(path)), os.getuid())
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:

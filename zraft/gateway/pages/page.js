@@ -130,7 +130,7 @@ function drawNode(node) {
   const name = node.name.length > 9 ? `${node.name.slice(0, 8)}…` : node.name;
   const group = shape('g', {class: kindOf(node), transform: `translate(${x} ${y})`},
     shape('circle', {r: RADIUS.node}),
-    shape('text', {y: -9, class: 'name'}, `${signOf(node)} ${name}`.trim()),
+    shape('text', {y: -9, class: name.length > 5 ? 'name long' : 'name'}, `${signOf(node)} ${name}`.trim()),
     shape('text', {y: 6}, node.state === 'LEADER' ? 'leads' : node.state),
     shape('text', {y: 20}, node.term === null ? '' : `term ${node.term}`),
     shape('text', {y: RADIUS.node + 16, class: 'log'}, node.last_index === null || isCrowded ? '' : `log ${node.last_index}`));
