@@ -80,6 +80,13 @@ def meant(settings, node):
     return local_node(settings, Path("c.yaml"), node)
 
 
+def test_probe_asks_where_the_node_listens_not_where_others_reach_it(tmp_path):
+    settings = listed(tmp_path, "127.0.33.9")
+    behind = msgspec.structs.replace(settings.nodes[0], listen="0.0.0.0")
+    with pytest.raises(Unavailable, match="n1 does not answer at tcp://127.0.0.1:"):
+        health.check(msgspec.structs.replace(settings, nodes=(behind,)), "n1", ready=False, timeout_s=0.1)
+
+
 def listed(place, *hosts):
     nodes = [
         f"- {{id: n{number}, "

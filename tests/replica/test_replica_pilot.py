@@ -8,7 +8,7 @@ import pytest
 from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_environment import CLUSTER_ID
 from tests.replica.virtual_members import at, members_in
-from tests.replica.virtual_name import REMOVE_AFTER_MS, NamedCluster, said
+from tests.replica.virtual_name import REMOVE_AFTER_MS, SURVEY_MS, NamedCluster, said
 from zraft.discovery.survey import Sighting
 from zraft.machines import featurelevel
 from zraft.raft import follower
@@ -220,6 +220,18 @@ def test_member_that_answers_the_leader_stays_although_it_is_not_listed():
     assert not said(cluster.led(), "gone")
 
 
+def test_new_leader_gives_members_an_election_timeout_to_answer():
+    cluster = running(5)
+    old, (slow, new, *_) = cluster.led(), cluster.followers()
+    cluster.unlist(slow)
+    cluster.run(SURVEY_MS - cluster.now % SURVEY_MS + SURVEY_MS - 100)
+    cluster.cut.add((slow, new))
+    old.replica.raft.transfer(new, cluster.now)
+    cluster.run(400)
+    assert cluster.led().id == new
+    assert not said(cluster[new], "gone")
+
+
 def test_member_that_answers_only_the_survey_stays():
     cluster = running(5)
     cluster.isolate(cluster.followers()[0])
@@ -341,6 +353,15 @@ def test_request_bars_a_node_that_was_just_removed_as_gone_and_may_be_repeated()
     cluster.launch("n4")
     cluster.run(3_000)
     assert {*cluster.membership.members} == THREE
+
+
+def test_repeated_request_is_answered_only_once_the_bar_is_committed():
+    cluster = running()
+    for id in cluster.followers():
+        cluster[id].disk.stalled = True
+    asked = [cluster.ask(cluster.led(), MembershipChange(0, remove=("n4",))) for _ in range(2)]
+    cluster.run(400)
+    assert [cluster.answer(id) for id in asked] == [None, None]
 
 
 def test_listed_cluster_bars_no_node():
