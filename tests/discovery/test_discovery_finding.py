@@ -2,13 +2,15 @@
 
 import multiprocessing
 import socket
+import subprocess
+import sys
 import time
 from contextlib import closing
 
 import pytest
 
 from tests.awaiting import eventually
-from tests.discovery.named_rig import CLUSTER, NAME, address
+from tests.discovery.named_rig import CLUSTER, NAME, ROOT, address
 from zraft import Client, Unavailable, config
 from zraft.cli import commands
 from zraft.client import eventloop
@@ -185,3 +187,39 @@ def test_a_new_leader_is_reported_once_it_has_been_reached_or_stays_silent(name)
                 if heard:
                     leadership._note(heard, {"term": 2, "leader": "b"}, 0, now_ms)
                 assert leadership.take([], now_ms) == ("b", 2, name.endpoint(2))
+
+
+def test_a_client_no_longer_tries_a_member_that_has_left(name):
+    name.has(1)
+    with Client(timeout_s=0.2) as client:
+        with name.greeter(1, "a"):
+            eventually("the first member", lambda: "a refused" in complaint(client), 15)
+        with name.greeter(1, "b", leader="b"):
+            eventually("only the second", lambda: "(b refused)" in complaint(client), 15)
+
+
+def complaint(client):
+    with pytest.raises(Unavailable) as raised:
+        client.kv.get("k")
+    return str(raised.value)
+
+
+_UNDER_GEVENT = """
+from gevent import monkey
+monkey.patch_all()
+from tests.discovery import named_rig
+from zraft import Client
+named_rig.names.look_up = named_rig.look_up
+with Client(timeout_s=20) as client:
+    print(*client.topology().endpoints)
+"""
+
+
+@pytest.mark.processes
+def test_the_cluster_is_found_under_gevent(name):
+    name.has(1)
+    with name.greeter(1, "a"):
+        ended = subprocess.run(
+            [sys.executable, "-c", _UNDER_GEVENT], cwd=ROOT, capture_output=True, timeout=40, check=False
+        )
+    assert (ended.returncode, ended.stdout, ended.stderr) == (0, b"a\n", b"")

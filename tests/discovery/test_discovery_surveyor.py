@@ -1,8 +1,11 @@
 """Who answers at the addresses of a name, while those change and the name server fails."""
 
+import socket
 import time
+from contextlib import closing
 
 import pytest
+import zmq
 
 from tests.awaiting import eventually
 from tests.discovery.named_rig import CLUSTER, NAME, address
@@ -11,6 +14,8 @@ from zraft.config.endpoints import is_canonical
 from zraft.discovery import surveyor
 from zraft.discovery.members import endpoints_of
 from zraft.wire import names
+from zraft.wire.link import Channel, Connector
+from zraft.wire.requests import Hello
 
 
 @pytest.fixture
@@ -141,3 +146,63 @@ def test_surveys_are_frequent_only_while_something_is_missing(name, surveys, mon
     with name.greeter(1, "b"):
         survey = shows(surveys, {1: "b"})
         assert surveys.wait(survey, 0.5) is survey
+
+
+def test_an_answer_counts_once(name, surveys, monkeypatch):
+    monkeypatch.setattr(surveyor, "FIRST_ANSWER_MAX_S", 60)  # The connection stays.
+    name.has(1)
+    with name.greeter(1, "a"):
+        shows(surveys, {1: "a"})
+    shows(surveys, {1: None})
+
+
+def test_a_connection_that_stays_silent_is_made_again(name, surveys, monkeypatch):
+    monkeypatch.setattr(surveyor, "FIRST_ANSWER_MAX_S", 0.1)
+    name.has(1)
+    with zmq.Context() as context, context.socket(zmq.ROUTER) as mute:
+        mute.bind(name.endpoint(1))
+        askers = set()
+
+        def has_second_asker():
+            surveys.look()
+            askers.update([mute.recv_multipart()[0]] if mute.poll(10) else ())
+            return len(askers) > 1
+
+        eventually("a second connection", has_second_asker, 15)
+
+
+def test_others_do_not_overrule_an_address_that_the_name_still_has(name, surveys):
+    name.has(1, 2)
+    with name.greeter(1, "a", nodes={"a": name.endpoint(1), "b": name.endpoint(9)}):
+        with name.greeter(2, "b"):
+            shows(surveys, {1: "a", 2: "b"})
+        shows(surveys, {1: "a", 2: None})
+        assert place_of("b") == name.endpoint(2)
+
+
+def test_a_socket_leaves_an_address_that_another_node_has_taken(name, surveys):
+    name.has(1)
+    with closing(Connector("test", CLUSTER)) as connector:
+        channel = Channel(connector, endpoints_of(config.load(None), "a").client)
+        with name.greeter(1, "a"):
+            eventually("a connection", lambda: channel.send(Hello(0)), 15)
+        with name.greeter(1, "b"):
+            shows(surveys, {1: "b"})
+            names.renew(channel.socket)
+        assert channel.missing_address == f"it answers at no address of the name {NAME}"
+        with name.greeter(2, "a"):
+            name.has(2)
+            eventually("an answer", lambda: (channel.send(Hello(0)), *channel.replies())[1:], 15)
+
+
+@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")
+def test_a_node_may_move_to_an_address_of_ipv6(name, surveys):
+    name.has(1, "::1")
+    with closing(Connector("test", CLUSTER)) as connector:
+        channel = Channel(connector, endpoints_of(config.load(None), "a").client)
+        for host in (1, "::1"):
+            with name.greeter(host, "a"):
+                shows(surveys, {1: None, "::1": None} | {host: "a"})
+                list(channel.replies())
+                eventually("an answer", lambda: (channel.send(Hello(0)), *channel.replies())[1:], 15)
+    assert place_of("a") == f"tcp://[::1]:{name.port + 1}"
