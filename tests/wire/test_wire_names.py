@@ -166,3 +166,17 @@ def test_child_looks_up_a_name_that_its_parent_was_waiting_for(server: NameServe
         server.silent.set()
         os._exit(names.numeric("tcp://slow:1", 5) != "tcp://127.0.0.7:1")
     assert os.waitpid(child, 0)[1] == 0
+
+
+def test_a_subscriber_can_be_moved_while_a_message_waits(context: zmq.Context[Any]) -> None:
+    publisher, subscriber = context.socket(zmq.PUB), context.socket(zmq.SUB)
+    subscriber.subscribe(b"")
+    names.connect(subscriber, f"tcp://127.0.0.1:{publisher.bind_to_random_port('tcp://127.0.0.1')}")
+
+    def waits(body: bytes) -> bool:
+        publisher.send_multipart([b"topic", body])
+        return bool(subscriber.poll(10))
+
+    eventually("a message", lambda: waits(b"old"))
+    names.reconnect(subscriber)
+    eventually("a whole new message", lambda: waits(b"new") and subscriber.recv_multipart() == [b"topic", b"new"])

@@ -364,6 +364,10 @@ def _move(socket: "zmq.Socket[bytes]", endpoint: str | None) -> None:
     """End the connection of a socket, if it has one, and connect it to an endpoint with an address, if there is one."""
     connection = _connections.get(socket)
     if before := socket.get_string(zmq.LAST_ENDPOINT) if connection is None else connection.endpoint:
+        if socket.get(zmq.TYPE) == zmq.SUB:
+            # A poll makes it read the first frame ahead. libzmq would drop the others, miss them, and abort the process.
+            with suppress(zmq.Again):
+                socket.recv_multipart(zmq.NOBLOCK)
         socket.disconnect(before)
     if connection is not None:
         connection.endpoint = endpoint
