@@ -1,6 +1,8 @@
 """The bridge of the tests loses the packets that it is told to lose, and no others."""
 
+import select
 import socket
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 
@@ -16,16 +18,13 @@ def greetings() -> Iterator[list[str]]:
     """Greet the first addresses again and again; yield the addresses whose greetings have come in the meantime."""
     with socket.socket(type=socket.SOCK_DGRAM) as line:
         line.bind(("", 7))
-        line.settimeout(0.1)
         while True:
-            heard = set()
-            try:
-                for number in range(1, 5):
-                    line.sendto(b"", (f"10.0.0.{number}", 7))
-                for _ in range(20):
-                    heard.add(line.recvfrom(1)[1][0][-1])
-            except OSError:
-                yield sorted(heard)
+            heard, until = set(), time.monotonic() + 0.1
+            for number in range(1, 5):
+                line.sendto(b"", (f"10.0.0.{number}", 7))
+            while select.select([line], [], [], max(0, until - time.monotonic()))[0]:
+                heard.add(line.recvfrom(1)[1][0][-1])
+            yield sorted(heard)
 
 
 def test_bridge_cuts_heals_and_moves(bridge: Bridge):

@@ -13,14 +13,14 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.ports import free_ports_in_a_row
+from tests.ports import free_port, free_ports_in_a_row
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_rig import LIMIT_S, ZRAFT, Place, wait_for
 from zraft import Client, config
 from zraft.client.tokens import ask_to_join, read_token
 from zraft.config.members import read_members
 from zraft.config.secret import read_secret
-from zraft.errors import InvalidRequest
+from zraft.errors import InvalidRequest, Unavailable
 from zraft.raft.types import Endpoints
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(2 * LIMIT_S)]
@@ -28,6 +28,10 @@ pytestmark = [pytest.mark.processes, pytest.mark.timeout(2 * LIMIT_S)]
 
 def listen() -> tuple[str, str]:
     return "--listen", f"tcp://127.0.0.1:{free_ports_in_a_row(3)}"
+
+
+def free_endpoints() -> Endpoints:
+    return Endpoints(*(f"tcp://127.0.0.1:{free_port()}" for _ in range(3)))
 
 
 def init(here: Host, *words: Any) -> str:
@@ -63,6 +67,7 @@ def test_commands_work_while_the_own_node_is_down(here: Host, place: Place):
     assert "zraft member remove" in a.zraft("cluster", "remove", "a", code=2)
     a.zraft("leader", "--transfer", "a")
     a.zraft("cluster", "down")
+    assert members(place) == dict.fromkeys(names, "voter")
     a.zraft("kv", "put", "k", "v")
     assert "transfer" in b.zraft("leaders"), "it has handed over"
     assert list(a.statuses()) == names
@@ -117,23 +122,59 @@ def test_join_can_be_repeated_at_any_point(here: Host, place: Place):
     assert list(members(place).values()) == ["voter", "learner"]
     here.zraft("token", "revoke", token, "--dir", "a")
     assert "and votes" in here.zraft(*join)
+    here.zraft("cluster", "stop", "--dir", "b")
     assert "and votes" in here.zraft(*join)
     assert list(members(place).values()) == ["voter", "voter"]
     assert "holds the node" in here.zraft("join", token, "--dir", "b", *listen(), code=2)
     assert "holds the node" in here.zraft(*join, "--id", "other", code=2)
-    here.zraft("member", "remove", list(members(place))[1], "--dir", "a")
+    name = list(members(place))[1]
+    here.zraft("member", "remove", name, "--dir", "a")
     assert "was removed from the cluster" in here.zraft(*join, code=2)
+    here.zraft("cluster", "down", "--dir", "b")
+    shutil.rmtree(b)
+    here.zraft("join", "--dir", "b", *at, given=here.zraft("token", "create", "--dir", "a"))
+    assert members(place) == {"a": "voter", name: "voter"}, "with the same name and address"
+
+
+def test_secret_leaves_only_for_a_committed_learner_that_has_never_run(here: Host, place: Place):
+    """Promotions are manual here, so b is a learner that runs, and then the voter that a needs."""
+    token = init(here.under("env", "ZRAFT_MEMBERSHIP_PROMOTE=manual", "ZRAFT_ELECTION_TIMEOUT_UPPER_MS=3000"))
+    assert "zraft member promote b" in here.zraft("join", token, "--dir", "b", "--id", "b", *listen())
+    b = config.load(place.path / "b" / "cluster.yaml", env={}).nodes[0]
+    with pytest.raises(InvalidRequest, match="is an address of the member b"):
+        ask_to_join(read_token(token, ""), ("b",), Endpoints(b.peer, b.client, b.events), 20)
+    here.zraft("member", "promote", "b", "--dir", "a")
+    here.zraft("cluster", "pause", "b", "--dir", "b")
+    with pytest.raises(Unavailable):
+        ask_to_join(read_token(token, ""), ("c",), free_endpoints(), 1)
+
+
+@pytest.mark.thorough
+def test_backup_is_restored_onto_several_machines(here: Host, place: Place):
+    """The log has no address of the restored node, as with nodes that a configuration lists. Only b's file has it."""
+    init(here)
+    here.zraft("kv", "put", "k", "v", "--dir", "a")
+    here.zraft("snapshot", "save", "saved", "--dir", "a")
+    here.zraft("init", "--dir", "new", *listen(), "--no-start")
+    shutil.rmtree(place.path / "new" / "data")
+    here.zraft("snapshot", "restore", "saved", "--config", "new/cluster.yaml")
+    here.zraft("cluster", "up", "--detach", "--dir", "new")
+    here.zraft("join", "--dir", "b", "--id", "b", *listen(), given=here.zraft("token", "create", "--dir", "new"))
+    here.zraft("leader", "--transfer", "b", "--dir", "b")
+    with Client(place.path / "b" / "cluster.yaml", timeout_s=20) as client:
+        assert client.kv.get("k") == b"v"
+        assert [each.endpoints is not None for each in client.members.list().members] == [True, True]
 
 
 def test_token_takes_over_no_member(here: Host, place: Place):
     token = read_token(init(here), "")
     own = config.load(place.path / "a" / "cluster.yaml", env={}).nodes[0]
-    first, free = Endpoints(own.peer, own.client, own.events), Endpoints(*(f"tcp://127.0.0.1:{n}" for n in (1, 2, 3)))
+    first = Endpoints(own.peer, own.client, own.events)
     for names, endpoints, why in (
-        (("a",), free, "there is a member a already"),
+        (("a",), free_endpoints(), "there is a member a already"),
         (("a",), first, "is an address of the member a"),
         (("x", "y"), first, "is an address of the member a"),
-        (("..",), free, "invalid node name"),
+        (("..",), free_endpoints(), "invalid node name"),
         (("x",), Endpoints("ipc:///a", "ipc:///b", "ipc:///c"), "invalid endpoints"),
     ):
         with pytest.raises(InvalidRequest, match=why):

@@ -142,7 +142,7 @@ def test_cuts_under_load_and_a_restart_of_all(bridge: Bridge, place: Place):
         _stop_and_start(nodes, kills=False)
         assert outside.zraft("kv", "get", "last", "--config", key, "--timeout", str(WAIT_S)) == "word"
         ledger.leads(a.leader(within_s=WAIT_S)["term"] - 1, WAIT_S)
-        assert "same state" in c.zraft("verify")
+        assert "all 3 nodes agree" in c.zraft("verify")
     assert [line for line in ledger.lines if line.what == "overlap"] == []
     assert ledger.tokens() == sorted(set(ledger.tokens()))
     history = [Seen(*each) for results in seen.values() for each in results if each]
@@ -211,11 +211,16 @@ def test_addresses_that_cannot_work_are_explained(bridge: Bridge):
     token = init(a)
     assert "a loopback address" in b.zraft("join", token, "--listen", "tcp://127.0.0.1:7100", code=2)
     assert "does not have that address" in b.zraft("join", token, "--listen", "tcp://10.0.0.9:7100", code=2)
+    local = json.loads(
+        b.zraft("init", "--dir", "../local", "--listen", "tcp://127.0.0.1:7200", "--json").partition("\n")[2]
+    )
+    assert "which other machines cannot reach" in b.zraft("join", local["token"], *listen(b), code=2)
     b.replace_file("/etc/hosts", "127.0.1.1 b\n")
     assert "b is the loopback address" in b.zraft("join", token, "--listen", "tcp://b:7100", code=2)
     assert list(b.directory.iterdir()) == []
-    firewall = "table inet wall { chain in { type filter hook input priority 0; tcp dport 7100 drop; }; }"
+    firewall = "table inet wall { chain in { type filter hook input priority 0; iifname line tcp dport 7100 drop; }; }"
     b.run("nft", firewall)
+    b.zraft("join", token, *listen(b), "--no-start")
     assert "the leader a gets no answer from tcp://10.0.0.2:7100" in b.zraft("join", token, *listen(b), "--timeout", "3", code=3)  # fmt: skip
     a.zraft("kv", "put", "still", "works")
     b.run("nft", "delete table inet wall")

@@ -14,10 +14,8 @@ from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, standard_input
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import run_directory
-from zraft.client.status import ask_statuses
 from zraft.client.tokens import Token, looks_like_token, read_token
 from zraft.cluster import joining, resize
-from zraft.cluster.control import listens
 from zraft.cluster.machine import Machine
 from zraft.cluster.rundirectory import Scripts
 from zraft.config import Config
@@ -28,6 +26,7 @@ from zraft.wire.requests import Members
 app = typer.Typer(add_completion=False)
 
 _TEXT_BYTES_MAX = 1 << 16
+_START_S = 30.0
 _QUIET_S = 2.0
 """Progress is printed only after this time."""
 
@@ -107,18 +106,17 @@ def _from_input() -> str:
 
 
 def _take_part(machine: Machine, settings: Config, timeout_s: float) -> Members:
-    """Start the node unless it runs, also under systemd; wait until it votes."""
-    node, began = settings.nodes[0].id, time.monotonic()
+    """Start the node, and wait until it votes."""
+    node = settings.nodes[0].id
 
     def say(line: str) -> None:
         if time.monotonic() - began > _QUIET_S:
             print(line, file=sys.stderr, flush=True)
 
-    if not listens(settings.supervisor.control) and ask_statuses(settings, [node])[node] is None:
-        try:
-            machine.start(max(timeout_s, 30), process_start_ms())
-        except ZraftError as error:
-            raise type(error)(f"{error}; {node} was let in, so correct that, and repeat this command") from error
+    try:
+        joining.ensure_running(machine, settings, max(timeout_s, _START_S), process_start_ms())
+    except ZraftError as error:
+        raise type(error)(f"{error}; {node} was let in, so correct that, and repeat this command") from error
     began = time.monotonic()
     return joining.await_vote(settings, timeout_s, say)
 

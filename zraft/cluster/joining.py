@@ -9,8 +9,10 @@ from collections.abc import Callable
 
 from zraft import config
 from zraft.client.client import Client
+from zraft.client.status import ask_statuses
 from zraft.client.tokens import Token, ask_to_join
 from zraft.cluster import resize
+from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.machine import Machine
 from zraft.cluster.rundirectory import SECRET
 from zraft.config import Config
@@ -41,7 +43,9 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
         settings = machine.checked(text)
         machine.write(text, [pair_of(key) for key in welcome.secret], welcome.members)
     if welcome.has_script and settings.hooks.leader is None:
-        note(f"the leader has a leader script, and {welcome.node} has none; repeat --leader-script on each machine")
+        note(
+            f"the leader has a leader script, and {welcome.node} has none; scripts are not copied: see zraft help machines"
+        )
     return settings
 
 
@@ -67,6 +71,16 @@ def _refuse_other_secret(machine: Machine, token: Token) -> None:
     path = machine.directory.path / SECRET
     if os.path.lexists(path) and not {pair.public for pair in read_secret(path)} & {*token.keyring.servers}:
         raise ConfigError(f"{path}: is the secret of another cluster; move it away, or choose another --dir")
+
+
+def ensure_running(machine: Machine, settings: Config, timeout_s: float, process_start_ms: float) -> None:
+    """Start the node, unless an earlier join or systemd has."""
+    node = settings.nodes[0].id
+    if listens(settings.supervisor.control):
+        with ControlClient.of(settings) as supervisor:
+            supervisor.ask("start", node, timeout_s=timeout_s)
+    elif ask_statuses(settings, [node])[node] is None:
+        machine.start(timeout_s, process_start_ms)
 
 
 def await_vote(settings: Config, timeout_s: float, say: Callable[[str], None]) -> Members:

@@ -150,10 +150,12 @@ def followed_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected 
 
 def own_diagnosis(own: Status) -> str:
     """Return what the node of this machine waits for, or who leads."""
-    if is_removed(own, [own]):
-        return f"{own.node} is running, but was removed from the cluster; stop it: zraft cluster down"
+    if own.leader is not None and not own.last_index:
+        return f"{own.node} is running without data; if it has lost them: zraft member replace {own.node}"
     if own.leader is not None:
         return f"{own.node} is running, and {own.leader} leads"
+    if is_removed(own, [own]):
+        return f"{own.node} is running, but was removed from the cluster; stop it: zraft cluster down"
     if not own.last_index:
         return f"{own.node} is running without data, and waits for a leader to send them; see zraft status"
     return (
@@ -187,6 +189,8 @@ def describe(cluster: str, nodes: Nodes, statuses: Mapping[NodeId, Status]) -> d
 
 def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dict[str, object]:
     last = node.health.status if node.process else None
+    if leader is None and status is not None and status.leader is None:
+        leader = status  # The leader may be on another machine.
     return {
         "node": node.id,
         "pid": node.process.pid if node.process else None,
