@@ -7,7 +7,7 @@ import pytest
 
 from zraft.client.route import Route
 from zraft.client.session import BACKOFF_UPPER_S, Call, ClientSession, PendingRequest
-from zraft.errors import OutcomeUnknown, SessionExpired, Unavailable
+from zraft.errors import KeyRefused, OutcomeUnknown, SessionExpired, Unavailable
 from zraft.machines.kv.commands import LEASE_TIMES
 from zraft.wire import requests
 from zraft.wire.requests import Answer, From, Outcome, Reply
@@ -423,3 +423,25 @@ def test_timeout_after_all_was_answered_blames_no_load(talk: Talk) -> None:
     late = talk.write(b"2", 0.5)
     talk.at(0.5)
     assert "is a majority of the nodes up?" in str(late.exception(0))
+
+
+@pytest.mark.parametrize(("was_silent", "error"), [(False, KeyRefused), (True, OutcomeUnknown)])
+def test_denial_says_that_nothing_happened_only_if_no_attempt_is_open(
+    talk: Talk, was_silent: bool, error: type
+) -> None:
+    call = talk.write(b"a")
+    talk.open()
+    if was_silent:
+        talk.send()
+        talk.at(PATIENCE_S)
+    talk.session.received("n2", Reply(talk.send("n2")[0], Outcome.DENIED, message=requests.REVOKED), talk.now)
+    assert type(call.exception(0)) is error and not talk.due()
+
+
+def test_client_whose_file_has_a_new_key_opens_a_new_session(talk: Talk) -> None:
+    call = talk.write(b"a")
+    talk.open()
+    talk.session.received("n1", Reply(talk.send()[0], Outcome.DENIED, message=requests.FOREIGN_SESSION), talk.now)
+    talk.open(2)
+    talk.receive(talk.send()[0], Outcome.DONE, [bytes([Answer.DONE])])
+    assert call.result(0) == b""

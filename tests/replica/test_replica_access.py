@@ -24,6 +24,7 @@ from zraft.wire.requests import (
     Outcome,
     Queries,
     Reply,
+    TransferRequest,
 )
 
 
@@ -256,3 +257,35 @@ def test_no_entry_for_keys_is_written_while_a_member_is_missing() -> None:
     cluster["n3"].start()
     cluster.until(lambda: levels(cluster) == [4, 4, 4])
     assert cluster.call(leader, Commands(0), batch).outcome == Outcome.DONE
+
+
+def test_old_read_does_not_show_that_a_key_is_still_unknown(cluster: Keyed) -> None:
+    cluster.admits(cluster.follower, "early")
+    cluster.run(4_000)
+    cluster.isolate(cluster.follower.id)
+    cluster.add("early", "read")
+    assert cluster.admits(cluster.follower, "early") is None
+
+
+@pytest.mark.parametrize("asked", [TransferRequest(999), Queries(999, LEASE_TIMES, [encode(KeepAlive([1]))])])
+def test_request_that_has_waited_is_denied_after_the_revocation(cluster: Keyed, asked: Any) -> None:
+    """One waits for the end of an election, the other for its quorum."""
+    cluster.add("gone", "admin")
+    pending, key = cluster.leader.replica.pending, cluster.leader.machines.keys.by_public[public("gone")]
+    cluster.change(Revoke("gone"))
+    if isinstance(asked, Queries):
+        pending.request(b"gone", asked, None, cluster.now, key)
+    else:
+        pending._early.append((b"gone", asked, None, key))
+    assert cluster.answered(999).outcome == Outcome.DENIED
+
+
+def test_refusals_of_the_store_are_logged_too(cluster: Keyed) -> None:
+    reasons = []
+    cluster.leader.replica.pending.access.on_refusal = reasons.append
+    cluster.add("a", "write", b"a/")
+    session = cluster.sends("a", OpenSession(0)).result
+    cluster.sends("a", Commands(0), cluster.batch(session, Put(b"a/1", b""), Put(b"c", b"")))
+    cluster.sends("a", Commands(0), cluster.batch(session, Put(b"a/1", b""), b"junk"))
+    cluster.sends("a", Queries(0, "kv", [encode(Get(b"b")), encode(Get(b"a/1"))]))
+    assert len(reasons) == 2 and reasons[1].endswith("b goes beyond that")
