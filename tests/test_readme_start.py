@@ -37,6 +37,7 @@ PROVEN = (
     "zraft snapshot save",
     "zraft key create app --role write --prefix app/",
     "zraft cluster recover",
+    "zraft secret add",
     "--nodes 3 --http",
     "curl -s http",
     "zraft init --name",

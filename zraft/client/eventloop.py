@@ -144,9 +144,9 @@ class EventLoop:
         if self._surveys is not None:
             self._follow_surveys(self._surveys, now)
         refused = self._send_hellos(now) if self._topology is None else self._send_due(now)
-        if self._has_missed:
-            self._has_missed = False
-            self._check_cluster(now)
+        has_missed, self._has_missed = self._has_missed, False
+        for name in self._readable if has_missed else ():  # The link has read its monitor.
+            self._take_reports(name, now)
         if refused != self._writable:
             self._writable = refused
             self._choose_sources()
@@ -156,6 +156,8 @@ class EventLoop:
         now = time.monotonic()
         if ready:
             self._process(ready, now)
+        if has_missed:
+            self._check_cluster(now)
         # After the answers, because they may have arrived in time; before a waiting caller checks its call again.
         self._session.expire(now, self._is_transferring)
 

@@ -25,6 +25,8 @@ PAUSE_MAX_S = 0.8
 """The pause between two attempts doubles up to this."""
 REFUSED_S = 0.7
 """A refusal counts once it has lasted so long. A node may have learned of a new key a moment later than the others."""
+NOTED_S = 0.15
+"""It is worth a note after so long. A follower needs a round trip to check a key that it does not know."""
 FORGOTTEN_S = 2.0
 """A failure that is not repeated for so long says nothing of the present."""
 
@@ -59,8 +61,10 @@ class Handshakes:
         self._attempts = self._closed = 0
         """How often this has connected again, and how often the other end has closed without a reason."""
         self._due_at, self._failed_at = inf, -inf
-        self._why, self._since, self._confirmed_at = "", inf, -inf
-        """The reason, and when it was seen first and last."""
+        self._why, self._confirmed_at = "", -inf
+        """The newest reason, and when it was seen last."""
+        self._since: dict[str, float] = {}
+        """When each reason was seen first."""
         self._probe: _Probe | None = None
 
     @property
@@ -76,7 +80,8 @@ class Handshakes:
     @property
     def refusal(self) -> str:
         """The same, if it has lasted, and waiting will not help."""
-        return self.trouble if self._why != NO_MAJORITY and self._confirmed_at >= self._since + REFUSED_S else ""
+        why = self.trouble
+        return why if why not in ("", NO_MAJORITY) and self._confirmed_at >= self._since[why] + REFUSED_S else ""
 
     def succeeded(self) -> None:
         """Note that there is a connection."""
@@ -92,9 +97,10 @@ class Handshakes:
         now = self._failed_at = time.monotonic()
         self._is_right_server = event == _REFUSED
         if why := self._reason(event, value):
-            self._since = self._since if why == self._why else now
-            self._why = troubles[self._endpoint] = why
-            self._confirmed_at = now
+            self._since.setdefault(why, now)
+            self._why, self._confirmed_at = why, now
+            if now >= self._since[why] + NOTED_S:
+                troubles[self._endpoint] = why
         self._due_at = min(self._due_at, now + min(RENEW_S * (2**self._attempts - 1) / 2, PAUSE_MAX_S))
 
     def renew(self) -> bool:
@@ -115,7 +121,7 @@ class Handshakes:
 
     def _forget(self) -> None:
         self.close()
-        self._attempts, self._closed, self._why = 0, 0, ""
+        self._attempts, self._closed, self._why, self._since = 0, 0, "", {}
         troubles.pop(self._endpoint, None)
 
     def _reason(self, event: int, value: int) -> str:

@@ -215,6 +215,8 @@ class Channel(ConnectionWatch):
             self.renew()
             if self._queued is None or not self.failures.is_failing:  # Otherwise it waits for the next attempt.
                 return None
+        if self.failures.is_failing and self._queued is None:
+            self.read_reports()  # That is over.
         if self._queued is not None:
             self._queued.append(frames)
         self._unanswered += 1
