@@ -118,13 +118,21 @@ class Keyring:
         self.servers = servers
         self.source = source
         self._read = read
+        self._secrets: dict[str, KeyPair] = {}
+        """Of a process that has the secret: all its pairs, by their public keys."""
 
     @classmethod
     def of_secret(
         cls, pairs: tuple[KeyPair, ...], source: str, read: "Callable[[], Keyring | None] | None" = None
     ) -> "Keyring":
         """Return the keys of a process that has the secret."""
-        return cls(pairs[0], tuple(pair.public for pair in pairs), source, read)
+        made = cls(pairs[0], tuple(pair.public for pair in pairs), source, read)
+        made._secrets = {pair.public: pair for pair in pairs}
+        return made
+
+    def pair_for(self, server: str) -> KeyPair:
+        """Return the pair to show to a node that listens with `server`. It accepts that secret, whichever others it has."""
+        return self._secrets.get(server, self.own)
 
     @property
     def is_secret(self) -> bool:
@@ -135,4 +143,4 @@ class Keyring:
         """Take the keys that the source has now. While it is missing or half written, the present ones stay."""
         with suppress(ConfigError):
             if self._read is not None and (found := self._read()) is not None:
-                self.own, self.servers = found.own, found.servers
+                self.own, self.servers, self._secrets = found.own, found.servers, found._secrets

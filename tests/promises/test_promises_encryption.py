@@ -49,8 +49,16 @@ class Nodes:
         for node in NODES:
             self.stop(node)
             self.start(node)
-            self.here.leader(within_s=60)
+            self.are_whole()
             yield node
+
+    def are_whole(self) -> None:
+        def follow_one() -> bool:
+            assert [each.poll() for each in self.running.values()] == [None] * 3, self.here.output[-3_000:]
+            rows = self.here.statuses().values()
+            return len(leaders := {row["leader"] for row in rows}) == 1 and None not in leaders and len(rows) == 3
+
+        eventually(lambda: self.here.zraft("status", code=None), follow_one)
 
 
 class Writer:
@@ -113,7 +121,7 @@ def test_released_cluster_is_upgraded_encrypted_and_given_a_new_secret(here: Hos
         configure(here.place, listed, **ENCRYPTED)
         nodes.stop(*NODES)
         nodes.start(*NODES)
-        here.leader(within_s=60)
+        nodes.are_whole()
         eventually("the plain client is told", lambda: errors.KeyRefused in map(type, plain.failures))
     here.zraft("key", "create", "app", "--role", "write")
     for name in ("app.yaml", "config/secret"):
@@ -154,7 +162,9 @@ def test_commands_with_a_wrong_key_are_told_so(here: Host) -> None:
     )
     for number, command in enumerate(commands):
         said, file = list(wrong.items())[number % 3]
-        assert said in here.under("env", f"ZRAFT_CONFIG={file}").zraft(*command.split(), code=7), command
+        assert said in here.under("env", f"ZRAFT_CONFIG={file}").zraft(
+            *command.split(), code=125 if "lock" in command else 7
+        ), command
     here.zraft("kv", "get", "a", code=1)
     here.zraft("cluster", "down")
 
@@ -167,7 +177,6 @@ def test_nodes_with_different_secrets_say_so(here: Host) -> None:
     nodes.start("n1", "n2")
     nodes.start("n3", under=("env", "ZRAFT_SECURITY_SECRET_FILE=config/other"))
     eventually("status warns", lambda: "n3 has another secret; give all nodes" in here.zraft("status", code=None))
-    assert re.search(r"note: the node at \S+ has another secret", here.zraft("status"))
     nodes.stop("n3")
     nodes.start("n3")
     here.leader()

@@ -164,8 +164,9 @@ def test_first_refusal_does_not_count(port, channel) -> None:
     check_keys([waiting])
 
 
-def test_waiting_request_arrives_once_at_a_node_with_the_second_secret(port, channel) -> None:
-    there = port(NEW, OLD)
+@pytest.mark.parametrize("pairs", [(NEW, OLD), (NEW,)], ids=["both", "only that"])
+def test_waiting_request_arrives_once_at_a_node_with_the_second_secret(port, channel, pairs) -> None:
+    there = port(*pairs)
     asking = channel(there.endpoint, secret(OLD, NEW), queues=True)
     id = asking.send(Hello(0))
     eventually("it is answered", lambda: (asking.renew(), list(asking.replies()))[1])

@@ -36,7 +36,9 @@ def create(
     file: Annotated[Path, typer.Argument(metavar="FILE", readable=False, show_default=False)],
     keep: Annotated[bool, typer.Option("--keep", help="Succeed if FILE has a secret already.")] = False,
 ) -> None:
-    """Write a new secret to a file that only you can read. An existing file is never replaced."""
+    """Write a new secret to a file that only you can read.
+
+    An existing file is never replaced."""
     if create_secret(file):
         print(
             f"{file}: secret {fingerprint(read_secret(file)[0].public)}; give all nodes this file as security.secret_file"
@@ -51,7 +53,7 @@ def create(
 
 @app.command()
 def add(file: File = None, config_file: ConfigFile = None) -> None:
-    """Step 1: add a new secret, which nodes accept beside the old one."""
+    """Round 1: have nodes accept a new secret too."""
     path = _path(file, config_file)
     pairs = read_secret(path)
     if len(pairs) > 1:
@@ -75,7 +77,7 @@ def update_clients(
     file: File = None,
     config_file: ConfigFile = None,
 ) -> None:
-    """Give the files of clients the present public keys of the cluster.
+    """Give clients' files the present public keys.
 
     Their own keys stay. Programs that run read their file again by themselves.
     """
@@ -90,7 +92,9 @@ def update_clients(
 
 @app.command()
 def switch(file: File = None, force: Force = False, config_file: ConfigFile = None) -> None:
-    """Step 2: have nodes listen with the new secret. Clients whose files lack it are shut out."""
+    """Round 2: have nodes listen with the new secret.
+
+    Clients whose files lack it are shut out."""
     path = _path(file, config_file)
     pairs = read_secret(path)
     if len(pairs) == 1:
@@ -105,7 +109,9 @@ def switch(file: File = None, force: Force = False, config_file: ConfigFile = No
 
 @app.command()
 def drop(file: File = None, force: Force = False, config_file: ConfigFile = None) -> None:
-    """Step 3: remove the old secret. Whoever has only that one is shut out."""
+    """Round 3: remove the old secret.
+
+    Whoever has only that one is shut out."""
     path = _path(file, config_file)
     first, *old = read_secret(path)
     if not old:

@@ -138,9 +138,10 @@ class Handshakes:
 
     def _take_next_keys(self, keyring: Keyring) -> None:
         keyring.read_again()
-        own, servers = keyring.own, keyring.servers
+        servers = keyring.servers
         at = servers.index(self._server) + (not self._is_right_server) if self._server in servers else 0
         self._server = servers[at % len(servers)]
+        own = keyring.pair_for(self._server)
         self._socket.set(zmq.CURVE_SERVERKEY, as_bytes(self._server))
         self._socket.set(zmq.CURVE_PUBLICKEY, as_bytes(own.public))
         self._socket.set(zmq.CURVE_SECRETKEY, as_bytes(own.secret))
