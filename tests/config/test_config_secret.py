@@ -87,7 +87,7 @@ def test_only_plain_text_is_warned_of(tmp_path: Path) -> None:
 def test_key_of_a_client_comes_before_the_secret_and_is_not_shown(tmp_path: Path) -> None:
     write_secret(tmp_path / "secret", [ONE])
     config = loaded(tmp_path, CLIENT, ZRAFT_SECURITY_SECRET_FILE=str(tmp_path / "secret"))
-    keyring = pickle.loads(pickle.dumps(keyring_of(config)))  # noqa: S301
+    keyring = pickle.loads(pickle.dumps(keyring_of(config)))
     assert (keyring.own, keyring.servers, keyring.is_secret) == (OWN, (ONE.public,), False)
     assert OWN.secret not in f"{config} {keyring.own}"
     with pytest.raises(ConfigError, match="is for a client"):

@@ -141,7 +141,7 @@ def test_released_cluster_is_upgraded_encrypted_and_given_a_new_secret(here: Hos
     here.zraft("verify")
 
 
-def test_commands_with_a_wrong_key_are_told_so(here: Host) -> None:
+def test_commands_with_a_wrong_key_are_told_so(here: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     listed = on_loopback()
     configure(here.place, listed, **ENCRYPTED, supervisor={"control": f"tcp://127.0.0.1:{free_port()}"})
     for name in ("secret", "other"):
@@ -165,7 +165,12 @@ def test_commands_with_a_wrong_key_are_told_so(here: Host) -> None:
         assert said in here.under("env", f"ZRAFT_CONFIG={file}").zraft(
             *command.split(), code=125 if "lock" in command else 7
         ), command
-    here.zraft("kv", "get", "a", code=1)
+    with Client(endpoints=[listed[0]["client"]]) as client, pytest.raises(errors.KeyRefused, match="needs a key"):
+        client.kv.get("a")
+    monkeypatch.setenv("ZRAFT_SECURITY_SECRET_FILE", str(here.place.path / "config/secret"))
+    with Client(endpoints=[listed[0]["client"]], timeout_s=30) as client:
+        assert client.kv.get("a") is None
+    assert "the secret is still on the machine of n3; change it if" in here.zraft("member", "remove", "n3")
     here.zraft("cluster", "down")
 
 
@@ -228,7 +233,7 @@ def test_packet_capture(here: Host, is_encrypted: bool) -> None:
         **(ENCRYPTED if is_encrypted else {}),
     )
     host.zraft("secret", "create", "config/secret")
-    capture = host.start(*"tcpdump -i lo -U --immediate-mode -Z root -w capture".split(), stderr=subprocess.PIPE)
+    capture = host.start(*["tcpdump", "-i", "lo", "-U", "--immediate-mode", "-Z", "root", "-w", "capture"], stderr=subprocess.PIPE)
     assert "listening on lo" in capture.stderr.readline()
     monitor = host.start(*ZRAFT, "monitor", "--plain", stdout=subprocess.PIPE)
     nodes = Nodes(host)

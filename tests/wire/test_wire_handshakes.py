@@ -19,7 +19,7 @@ from zraft.keys import KeyPair, Keyring, new_pair
 from zraft.wire import handshakes, sockets
 from zraft.wire.authenticator import CLIENT, Authenticator
 from zraft.wire.codec import REQUEST_KINDS, Codec
-from zraft.wire.link import Channel, Connector, check_keys
+from zraft.wire.link import Channel, Connector, check_keys, may_be_refused
 from zraft.wire.requests import Hello, Outcome, Reply
 from zraft.wire.sockets import SocketFactory
 
@@ -193,10 +193,11 @@ def test_plain_client_connects_again_when_the_node_is_plain_again(port, channel)
     eventually("it is served", lambda: is_served(asking))
 
 
-def test_proxy_without_a_server_is_no_refusal(channel) -> None:
+@pytest.mark.parametrize("keyring", [secret(OLD), None], ids=["encrypted", "plain"])
+def test_proxy_without_a_server_is_no_refusal(channel, keyring) -> None:
     """It closes each connection, as a node with another secret does."""
     with socket.create_server(("127.0.0.1", 0)) as proxy:
-        asking = channel(f"tcp://127.0.0.1:{proxy.getsockname()[1]}", secret(OLD))
+        asking = channel(f"tcp://127.0.0.1:{proxy.getsockname()[1]}", keyring)
         proxy.settimeout(0.05)
         until, closed = time.monotonic() + 2.5 * handshakes.REFUSED_S, 0
         while time.monotonic() < until or closed < 10:
@@ -208,7 +209,7 @@ def test_proxy_without_a_server_is_no_refusal(channel) -> None:
             finally:
                 asking.renew()
                 check_keys([asking])
-    assert asking.obstacle == ""
+    assert (asking.obstacle, may_be_refused([asking])) == ("", True)
 
 
 def test_port_without_an_authenticator_lets_nobody_in(ending, channel) -> None:
@@ -222,7 +223,7 @@ def test_port_without_an_authenticator_lets_nobody_in(ending, channel) -> None:
 
 
 @pytest.mark.parametrize("kind", [zmq.ROUTER, zmq.XPUB])
-@pytest.mark.parametrize("host", ["127.0.0.1", "0.0.0.0"])  # noqa: S104
+@pytest.mark.parametrize("host", ["127.0.0.1", "0.0.0.0"])
 def test_self_test_passes_only_where_a_stranger_is_refused(ending, kind, host) -> None:
     factory, refused = ending.enter_context(closing(SocketFactory(secret(OLD)))), []
     authenticator = Authenticator(factory, lambda *why: refused.append(why))

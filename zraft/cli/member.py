@@ -146,12 +146,23 @@ def remove(
 
     Exit code 2: one of the nodes is not a member; none is removed.
     """
-    with _client(client_config(config_file), timeout) as client:
+    config = client_config(config_file)
+    with _client(config, timeout) as client:
         warning = resize.failures_after_removal(_check_members(client, nodes), nodes)
         said = confirm_removal(warning, yes=yes) if warning else ""
         show(client.members.remove(*nodes), as_json=as_json)
     if said:
         print(said, file=sys.stderr)
+    _note_secret(config, nodes)
+
+
+def _note_secret(config: Config, removed: Sequence[NodeId]) -> None:
+    """Say that removed members can still pass for nodes."""
+    if config.security.secret_file is not None or config.security.key is not None:
+        print_note(
+            f"the secret is still on the machine of {', '.join(removed)}; change it if you no longer control or trust that"
+            " machine, or its disk: zraft help security"
+        )
 
 
 @app.command()
@@ -204,6 +215,7 @@ def replace(
             _check_address(config, new, endpoints)
             url = http or _listed_url(configuration.load(config.path or None), new)
             known = client.members.add(new, endpoints, manual=_is_manual(config, manual), replaces=old, http=url)
+            _note_secret(config, [old])
     show(known, as_json=as_json)
 
 

@@ -38,7 +38,8 @@ def create(
 ) -> None:
     """Write a new secret to a file that only you can read.
 
-    An existing file is never replaced."""
+    An existing file is never replaced.
+    """
     if create_secret(file):
         print(
             f"{file}: secret {fingerprint(read_secret(file)[0].public)}; give all nodes this file as security.secret_file"
@@ -94,7 +95,8 @@ def update_clients(
 def switch(file: File = None, force: Force = False, config_file: ConfigFile = None) -> None:
     """Round 2: have nodes listen with the new secret.
 
-    Clients whose files lack it are shut out."""
+    Clients whose files lack it are shut out.
+    """
     path = _path(file, config_file)
     pairs = read_secret(path)
     if len(pairs) == 1:
@@ -111,7 +113,8 @@ def switch(file: File = None, force: Force = False, config_file: ConfigFile = No
 def drop(file: File = None, force: Force = False, config_file: ConfigFile = None) -> None:
     """Round 3: remove the old secret.
 
-    Whoever has only that one is shut out."""
+    Whoever has only that one is shut out.
+    """
     path = _path(file, config_file)
     first, *old = read_secret(path)
     if not old:

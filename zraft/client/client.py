@@ -27,6 +27,7 @@ from zraft.client.status import ask, read_status
 from zraft.client.topology import Topology
 from zraft.client.watches import Watcher
 from zraft.config import Config, Limits
+from zraft.config.secret import keyring_of_variable
 from zraft.errors import ConfigError, InvalidRequest
 from zraft.raft.types import NodeId
 from zraft.wire import requests
@@ -61,7 +62,8 @@ class Client:
     config
         A configuration, or the path of a configuration file. None with ZRAFT_DISCOVERY_DNS: the variables say everything.
     endpoints
-        Instead of `config`: client endpoints of one or more nodes. The client learns the other nodes from them.
+        Instead of `config`: client endpoints of one or more nodes. The client learns the other nodes from them. For an
+        encrypted cluster, ZRAFT_SECURITY_SECRET_FILE must be set.
     timeout_s
         How long each call may take before it fails.
     node
@@ -103,7 +105,7 @@ class Client:
         if topology is None and not seeds:
             raise ConfigError("endpoints is empty; name the client endpoint of at least one node")
         try:
-            self._caller = Caller(topology, seeds, patience_s, timeout_s)
+            self._caller = Caller(topology, seeds, patience_s, timeout_s, keyring_of_variable() if seeds else None)
         except zmq.ZMQError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE):
                 raise ConfigError("a client cannot open its sockets: too many open files; raise ulimit -n") from error

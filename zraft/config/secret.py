@@ -142,6 +142,12 @@ def keyring_of(config: Config) -> Keyring | None:
     return None if security.secret_file is None else _of_secret_file(security.secret_file)
 
 
+def keyring_of_variable() -> Keyring | None:
+    """Return the secret that ZRAFT_SECURITY_SECRET_FILE names, for a client without a configuration."""
+    path = os.environ.get("ZRAFT_SECURITY_SECRET_FILE")
+    return _of_secret_file(os.path.abspath(path)) if path else None
+
+
 def _of_client_file(path: str) -> Keyring | None:
     return keyring_of(load(path))
 

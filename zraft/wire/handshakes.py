@@ -90,11 +90,11 @@ class Handshakes:
 
     def failed(self, event: int, value: int) -> None:
         """Note one of the `FAILURES`."""
-        if event == _CLOSED and self.keyring is None:
-            return  # libzmq tries again, and there is nothing else to try.
         if not self.is_failing:
             self._forget()
         now = self._failed_at = time.monotonic()
+        if event == _CLOSED and self.keyring is None:
+            return  # libzmq tries again. An encrypted port often closes so, before it is seen to be encrypted.
         self._is_right_server = event == _REFUSED
         if why := self._reason(event, value):
             self._since.setdefault(why, now)
@@ -130,7 +130,7 @@ class Handshakes:
         if event == _MISMATCH:
             is_of_mechanism = value == zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH
             return "" if not is_of_mechanism else NEEDS_KEY if self.keyring is None else NOT_ENCRYPTED
-        assert self.keyring is not None, "ignored in plain text"
+        assert self.keyring is not None, "it has no reason in plain text"
         self._closed += 1
         if self._probe is None and min(self._closed - 1, self._attempts) >= len(self.keyring.servers):
             self._probe = _Probe(self._socket)
