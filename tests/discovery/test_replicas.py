@@ -111,3 +111,37 @@ def test_replicas_with_different_secrets_found_nothing(name):
         name.start_replica(host, ZRAFT_DISCOVERY_EXPECT="1", ZRAFT_SECURITY_SECRET_FILE=f"secret{host}")
     name.says("1", "waiting for an answer from 127.0.33.2: a node there")
     assert "waiting for an answer" in name.run("status", code=3, ZRAFT_SECURITY_SECRET_FILE="secret1")
+
+
+def test_replica_keeps_the_pledge_that_it_has_shown_through_a_crash(name):
+    name.has(1, 2)
+    replica = name.start_replica(1, ZRAFT_DISCOVERY_EXPECT="2")
+    node = eventually("it answers", hellos)[0]["node"]
+    proposal = {"founders": ["00000000", node], "number": 1, "cluster": f"{7:016x}"}
+    with name.greeter(2, "00000000", 0, cluster="zraft", founding={"expect": 2, "pledge": proposal, "given_up": 0}):
+        eventually("it pledges", lambda: [each["founding"]["pledge"] for each in hellos()] == [proposal] * 2)
+        replica.kill()
+    replica.wait()
+    name.has(3)
+    name.start_replica(3, ZRAFT_DISCOVERY_EXPECT="1")
+    name.says("3", "waiting for 00000000 to found the cluster")
+
+
+def test_replica_with_join_founds_nothing_and_is_not_preferred_as_a_learner(name):
+    """It also warns of another cluster, as every member does."""
+    variables = {"ZRAFT_DISCOVERY_EXPECT": "1", "ZRAFT_MEMBERSHIP_PROMOTE": "manual"}
+    name.has(1)
+    name.start_replica(1, "--join", **variables)
+    name.says("1", "with --join, none is founded")
+    name.has(2)
+    name.start_replica(2, **variables)
+    founder = led(1)[0]["node"]
+    name.has(1, 2)
+    led(2)
+    name.has(1, 2, 3)
+    with name.greeter(3, "n1", 7):
+        warning = "n1 at 127.0.33.3 belongs to another cluster, 0000000000000007"
+        name.says("1", warning)
+        assert warning in name.run("status", ZRAFT_CLUSTER_ID=f"{hellos()[0]['cluster_id']:016x}")
+    eventually("the founder has voted", (name.place / "data" / founder / "voted").exists)
+    assert len(list(name.place.glob("data/*/voted"))) == 1

@@ -50,3 +50,13 @@ class Survey(msgspec.Struct, frozen=True):
     """Why handshakes fail at some address, in words that follow the name of a node."""
     refusal: str = ""
     """The message of `KeyRefused`, if no address lets this process in, and waiting will not help."""
+
+    def warning_for(self, cluster_id: int) -> str:
+        """Return what a node of that cluster should say if the name also leads to another one; otherwise an empty text."""
+        for address, each in sorted(self.answers.items()):
+            if each is not None and each.cluster_id not in (0, cluster_id):
+                return (
+                    f"{each.node} at {address} belongs to another cluster, {each.cluster_id:016x}; stop the nodes of the"
+                    " wrong one, or give each cluster its own discovery.dns"
+                )
+        return ""

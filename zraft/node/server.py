@@ -36,6 +36,7 @@ from zraft.keys import Keyring, fingerprint
 from zraft.machines.registry import mount
 from zraft.node import bootstrap, debuglog, logsinks, memory, servicemanager
 from zraft.node.admission import Admission
+from zraft.node.connectionlimit import RareWarning
 from zraft.node.counters import NodeCounters, drops, to_peers
 from zraft.node.digestchild import ForkedDigester
 from zraft.node.diskthread import DiskThread
@@ -211,6 +212,7 @@ class Node:
         self._next_status_at = self._started_at - STATUS_SLACK_MS
         """When to publish the next status."""
         self._quota_log = memory.QuotaLog()
+        self._warn_of_stranger = RareWarning(logger.warning)
 
     def _new_transport(self, listening: NodeConfig) -> Transport:
         return Transport(
@@ -391,7 +393,8 @@ class Node:
             return
         self._next_status_at = max(now - STATUS_SLACK_MS, self._next_status_at) + STATUS_EVERY_MS
         self._peer_membership.disconnect_removed(self._replica.raft)
-        self.survey()  # The surveys go on as long as they are asked for.
+        if stranger := self._stranger():  # Also, the surveys go on as long as they are asked for.
+            self._warn_of_stranger(stranger)
         self._peer_membership.renew_addresses()
         if self._replica.raft.leader is None:
             self._transport.check_own_address()
@@ -446,9 +449,13 @@ class Node:
         """Return who answers at the addresses of the cluster's name; None without discovery, and before the first look-up."""
         return None if self._surveyor is None else self._surveyor.look()
 
+    def _stranger(self) -> str:
+        survey = self.survey()
+        return "" if survey is None else survey.warning_for(self._config.cluster_id)
+
     def warnings(self) -> list[str]:
         """Return the problems that the replica does not know of."""
-        others = (*self._transport.links.refusals(), self.unfit(), self._foreign_processes.warning)
+        others = (*self._transport.links.refusals(), self.unfit(), self._foreign_processes.warning, self._stranger())
         return self._faulty_links.warnings + self._addressee.warnings() + [warning for warning in others if warning]
 
     def unfit(self) -> str:
