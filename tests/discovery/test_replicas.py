@@ -8,8 +8,10 @@ import pytest
 from tests.awaiting import PATIENCE_S, eventually
 from zraft import config
 from zraft.config.secret import write_secret
+from zraft.discovery.founding import Identity
 from zraft.discovery.surveyor import surveyor_of
 from zraft.keys import new_pair
+from zraft.node import identical
 
 pytestmark = pytest.mark.processes
 
@@ -145,3 +147,11 @@ def test_replica_with_join_founds_nothing_and_is_not_preferred_as_a_learner(name
         assert warning in name.run("status", ZRAFT_CLUSTER_ID=f"{hellos()[0]['cluster_id']:016x}")
     eventually("the founder has voted", (name.place / "data" / founder / "voted").exists)
     assert len(list(name.place.glob("data/*/voted"))) == 1
+
+
+def test_replica_runs_with_its_priority(name, monkeypatch):
+    monkeypatch.setenv("ZRAFT_PRIORITY", "7")
+    monkeypatch.setattr(identical.server, "run", lambda settings, node, **_: settings.node(node).priority)
+    directory = identical.take_directory(config.load(None))
+    directory.store(Identity(directory.identity.node, f"{7:016x}"))
+    assert identical.run(config.load(None), directory) == 7
