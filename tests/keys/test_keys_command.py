@@ -13,6 +13,7 @@ from zraft import Client, config
 from zraft.client.keyfile import create_key_file
 from zraft.client.keys import KeysClient
 from zraft.errors import AccessDenied, ConfigError, InvalidRequest, OutcomeUnknown, Unavailable
+from zraft.keys import new_pair
 
 pytestmark = pytest.mark.processes
 
@@ -88,7 +89,17 @@ def test_keep_repeats_harmlessly_and_never_revives_a_revoked_key(cluster: KeyedC
     first, is_new = create()
     text = (tmp_path / "k.yaml").read_text()
     assert is_new and create() == (first, False) and (tmp_path / "k.yaml").read_text() == text
+    for present, outdated in (
+        (cluster.secret.public, new_pair().public),
+        (f"{cluster.config.cluster_id:016x}", "f" * 16),
+    ):
+        (tmp_path / "k.yaml").write_text(text.replace(present, outdated))
+        assert create() == (first, False) and (tmp_path / "k.yaml").read_text() == text
     cluster.admin.keys.revoke("kept")
+    (tmp_path / "k.yaml").write_text(text.replace(cluster.secret.public, new_pair().public))
+    with pytest.raises(ConfigError, match="no key of this cluster"):
+        create()
+    (tmp_path / "k.yaml").write_text("\ufeff" + text.replace("\n", " \r\n"))
     second, is_new = create()
     assert is_new and second != first and create() == (second, False)
 

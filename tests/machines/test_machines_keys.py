@@ -169,6 +169,7 @@ def test_denied_command_leaves_the_others_of_its_batch_alone(state: State) -> No
         Transaction([Condition(b"b/1", Field.VERSION, Relation.EQUAL, 0)], [], []),
         Transaction([Condition(b"a/1", Field.VERSION, Relation.EQUAL, 0, b"c")], [], []),
         kv.Range(b"a/", b""),
+        kv.Range(b"a/", b"0"),
         kv.Remove(b"a/", b"a1"),
         Write(b"b/1"),
     ],

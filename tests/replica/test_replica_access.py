@@ -24,8 +24,10 @@ from zraft.wire.requests import (
     Outcome,
     Queries,
     Reply,
+    StatusRequest,
     TransferRequest,
 )
+from zraft.wire.scriptlease import ScriptRun
 
 
 def public(name: str) -> str:
@@ -289,3 +291,13 @@ def test_refusals_of_the_store_are_logged_too(cluster: Keyed) -> None:
     cluster.sends("a", Commands(0), cluster.batch(session, Put(b"a/1", b""), b"junk"))
     cluster.sends("a", Queries(0, "kv", [encode(Get(b"b")), encode(Get(b"a/1"))]))
     assert len(reasons) == 2 and reasons[1].endswith("b goes beyond that")
+
+
+def test_key_with_a_prefix_does_not_learn_what_scripts_print(cluster: Keyed) -> None:
+    cluster.leader.replica.lease_holder.last_run = lambda: ScriptRun("failed", 1, 0, output="password")
+    cluster.add("whole", "monitor")
+    cluster.add("part", "admin", b"p")
+    assert [cluster.sends(name, StatusRequest(0)).result["script"]["output"] for name in ("whole", "part")] == [
+        "password",
+        "",
+    ]

@@ -37,7 +37,8 @@ def create_key_file(
 ) -> tuple[Key, bool]:
     """Make a key and its file; return the key, and whether it is new.
 
-    With `keep`, a file that has this very key stays as it is. One with a key that the cluster no longer knows gets a new one.
+    With `keep`, a file that has this very key keeps it, and is rewritten only if the cluster has another id or secret by now. One
+    with a key that the cluster no longer knows gets a new one.
 
     Raises
     ------
@@ -49,32 +50,40 @@ def create_key_file(
     keyring, pair = encrypted(config), new_pair()
     wanted = Create(name, pair.public, role, prefix)
     check(wanted)
-    before = _earlier_key(path, keyring, keep=keep)
+    earlier, held = _earlier_file(path, keep=keep) or (None, None)
     with Client(config, timeout_s=timeout_s) as client:
-        for key in client.keys.list():
-            if key.public == before:
-                return _kept(key, wanted, path), False
+        known = {key.public: key for key in client.keys.list()}
+        if earlier is not None and held is not None and (key := known.get(held.own.public)) is not None:
+            _check_same(key, wanted, path)
+            if earlier.cluster_id != client.topology().cluster_id or not {*keyring.servers} <= {*held.servers}:
+                write_private(path, _text(config, client, wanted, held.own, keyring))
+            return key, False
+        if held is not None and not {*held.servers} & {*keyring.servers}:
+            raise _foreign(path)
         text = _text(config, client, wanted, pair, keyring)
-        return _register(client, wanted, path, text, replaces=before is not None), True
+        return _register(client, wanted, path, text, replaces=held is not None), True
 
 
-def _earlier_key(path: Path, keyring: Keyring, *, keep: bool) -> str | None:
-    """Return the public key in the file; None if there is no file. Raise `ConfigError` for one that must stay."""
+def _earlier_file(path: Path, *, keep: bool) -> tuple[Config, Keyring] | None:
+    """Return what is in the file; None if there is no file. Raise `ConfigError` for one that must stay."""
     if not os.path.lexists(path):
         return None
     if not keep:
         raise ConfigError(f"{path} exists; name another file with --output, or use the key in it with --keep")
     earlier = load(path, env={})
-    found = keyring_of(earlier) if earlier.security.key is not None else None
-    if found is None or not {*found.servers} & {*keyring.servers}:
-        raise ConfigError(f"{path} exists, and has no key of this cluster; name another file with --output")
-    return found.own.public
+    held = keyring_of(earlier) if earlier.security.key is not None else None
+    if held is None:
+        raise _foreign(path)
+    return earlier, held
 
 
-def _kept(key: Key, wanted: Create, path: Path) -> Key:
+def _foreign(path: Path) -> ConfigError:
+    return ConfigError(f"{path} exists, and has no key of this cluster; name another file with --output")
+
+
+def _check_same(key: Key, wanted: Create, path: Path) -> None:
     if (key.name, key.role, key.prefix) != (wanted.name, wanted.role, wanted.prefix):
         raise ConfigError(f"{path} has the key {described(key)}; revoke that first, or name another file with --output")
-    return key
 
 
 def described(key: Key | Create) -> str:

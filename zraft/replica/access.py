@@ -31,6 +31,7 @@ from zraft.wire.requests import (
     Outcome,
     Queries,
     Reply,
+    Status,
     StatusRequest,
 )
 
@@ -177,6 +178,13 @@ class Access:
     def _deny(self, client: bytes, request: int, reason: str, prefix: bytes = b"") -> None:
         self.on_refusal(reason)
         self._network.reply(client, Reply(request, Outcome.DENIED, prefix or None, None, reason))
+
+
+def shown_to(key: Key | None, status: Status) -> Status:
+    """Return a status for a key. One with a prefix does not learn what scripts print."""
+    if key is None or not key.prefix or status.script is None:
+        return status
+    return msgspec.structs.replace(status, script=msgspec.structs.replace(status.script, output=""))
 
 
 def _judge(request: Any, batch: bytes | None, key: Key) -> tuple[str, int]:

@@ -24,6 +24,7 @@ from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
 from zraft.replica import logtext
+from zraft.replica.access import shown_to
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.commitpoll import CommitPoll
 from zraft.replica.compaction import Compaction
@@ -218,7 +219,7 @@ class Replica:
                 hello = self.hello()
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, hello, self.raft.leader))
             case StatusRequest():
-                status = msgspec.to_builtins(self.status(request.log, request.until))
+                status = msgspec.to_builtins(shown_to(key, self.status(request.log, request.until)))
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, status, self.raft.leader))
             case RecentEvents():
                 recent = [msgspec.to_builtins(event) for event in self._publisher.recent(request.count)]

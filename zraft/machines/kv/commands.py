@@ -496,11 +496,11 @@ def end_of_prefix(prefix: bytes) -> bytes:
 
 
 def lies_under(prefix: bytes, start: bytes, end: bytes | None) -> bool:
-    """Return whether all keys of a range begin with `prefix`; `end` is as in `Range`."""
+    """Return whether both ends of a range lie under `prefix`; `end` is as in `Range`."""
     if not start.startswith(prefix):
         return False
     last = end_of_prefix(prefix)
-    return end is None or not last or b"" < end <= last
+    return end is None or end.startswith(prefix) or end == last
 
 
 def why_invalid(key: bytes, value: bytes, key_bytes_max: int, value_bytes_max: int) -> str | None:
