@@ -142,6 +142,7 @@ class Build:
         self.stage = ""
         self.variables = {key: value for key, value in os.environ.items() if not key.startswith(("ZRAFT_", "PYTHON"))}
         self.variables["PATH"] = f"{place}/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+        self.variables["PIP_COMPILE"] = "false"  # It takes seconds.
         send_context(place / "context")
         programs = {"python": shlex.quote(sys._base_executable)}
         programs |= {

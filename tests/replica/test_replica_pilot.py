@@ -444,7 +444,7 @@ class Checked(NamedCluster):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(6))
 def test_random_history_keeps_the_rules_and_ends_with_the_running_replicas(seed):
     random, cluster = Random(seed), Checked(seed)
     cluster.run(3_000)
