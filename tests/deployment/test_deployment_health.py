@@ -1,6 +1,7 @@
 """``zraft health``: the node of this machine works, whatever the others do; with ``--ready`` it can serve a read."""
 
 import signal
+import socket
 import time
 from pathlib import Path
 
@@ -68,23 +69,20 @@ def test_replica_works_while_it_waits_and_while_the_name_server_is_silent(name):
     assert name.run("health", *PATIENT, **own).endswith(" works\n")
 
 
-def test_probe_gives_up_in_time(tmp_path):
-    settings = listed(tmp_path, "127.0.0.1")
-    began = time.monotonic()
-    with pytest.raises(Unavailable, match="n1 does not answer"):
-        health.check(settings, "n1", ready=True, timeout_s=0.2)
+@pytest.mark.parametrize(("host", "listen"), [("127.0.0.1", None), ("127.0.33.9", "0.0.0.0")])
+def test_probe_asks_where_the_node_listens_and_gives_up_in_time(tmp_path, host, listen):
+    settings = listed(tmp_path, host)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))  # So that no other process can answer there.
+        port, began = closed.getsockname()[1], time.monotonic()
+        node = msgspec.structs.replace(settings.nodes[0], client=f"tcp://{host}:{port}", listen=listen)
+        with pytest.raises(Unavailable, match=f"n1 does not answer at tcp://127.0.0.1:{port};"):
+            health.check(msgspec.structs.replace(settings, nodes=(node,)), "n1", ready=True, timeout_s=0.2)
     assert time.monotonic() - began < 5
 
 
 def meant(settings, node):
     return local_node(settings, Path("c.yaml"), node)
-
-
-def test_probe_asks_where_the_node_listens_not_where_others_reach_it(tmp_path):
-    settings = listed(tmp_path, "127.0.33.9")
-    behind = msgspec.structs.replace(settings.nodes[0], listen="0.0.0.0")
-    with pytest.raises(Unavailable, match="n1 does not answer at tcp://127.0.0.1:"):
-        health.check(msgspec.structs.replace(settings, nodes=(behind,)), "n1", ready=False, timeout_s=0.1)
 
 
 def listed(place, *hosts):
