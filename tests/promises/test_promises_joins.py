@@ -61,7 +61,7 @@ def test_commands_work_while_the_own_node_is_down(here: Host, place: Place):
     names = list(members(place))
     assert list(members(place).values()) == ["voter"] * 3
     own = config.load(place.path / "a" / "cluster.yaml", env={})
-    wait_for("a has recorded the members", lambda: list(read_members(own)) == names)
+    wait_for("a has recorded the members", lambda: read_members(own).keys() == {*names})
     assert "this machine runs only a" in a.zraft("cluster", "restart", names[1], code=2)
     assert "zraft token create" in a.zraft("cluster", "add", code=2)
     assert "zraft member remove" in a.zraft("cluster", "remove", "a", code=2)
@@ -70,7 +70,7 @@ def test_commands_work_while_the_own_node_is_down(here: Host, place: Place):
     assert members(place) == dict.fromkeys(names, "voter")
     a.zraft("kv", "put", "k", "v")
     assert "transfer" in b.zraft("leaders"), "it has handed over"
-    assert list(a.statuses()) == names
+    assert a.statuses().keys() == {*names}
     assert all(name in a.zraft("monitor", "--once") for name in names)
     assert names[1] in a.zraft("events", "--node", names[1], "--kind", "started")
     assert a.zraft("leader").split()[0] in names[1:]
