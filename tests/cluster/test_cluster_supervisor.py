@@ -60,6 +60,18 @@ def test_closed_terminal_does_not_stop_cluster_under_nohup(fake: Fake):
     assert not [line for line in cluster.lines if "SIGHUP" in line]
 
 
+def test_leader_on_one_machine_of_several_gets_time_to_transfer(fake: Fake, monkeypatch: pytest.MonkeyPatch):
+    """The signal that tells a leader that no other node is left would end this one."""
+    monkeypatch.setenv("ZRAFT_MEMBERSHIP_FILE", "members.json")
+    cluster = fake(1)
+    cluster.act("n1", "stubborn")
+    cluster.ready()
+    cluster.signal(signal.SIGINT)
+    cluster.printed("waiting for n1 to stop")
+    cluster.signal(signal.SIGINT)
+    assert cluster.ended() == 130
+
+
 def test_second_ctrl_c_kills_nodes(fake: Fake):
     cluster = fake(2)
     cluster.act("n2", "stubborn")

@@ -233,7 +233,9 @@ def test_packet_capture(here: Host, is_encrypted: bool) -> None:
         **(ENCRYPTED if is_encrypted else {}),
     )
     host.zraft("secret", "create", "config/secret")
-    capture = host.start(*["tcpdump", "-i", "lo", "-U", "--immediate-mode", "-Z", "root", "-w", "capture"], stderr=subprocess.PIPE)
+    capture = host.start(
+        *["tcpdump", "-i", "lo", "-U", "--immediate-mode", "-Z", "root", "-w", "capture"], stderr=subprocess.PIPE
+    )
     assert "listening on lo" in capture.stderr.readline()
     monitor = host.start(*ZRAFT, "monitor", "--plain", stdout=subprocess.PIPE)
     nodes = Nodes(host)

@@ -121,6 +121,9 @@ def test_join_can_be_repeated_at_any_point(here: Host, place: Place):
             (b / name).unlink()
     assert list(members(place).values()) == ["voter", "learner"]
     here.zraft("token", "revoke", token, "--dir", "a")
+    killed = here.start(*ZRAFT, *join)
+    wait_for("it starts a supervisor", (b / "log" / "supervisor.log").exists, 60)
+    killed.kill()
     assert "and votes" in here.zraft(*join)
     here.zraft("cluster", "stop", "--dir", "b")
     assert "and votes" in here.zraft(*join)
@@ -207,6 +210,7 @@ def test_tokens_expire_and_are_revoked(here: Host, place: Place):
 
 
 def test_init_and_join_destroy_nothing(here: Host, place: Place):
+    (place.path / "a" / "lost+found").mkdir(parents=True)
     token = init(here, "--no-start")
     here.zraft("init", "--name", "prod", "--dir", "other", *listen(), "--no-start")
     ids = {config.load(place.path / name / "cluster.yaml", env={}).cluster_id for name in ("a", "other")}

@@ -14,11 +14,11 @@ from zraft.client.tokens import Token, ask_to_join
 from zraft.cluster import resize
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.machine import Machine
-from zraft.cluster.rundirectory import SECRET
+from zraft.cluster.rundirectory import RUNNING, SECRET
 from zraft.config import Config
 from zraft.config.schema import SHARED_SECTIONS
 from zraft.config.secret import read_secret
-from zraft.errors import ConfigError, InvalidRequest, Unavailable
+from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
 from zraft.keys import pair_of
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Member, Members
@@ -80,7 +80,11 @@ def ensure_running(machine: Machine, settings: Config, timeout_s: float, process
         with ControlClient.of(settings) as supervisor:
             supervisor.ask("start", node, timeout_s=timeout_s)
     elif ask_statuses(settings, [node])[node] is None:
-        machine.start(timeout_s, process_start_ms)
+        try:
+            machine.start(timeout_s, process_start_ms)
+        except ZraftError as error:
+            if RUNNING not in str(error):  # Otherwise the supervisor of an interrupted join has come first.
+                raise
 
 
 def await_vote(settings: Config, timeout_s: float, say: Callable[[str], None]) -> Members:

@@ -36,7 +36,8 @@ _RESERVED = ("leader", "follower", "supervisor")
 """Commands take these for something else than a node."""
 _WRITTEN = ("nodes", "cluster.id", "cluster.name", "membership.file", "security.secret_file", "security.key", "discovery.dns")  # fmt: skip
 """Options that must be as they are written here."""
-_FILES = tuple(name + end for name in (SECRET, MEMBERS) for end in ("", ".draft"))
+_FILES = ("lost+found", *(name + end for name in (SECRET, MEMBERS) for end in ("", ".draft")))
+"""What the directory may hold before: it may be a disk of its own, and a join may have been interrupted."""
 
 
 class Machine(NamedTuple):

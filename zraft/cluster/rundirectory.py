@@ -27,6 +27,7 @@ NODES_DEFAULT, NODES_MAX = 3, 9
 FILE = "cluster.yaml"
 MEMBERS, SECRET = "members.json", "secret"
 """What `zraft init` and `zraft join` add."""
+RUNNING = "this cluster is already running"
 _LOCK = "supervisor.lock"
 _DRAFT = f"{FILE}.draft"
 _OWN_ENTRIES = frozenset((FILE, _DRAFT, _LOCK, "data", "log", "run"))
@@ -198,7 +199,7 @@ def lock_files(settings: Config) -> list[Path]:
 
 def already_running(where: str) -> str:
     """Return the error message for a cluster that is already running."""
-    return f"{where}: this cluster is already running; see zraft cluster status, or stop it with zraft cluster down"
+    return f"{where}: {RUNNING}; see zraft cluster status, or stop it with zraft cluster down"
 
 
 def packaged_scripts() -> Scripts:
