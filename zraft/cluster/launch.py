@@ -469,6 +469,7 @@ def _raise_logged_error(code: int, log: Path, begin: int) -> NoReturn:
         file.seek(begin)
         lines = file.read().decode("utf-8", "replace").splitlines()
     errors = [line.removeprefix(_ERROR_PREFIX) for line in lines if line.startswith(_ERROR_PREFIX)]
+    errors = [line for line in errors if not line.startswith("note: ")]
     errors += [line.partition(" | ")[2] for line in lines if NOT_RESTARTED in line]
     reason = (errors or ["the cluster was stopped before it was ready"])[0]
     raise error_of(code or Unavailable.exit_code, f"{reason}; see {log}")
