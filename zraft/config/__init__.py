@@ -16,6 +16,7 @@ Read the modules in this order:
 * `nodelist`: adds nodes to a configuration file and removes them.
 * `members`: the members that a node has recorded, where the configuration lists only that node.
 * `secret`: the secret file, and the keys that a configuration gives to a process.
+* `clientfile`: gives the file of a client other keys of its cluster.
 """
 
 from zraft.config.environment import HOOK_VARIABLES, OTHER_VARIABLES, VARIABLES, read_env_file

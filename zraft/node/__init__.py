@@ -6,6 +6,8 @@ configuration. `transport` has all ZeroMQ sockets, and `heartbeats` lets heartbe
 `snapshotchild` writes snapshots in a forked process. `eventfile` records the node's events, `counters` counts what it does,
 `logsinks` writes its log, and `debuglog` adds details to the log at level DEBUG.
 
+With a secret, `callers` and `admission` tell who has sent a request, and `joins` lets in nodes that have a token.
+
 One of identical replicas starts in `identical`: it takes a directory of the `volume`, and waits in the `lobby` for a cluster.
 
 No decision of the Raft protocol is made here. Those are in `zraft.raft`, and `zraft.replica` carries them out; the

@@ -15,6 +15,7 @@ Reading order:
 7. `poller` and `waiting`: how a node waits for its sockets, and how a client does.
 8. `names` and `addressing`: the addresses of a host, and whether a connection has reached the node that it is meant for.
 9. `link` and `subscription`: how a client asks one node, and how it receives its events.
+10. `authenticator` and `handshakes`: whom an encrypted port lets in, and what the other end does if it is refused.
 
 Field names and the order of fields are part of the protocol. Nodes, clients and guards of different versions can talk
 to each other, so new fields are only appended, with defaults.
