@@ -46,7 +46,10 @@ class KeyedCluster:
             self.start("node", "run", "--id", node, log=node)
         self.admin = ending.enter_context(Client(self.config, timeout_s=PATIENCE_S))
         """Has the secret."""
-        eventually("all nodes answer", lambda: all(each and each.leader for each in self.admin.status().values()))
+        eventually(
+            lambda: f"all nodes answer:\n{''.join(map(self.output, NODES))}",
+            lambda: all(each and each.leader for each in self.admin.status().values()),
+        )
 
     def start(self, *words: str, log: str) -> "subprocess.Popen[bytes]":
         """Begin a command whose output goes to a file of that name."""
