@@ -139,6 +139,14 @@ def test_client_is_let_in_once_its_key_is_known(port, channel, status) -> None:
     assert (waiting.obstacle, handshakes.failures()) == ("", [])
 
 
+def test_refused_client_stays_with_the_secret_of_the_node(port, channel) -> None:
+    """Otherwise each second attempt would be in vain."""
+    there = port(NEW)
+    waiting = channel(there.endpoint, Keyring(OWN, (NEW.public, OLD.public), "f"))
+    eventually("it connects again", waiting.renew)
+    assert waiting.failures._server == NEW.public
+
+
 def test_node_without_a_majority_is_no_refusal(port, channel) -> None:
     there = port(OLD, status=500)
     waiting = channel(there.endpoint, Keyring(OWN, (OLD.public,), "f"))
