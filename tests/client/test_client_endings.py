@@ -355,10 +355,10 @@ def test_what_is_kept_of_a_forgotten_client_goes_on(cluster: FakeStore, connect)
     kv, changes, lock = (
         Client(cluster.config).kv,
         Client(cluster.config).kv.watch("a"),
-        Client(cluster.config).lock("job", 2),
+        Client(cluster.config).lock("job", 4),  # A collection in a long run of tests stops all threads for a second.
     )
     assert lock.acquire()
-    lost, number = lock.lost, Client(cluster.config).lease(2).number
+    lost, number = lock.lost, Client(cluster.config).lease(4).number
     del lock
     gc.collect()
     kv.put("a", b"1")

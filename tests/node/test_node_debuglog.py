@@ -119,8 +119,15 @@ def test_election_messages_are_logged(environment: Environment, fake: FakeWorld,
 def test_error_replies_are_logged(environment: Environment, fake: FakeWorld, lines: list[str]) -> None:
     for outcome in Outcome:
         environment.network.reply(b"\x01\x02", Reply(1, outcome, None, None, "why"))
-    assert lines == [f"replied {name} to client 0102: why" for name in ("UNKNOWN", "SESSION_EXPIRED", "INVALID")]
+    assert lines == [
+        f"replied {name} to client 0102: why" for name in ("UNKNOWN", "SESSION_EXPIRED", "INVALID", "DENIED")
+    ]
     assert len(fake.through) == len(Outcome)
+
+
+def test_routing_id_of_an_encrypted_client_is_not_logged(environment: Environment, lines: list[str]) -> None:
+    environment.network.reply(b"12 key\nrouting id", Reply(1, Outcome.DENIED, None, None, "why"))
+    assert lines == [f"replied DENIED to client {b'12'.hex()}: why"]
 
 
 def test_slow_write_is_logged(environment: Environment, fake: FakeWorld, lines: list[str]) -> None:

@@ -154,7 +154,7 @@ def test_outvoted_node_answers_no_reads_of_that_machine(cluster: VirtualCluster,
 
 
 def test_node_with_another_store_sends_watches_away(cluster: VirtualCluster, follower: VirtualNode) -> None:
-    follower.machines.store.apply_puts = lambda puts: [encode(0)]
+    follower.machines.store.apply_puts = lambda puts, prefix: [encode(0)]
     watch = Queries(0, CHANGES, [encode(Watch(0, [(b"x", b"y")]))], From.STALE)
     waiting = cluster.ask(follower, watch)
     command(cluster, encode(Put(b"a", b"1")), "kv")

@@ -9,6 +9,7 @@ from zraft.discovery import founding
 from zraft.simulation.foundings import simulate_founding
 from zraft.simulation.violation import Violation
 
+pytestmark = pytest.mark.long
 SEEDS = range(1_000)
 
 

@@ -80,7 +80,8 @@ class LoggedNetwork:
     def reply(self, client: bytes, reply: Reply) -> None:
         """Answer a client; see `Network`."""
         if reply.outcome not in (Outcome.DONE, Outcome.REFUSED):
-            logger.debug("replied {} to client {}: {}", Outcome(reply.outcome).name, client.hex(), reply.message)
+            number = client.partition(b" ")[0]  # See `callers`: the rest would help to take its place.
+            logger.debug("replied {} to client {}: {}", Outcome(reply.outcome).name, number.hex(), reply.message)
         self._network.reply(client, reply)
 
 
