@@ -16,6 +16,7 @@ _FINGERPRINT_BYTES = 4
 _BASE64 = re.compile(r"[A-Za-z0-9+/]{43}=")
 _HEXADECIMAL = re.compile(r"[0-9A-Fa-f]{64}")
 _Z85 = re.compile(r"[!#-&(-+\--:<-\[\]^a-{}]{40}")
+_LINE_WITH_KEY = re.compile(r"^(?:[A-Za-z0-9+/]{43}=|[0-9A-Fa-f]{64})(?!\S)", re.MULTILINE)
 
 
 class KeyPair(NamedTuple):
@@ -79,6 +80,11 @@ def read_key(text: str) -> str:
     raise ValueError(
         f"is not a key: it has {len(text)} characters, and a key has 44 in base64, or 64 hexadecimal digits"
     )
+
+
+def is_secret(text: str) -> bool:
+    """Return whether a text seems to be the content of a secret file, so that no message may show it."""
+    return _LINE_WITH_KEY.search(text.removeprefix("\ufeff")) is not None
 
 
 def as_text(key: bytes) -> str:

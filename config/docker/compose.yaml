@@ -13,6 +13,10 @@ services:
   secret:
     <<: *image
     command: [zraft, secret, create, --keep, /etc/zraft/secret/secret]
+    # For the commands that change it later: only this service may write the file.
+    environment:
+      ZRAFT_DISCOVERY_DNS: node
+      ZRAFT_SECURITY_SECRET_FILE: /etc/zraft/secret/secret
     volumes:
       - secret:/etc/zraft/secret
 

@@ -263,3 +263,11 @@ def test_wrong_addresses_are_the_advice_if_there_is_trouble() -> None:
     mistaken = status("n3", mistaken_for=["n1"])
     assert verdict("n1", n3=mistaken)[2] == "the address of n1 leads to n3: correct the addresses"
     assert verdict(n3=mistaken) == verdict()
+
+
+def test_nodes_of_other_machines_get_no_advice_for_the_supervisor() -> None:
+    own = {"n1": Process("running")}
+    assert verdict("n4", about=own)[2] == "n4 does not answer; check its machine"
+    assert verdict("n2", about=own)[2].startswith("the others follow n2, which does not answer here")
+    assert verdict("n3", "n4", "n5", leader=None, about=own)[2] == "start n3   (or n4, n5) on its machine"
+    assert verdict("n1", "n4", "n5", leader=None, about={"n1": Process("stopped")})[2] == "do: zraft cluster start n1"

@@ -140,3 +140,21 @@ def test_no_file_changes_if_one_is_wrong(tmp_path: Path, other: str, said: str) 
     with pytest.raises(ConfigError, match=said):
         set_cluster_keys(files, [ONE.public, TWO.public])
     assert [file.read_text() for file in files] == [CLIENT, other]
+
+
+@pytest.mark.parametrize("key", [ONE.secret, as_bytes(ONE.secret).hex()], ids=["base64", "hexadecimal"])
+@pytest.mark.parametrize("form", ["{}", "# ours\r\n{}  # 1a2b\r\n", "{0}\n{0}\n"], ids=["bare", "comments", "two"])
+def test_secret_in_the_wrong_place_is_not_shown(tmp_path: Path, key: str, form: str) -> None:
+    with pytest.raises(ConfigError, match="seems to be a secret file") as as_configuration:
+        loaded(tmp_path, form.format(key))
+    with pytest.raises(ConfigError, match="give its path") as as_path:
+        loaded(tmp_path, NODES, ZRAFT_SECURITY_SECRET_FILE=form.format(key))
+    assert key[:12] not in f"{as_configuration.value} {as_path.value}"
+
+
+def test_node_does_not_take_an_empty_variable_for_plain_text(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("ZRAFT_SECURITY_SECRET_FILE", "")
+    with pytest.raises(ConfigError, match="is empty"):
+        node_secret(loaded(tmp_path, NODES))
+    write_secret(tmp_path / "secret", [ONE])
+    assert node_secret(loaded(tmp_path, NODES + "security: {secret_file: secret}")) == (ONE,)

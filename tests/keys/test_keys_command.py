@@ -92,6 +92,7 @@ def test_keep_repeats_harmlessly_and_never_revives_a_revoked_key(cluster: KeyedC
     for present, outdated in (
         (cluster.secret.public, new_pair().public),
         (f"{cluster.config.cluster_id:016x}", "f" * 16),
+        ('id: "n2"', 'id: "gone"'),
     ):
         (tmp_path / "k.yaml").write_text(text.replace(present, outdated))
         assert create() == (first, False) and (tmp_path / "k.yaml").read_text() == text

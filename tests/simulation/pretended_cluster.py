@@ -9,6 +9,7 @@ import msgspec
 
 from tests.machines.queries import query_all
 from zraft.errors import InvalidRequest, ProtocolError
+from zraft.machines.machine import Applied
 from zraft.machines.state import Machines, Result
 from zraft.raft.types import Entry, EntryKind
 from zraft.simulation.context import Context
@@ -182,7 +183,7 @@ class PretendedCluster:
         if result.outcome == Outcome.DONE and self._strikes("twice"):
             for command in batch.commands:
                 with suppress(InvalidRequest):  # Refused commands have no effect, however often they are applied.
-                    self.state_machines[batch.machine].apply(command, None)  # type: ignore[arg-type]
+                    self.state_machines[batch.machine].apply(command, Applied(0, 0, 0, batch.session, None, None))
         given, self._given = self._given, result.value if isinstance(result.value, list) else None
         if (
             given is not None

@@ -408,4 +408,13 @@ def _load_running(directory: Path | None, config_file: Path | None) -> Config:
         if listens(other.supervisor.control):
             print(f"zraft: note: {settings.path} is not running; using {_CHECKOUT}, which is", file=sys.stderr)
             return other
+    if settings.security.key is not None:
+        raise ConfigError(
+            f"{settings.path}: is the file of a client; give zraft cluster commands on the machine of a node"
+        )
+    if settings.spans_machines:
+        raise Unavailable(
+            f"{settings.path}: no supervisor is running here; if systemd runs the node, use systemctl, and otherwise start it with:"
+            " zraft cluster up"
+        )
     raise Unavailable(f"{settings.path}: this cluster is not running; start it with: zraft cluster up")

@@ -14,6 +14,7 @@ from zraft.cli.target import client_config
 from zraft.cli.terminal import Line, grid
 from zraft.client.client import Client
 from zraft.client.keyfile import create_key_file, described, encrypted
+from zraft.config import load
 from zraft.errors import ConfigError
 from zraft.machines.keys.commands import JOIN, Key
 from zraft.machines.kv.commands import printable
@@ -42,7 +43,9 @@ def create(
         str | None, typer.Option("--prefix", metavar="P", help="Only the keys of the store that begin with this.")
     ] = None,
     output: Annotated[Path | None, typer.Option("--output", metavar="FILE", help="Default: NAME.yaml.")] = None,
-    keep: Annotated[bool, typer.Option("--keep", help="Do nothing if the file has this key already.")] = False,
+    keep: Annotated[
+        bool, typer.Option("--keep", help="If the file has this key already, only update the rest.")
+    ] = False,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
     as_json: AsJson = False,
@@ -56,6 +59,8 @@ def create(
     """
     if prefix == "":
         raise ConfigError("--prefix is empty, which would allow the whole store; leave it out if that is meant")
+    if output == Path("-"):
+        raise ConfigError("--output: the key is written to a file, which only you can read; name one")
     path = output or Path(f"{name}.yaml")
     key, is_new = create_key_file(
         client_config(config_file),
@@ -69,6 +74,9 @@ def create(
     if key.prefix and role in (Role.MONITOR, Role.ADMIN):
         like = "only the status" if role is Role.MONITOR else "no more than the role write"
         print(f"zraft: note: with a prefix, the role {role.value} allows {like}", file=sys.stderr)
+    if len(listed := load(path, env={}).nodes) == 1:
+        again = "when more nodes have joined, repeat this command with --keep"
+        print(f"zraft: note: {one_line(str(path))} names only the node {listed[0].id}; {again}", file=sys.stderr)
     if as_json:
         print(json.dumps(_object(key) | {"file": str(path)}))
     else:

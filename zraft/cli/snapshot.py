@@ -161,7 +161,7 @@ def restore(
         _print_restored(config, snapshot, place)
         return
     print(
-        f"restored cluster {config.cluster_id:016x} with {len(config.nodes)} nodes from entry"
+        f"restored cluster {config.cluster_id:016x} with {len(config.nodes)} node{'s' * (len(config.nodes) > 1)} from entry"
         f" {saved.snapshot.last.index} of cluster {saved.cluster_id:016x};"
         f" it continues after entry {snapshot.last.index} in term {snapshot.last.term + 1}"
     )

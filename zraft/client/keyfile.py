@@ -37,7 +37,7 @@ def create_key_file(
 ) -> tuple[Key, bool]:
     """Make a key and its file; return the key, and whether it is new.
 
-    With `keep`, a file that has this very key keeps it, and is rewritten only if the cluster has another id or secret by now. One
+    With `keep`, a file that has this very key keeps it, and is rewritten only if the cluster has another id, secret or member by now. One
     with a key that the cluster no longer knows gets a new one.
 
     Raises
@@ -55,13 +55,23 @@ def create_key_file(
         known = {key.public: key for key in client.keys.list()}
         if earlier is not None and held is not None and (key := known.get(held.own.public)) is not None:
             _check_same(key, wanted, path)
-            if earlier.cluster_id != client.topology().cluster_id or not {*keyring.servers} <= {*held.servers}:
-                write_private(path, _text(config, client, wanted, held.own, keyring))
+            text = _text(config, client, wanted, held.own, keyring)
+            if _is_outdated(earlier, load(path, text=text, env={})):
+                write_private(path, text)
             return key, False
         if held is not None and not {*held.servers} & {*keyring.servers}:
             raise _foreign(path)
         text = _text(config, client, wanted, pair, keyring)
         return _register(client, wanted, path, text, replaces=held is not None), True
+
+
+def _is_outdated(earlier: Config, present: Config) -> bool:
+    """Return whether a client's file lacks something. Otherwise it stays as it is, with the changes of its user."""
+
+    def facts(config: Config) -> set[object]:
+        return {config.cluster_id, *(config.security.cluster_keys or "").split(), *(each.id for each in config.nodes)}
+
+    return not facts(present) <= facts(earlier)
 
 
 def _earlier_file(path: Path, *, keep: bool) -> tuple[Config, Keyring] | None:

@@ -99,7 +99,8 @@ class Subscriptions:
         try:
             check_keys([each.watch for each in self.nodes.values()])
         except KeyRefused as error:
-            raise KeyRefused(f"this key may not follow the events: it is revoked, or has a prefix ({error})") from None
+            why = "this key may not follow the events: it has a prefix, or was revoked; use a key with the role monitor"
+            raise KeyRefused(why) from error
 
     def meet(self, statuses: Iterable[object]) -> None:
         """Subscribe to the members in these undecoded statuses that are new, or have joined again at other endpoints."""

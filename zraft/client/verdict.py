@@ -115,7 +115,8 @@ def judge(
     reported: Iterable[NodeId] = next(iter(newest(known.values())), statuses)
     counted = list(members) or list(reported)
     voters = [name for name in counted if name not in known or known[name].role != Role.LEARNER]
-    nodes = _Nodes(voters, known, processes or {})
+    is_supervised = any(name in (processes or ()) for name in voters if name not in known)  # Else they run elsewhere.
+    nodes = _Nodes(voters, known, processes if processes and is_supervised else {})
     leader = elected(known, len(voters))
     if leader is None or len({*voters} - {*known[leader.leader].cut_off_from}) < nodes.majority:
         return _with_addresses(_without_leader(nodes, leaderless_s), nodes)
@@ -265,7 +266,7 @@ def _to_start(nodes: _Nodes) -> str:
     failed = [name for name in down if name in processes and processes[name].state == "failed"]
     if failed and len(nodes.voters) - len(failed) < nodes.majority:
         return f"{' '.join(failed)} cannot start: {brief(processes[failed[0]].reason)}; see zraft cluster status"
-    down = [name for name in down if name not in failed]
+    down = [name for name in down if name in processes and name not in failed] or down
     return f"do: zraft cluster start {down[0]}{_or(down[1:])}"
 
 

@@ -13,6 +13,7 @@ from zraft.config.schema import OPTIONS, Config, Node
 from zraft.config.settings import Layer, Settings
 from zraft.config.yamlreader import read
 from zraft.errors import ConfigError
+from zraft.keys import is_secret
 from zraft.raft.types import NodeId
 
 _MISTAKES_MAX = 50
@@ -59,6 +60,11 @@ def load(
     if "nodes" not in settings.sources and not unread and settings.values["discovery.dns"] is None:
         settings.mistakes.append(f"{shown}: nodes: missing; list at least one node with id, peer, client and events")
     settings.mistakes.extend(validation.mistakes(settings))
+    if settings.mistakes and is_secret(text):  # Any other message would quote it.
+        raise ConfigError(
+            f"{shown}: seems to be a secret file, not a configuration; name it in security.secret_file, or use a file of zraft"
+            " key create"
+        )
     if settings.mistakes:
         raise ConfigError(*_truncate(settings.mistakes))
     warnings.extend(validation.warnings(settings))

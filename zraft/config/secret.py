@@ -15,8 +15,9 @@ from zraft.config.environment import read_text
 from zraft.config.loading import load
 from zraft.config.schema import Config
 from zraft.errors import ConfigError
-from zraft.keys import KeyPair, Keyring, fingerprint, new_pair, pair_of
+from zraft.keys import KeyPair, Keyring, fingerprint, is_secret, new_pair, pair_of
 
+VARIABLE = "ZRAFT_SECURITY_SECRET_FILE"
 KEYS_MAX = 4
 """Of a secret file. Whoever connects tries one after the other."""
 _HEAD = "# The secret of a zraft cluster. Whoever has this file can read and change all data, and have scripts run.\n"
@@ -120,6 +121,10 @@ def node_secret(config: Config) -> tuple[KeyPair, ...]:
     if security.key is not None:
         source = config.origins.get("security.key", config.path)
         raise ConfigError(f"{source}: security.key is for a client; a node needs security.secret_file instead")
+    if security.secret_file is None and os.environ.get(VARIABLE) == "":
+        raise ConfigError(
+            f"{VARIABLE}: is empty; name the secret file, or unset it for a node that talks in plain text"
+        )
     return () if security.secret_file is None else read_secret(security.secret_file)
 
 
@@ -144,7 +149,9 @@ def keyring_of(config: Config) -> Keyring | None:
 
 def keyring_of_variable() -> Keyring | None:
     """Return the secret that ZRAFT_SECURITY_SECRET_FILE names, for a client without a configuration."""
-    path = os.environ.get("ZRAFT_SECURITY_SECRET_FILE")
+    path = os.environ.get(VARIABLE)
+    if path and is_secret(path):
+        raise ConfigError(f"{VARIABLE}: seems to be the secret itself; give its path instead")
     return _of_secret_file(os.path.abspath(path)) if path else None
 
 

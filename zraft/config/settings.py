@@ -13,6 +13,7 @@ from zraft.config import endpoints
 from zraft.config.environment import PREFIX, nearest
 from zraft.config.schema import HOOK_EVENTS, OPTIONS, SECTIONS, Config, HookCheck, HookProgram, Node
 from zraft.config.yamlreader import Place, missing_space, read
+from zraft.keys import is_secret
 
 INVALID: Any = object()
 """Stands for a value that was refused."""
@@ -219,6 +220,8 @@ class Settings:
                 return endpoints.endpoint(checked, layer.base, self._env)
             if key.startswith("nodes[") and (check := _NODE_CHECKS.get(key.rpartition(".")[2])):
                 return check(checked)
+            if key == "security.secret_file" and is_secret(checked):
+                raise ValueError("seems to be the secret itself; give its path instead")
             if "\0" in checked or not checked:
                 raise ValueError(f"must be {describe_type(kind)}, not {describe_value(value)}")
         except ValueError as error:

@@ -80,7 +80,7 @@ COMMANDS: dict[str, Rule] = {
     catalog.MACHINE: Rule(WRITE, "change the catalog"),
     escort.MACHINE: Rule(WRITE, "move the escort"),
     history.MACHINE: UNLISTED,
-    keys.MACHINE: Rule(ADMIN, "create or revoke keys"),
+    keys.MACHINE: Rule(ADMIN, "create or revoke keys and tokens"),
 }
 """By machine."""
 OWN_COMMANDS = Rule(WRITE, "send commands to other machines than the store")
