@@ -24,7 +24,7 @@ from zraft.raft.messages import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from zraft.raft.types import Entry, EntryId, EntryKind, Membership, Snapshot
+from zraft.raft.types import Endpoints, Entry, EntryId, EntryKind, Membership, Snapshot
 from zraft.wire.codec import PEER_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import ANSWERS, Digests, Finding, Inquiry, Report
 from zraft.wire.requests import (
@@ -35,6 +35,7 @@ from zraft.wire.requests import (
     CountersRequest,
     Hello,
     HooksPause,
+    JoinRequest,
     LinkFaults,
     MembershipChange,
     MembersRequest,
@@ -164,6 +165,7 @@ def client_messages(cluster_id: int) -> list[list[bytes]]:
         HooksPause(1, True),
         CountersRequest(1),
         VerifyRequest(1, 900, 1_000),
+        JoinRequest(1, ("n9",), Endpoints(*(f"tcp://127.0.0.1:{port}" for port in (1, 2, 3)))),
     ]
     assert {Commands, *map(type, requests)} == set(REQUEST_KINDS.values())
     return [codec.encode(Commands(1), batch), *map(codec.encode, requests)]
