@@ -16,6 +16,7 @@ from zraft.client.subscriptions import Subscriptions
 from zraft.config import Config
 from zraft.errors import ClusterReplaced, ConfigError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
+from zraft.wire.handshakes import RENEW_S
 from zraft.wire.names import present
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
 
@@ -157,6 +158,8 @@ class Leadership(Subscriptions):
         ask_at = min(self._ask_at.get(node, now_ms) for node in self.nodes)
         if self.config.discovery.dns is not None:  # A survey wakes nobody.
             ask_at = min(ask_at, now_ms + SETTLING_MS)
+        if any(each.is_failing for each in self.nodes.values()):
+            ask_at = min(ask_at, now_ms + RENEW_S * 1_000)
         return ask_at if now_ms >= self._settled_at else min(ask_at, self._settled_at)
 
     def take(self, ready: list[Any], now_ms: float) -> Leader | None:

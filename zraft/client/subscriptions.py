@@ -96,6 +96,8 @@ class Subscriptions:
         if self._surveys is not None and isinstance(self._surveys.trouble, ClusterReplaced | KeyRefused):
             raise self._surveys.trouble.with_traceback(None)
         check_cluster([each.questions for each in self.nodes.values()])
+        if all(each.questions.absent_since is not None for each in self.nodes.values()):
+            return  # The client ports will tell what is wrong with the key.
         try:
             check_keys([each.watch for each in self.nodes.values()])
         except KeyRefused as error:
