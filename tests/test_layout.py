@@ -93,7 +93,8 @@ MAY_IMPORT = {
     "node": "raft config wire storage machines hooks discovery replica",
     "simulation": "raft wire storage machines hooks discovery replica"
     " client.operations client.session client.transactions client.leases client.locks client.watches",
-    "client": "raft.types config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex",
+    "client": "raft.types config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex"
+    " machines.replicated",
     "cluster": "raft.types config wire storage machines hooks client",
     "monitor": "raft.types config wire discovery client cluster",
     "gateway": "raft.types config wire machines.*.commands machines.*.records client cluster monitor",

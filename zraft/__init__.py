@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from zraft.errors import (
         AccessDenied,
         InvalidRequest,
+        MachineFailed,
         OutcomeUnknown,
         SessionExpired,
         StoreFull,
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
         ZraftError,
     )
     from zraft.machines.machine import Applied, StateMachine
+    from zraft.machines.replicated.base import Replicated, command, query
 
 __version__ = "0.8.0"
 __all__ = [
@@ -49,13 +51,17 @@ __all__ = [
     "Client",
     "DistDict",
     "InvalidRequest",
+    "MachineFailed",
     "OutcomeUnknown",
+    "Replicated",
     "SessionExpired",
     "StateMachine",
     "StoreFull",
     "Unavailable",
     "ZraftError",
     "__version__",
+    "command",
+    "query",
 ]
 
 _HOMES = {
@@ -66,6 +72,7 @@ _HOMES = {
         (
             "AccessDenied",
             "InvalidRequest",
+            "MachineFailed",
             "OutcomeUnknown",
             "SessionExpired",
             "StoreFull",
@@ -75,6 +82,7 @@ _HOMES = {
         "zraft.errors",
     ),
     **dict.fromkeys(("Applied", "StateMachine"), "zraft.machines.machine"),
+    **dict.fromkeys(("Replicated", "command", "query"), "zraft.machines.replicated.base"),
 }
 
 

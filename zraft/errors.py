@@ -109,6 +109,21 @@ class TooLarge(InvalidRequest):
     code = "too_large"
 
 
+class WrongArgument(InvalidRequest, TypeError):
+    """The arguments for a method of a replicated class are not what its signature and hints ask for."""
+
+    code = "wrong_argument"
+
+
+class MachineFailed(InvalidRequest):
+    """A method of a user's state machine has raised an exception that it does not declare; the node's log has the traceback.
+
+    Unlike with any other `InvalidRequest`, part of the command's change may stay, the same on every node.
+    """
+
+    code = "machine_failed"
+
+
 class StoreFull(ZraftError):
     """The write would grow the store beyond its quota, and nothing was changed. It succeeds once there is room."""
 

@@ -47,6 +47,7 @@ from typing import Protocol, runtime_checkable
 
 import msgspec
 
+from zraft.errors import InvalidRequest
 from zraft.machines.keys.commands import Key
 from zraft.raft.types import Ballot, Index, Membership, NodeId, Term
 
@@ -70,6 +71,21 @@ class Applied(msgspec.Struct, frozen=True, gc=False):
     """What all nodes know, for the built-in machines; see `featurelevel`."""
     key: Key | None = None
     """The key that has opened the session; None for the secret, without encryption, and if no client sent the command."""
+    version: int = 1
+    """The `version` of the machine's class that is in force at this entry. A replay of the log sees the same."""
+
+    def require(self, version: int) -> None:
+        """Refuse the command unless this version is in force. The caller learns which nodes lack it."""
+        if self.version < version:
+            raise not_in_force(f"version {version}")
+
+
+NOT_IN_FORCE = " is not in force"
+
+
+def not_in_force(name: str) -> InvalidRequest:
+    """Return the refusal for something of a user's machine that not all nodes have; the same on old and new nodes."""
+    return InvalidRequest(name + NOT_IN_FORCE)
 
 
 class StateMachine(Protocol):

@@ -25,6 +25,8 @@ from zraft.machines.keys.store import Keys
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
+from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.replicated.base import Replicated
 from zraft.text import one_line
 
 DESCRIBERS: Mapping[str, Callable[[bytes], str]] = {
@@ -158,7 +160,10 @@ def _create(path: str) -> StateMachine:
         if found is None:
             raise _Unfit(f"the module {module_name} has no {class_name}; correct the name")
     try:
-        machine: StateMachine = found()
+        is_replicated = isinstance(found, type) and issubclass(found, Replicated)
+        machine: StateMachine = Adapter(found) if is_replicated else found()
+    except ConfigError as error:
+        raise _Unfit("\n".join(error.mistakes)) from error
     except MemoryError:
         raise  # The configuration is right, and the node can be started again later.
     except BaseException as error:

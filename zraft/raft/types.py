@@ -19,6 +19,24 @@ FEATURE_LEVEL = 4
 """Rises with each change of the replicated state that older versions do not understand; see `machines.featurelevel`."""
 
 
+class Edition(msgspec.Struct, frozen=True, array_like=True):
+    """What the class of a user's state machine can do: on one node, or in force; see `machines.featurelevel`."""
+
+    version: Index = 1
+    names: tuple[str, ...] = ()
+    """Its commands, arguments, fields and errors, in words, sorted. ``Record.field`` is a field of a class within it."""
+
+    def lacks(self, other: "Edition") -> list[str]:
+        """Return, in words, what is missing here of another edition. A class within it may have gone as a whole."""
+        if self == other:
+            return []
+        names = set(self.names)
+        records = {name.partition(".")[0] for name in names}
+        missing = [name for name in other.names if name not in names]
+        version = [f"version {other.version}"] if self.version < other.version else []
+        return version + [name for name in missing if "." not in name or name.partition(".")[0] in records]
+
+
 class EntryId(NamedTuple):
     """The id of a log entry; ordered by term, then by index.
 

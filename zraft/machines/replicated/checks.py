@@ -1,0 +1,81 @@
+"""The mistakes for which a replicated class is refused when it is loaded, each with its cure."""
+
+import functools
+import inspect
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from zraft.errors import ConfigError
+from zraft.machines.replicated.hints import mistakes_in
+from zraft.machines.replicated.reading import MARK, Mark, attributes_of, declared_in, hints_of, marked_in, parameters_of
+
+_RESERVED = {"version": "version = 2", "errors": "errors = (QueueEmpty,)", "at": ""}
+_NAMED = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
+_DATA = (int, float, str, bytes, bytearray, list, tuple, dict, set, frozenset, type(None))
+
+
+@functools.cache
+def check(kind: Any) -> None:
+    """Raise `ConfigError`, with one line for each mistake, if a subclass of `Replicated` cannot be replicated."""
+    mistakes = [*_mistakes_in_attributes(kind), *_mistakes_in_fields(kind)]
+    for name, function in marked_in(kind).items():
+        mistakes += _mistakes_in_method(function, f"{kind.__name__}.{name}", kind.version)
+    if mistakes:
+        raise ConfigError(*mistakes)
+
+
+def _mistakes_in_attributes(kind: Any) -> Iterator[str]:
+    attributes, owner = attributes_of(kind), kind.__name__
+    taken = [name for name in _RESERVED if name in kind.__struct_fields__ or name in marked_in(kind)]
+    for name in taken:
+        own_use = f", or write it without a hint: {_RESERVED[name]}" if _RESERVED[name] else ""
+        yield f"{owner}.{name}: zraft uses this name; choose another{own_use}"
+    if "version" not in taken and (type(kind.version) is not int or not 1 <= kind.version < 1 << 31):
+        yield f"{owner}.version is {kind.version!r}; it must be a whole number from 1 on"
+    if "errors" not in taken and not all(isinstance(e, type) and issubclass(e, Exception) for e in declared_in(kind)):
+        yield f"{owner}.errors must be a tuple of exception classes, such as errors = (KeyError,)"
+    hinted = {name for each in kind.__mro__ for name in inspect.get_annotations(each)}
+    for name, value in attributes.items():
+        if isinstance(value, _DATA) and name not in hinted and not name.startswith("__") and not name.isupper():
+            yield (
+                f"{owner}.{name} has no hint, so it is no field, and would not be stored; write {name}: "
+                f"{type(value).__name__} = ..., or for a constant {name.upper()} or {name}: ClassVar"
+            )
+
+
+def _mistakes_in_fields(kind: Any) -> Iterator[str]:
+    mistakes = list(mistakes_in(kind, kind.__name__))
+    yield from mistakes
+    for field in () if mistakes else msgspec.structs.fields(kind):
+        if field.required:
+            yield f"{kind.__name__}.{field.name} has no default; the state of a new cluster needs one"
+
+
+def _mistakes_in_method(function: Any, where: str, version: Any) -> Iterator[str]:
+    if not inspect.isfunction(function) or not inspect.signature(function).parameters:
+        yield f"{where} must be a plain method, with self"
+        return
+    mark: Mark = getattr(function, MARK)
+    if any(test(inspect.unwrap(function)) for test in (inspect.iscoroutinefunction, inspect.isasyncgenfunction)):
+        yield f"{where}: a node cannot await; write def, without async. With AsyncClient the calls are awaited all the same"
+    if inspect.isgeneratorfunction(function):
+        yield f"{where}: a generator cannot be sent; return a list"
+    if type(mark.since) is not int or mark.since < 1:
+        yield f"{where}: since is {mark.since!r}; it must be a version of the class, such as 2"
+    elif type(version) is int and mark.since > version:
+        yield f"{where} has since={mark.since}, but the class has version {version}; write version = {mark.since} in the class"
+    for parameter in parameters_of(function):
+        if parameter.kind not in _NAMED:
+            yield f"{where}: each argument travels by its name; replace {parameter} by a named one, such as a list or a dict"
+    try:
+        hints, result = hints_of(function)
+    except (NameError, TypeError) as error:
+        yield f"{where}: its hints cannot be read: {error}; define or import that at the top of the module"
+        return
+    for place, hint in [
+        *((f"{where}({name})", each) for name, each in hints.items()),
+        (f"the result of {where}", result),
+    ]:
+        yield from mistakes_in(hint, place, is_replicated=mark.is_command)

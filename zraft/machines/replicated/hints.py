@@ -1,0 +1,107 @@
+"""The hints of a replicated class: whether their values can be stored, and which records they contain.
+
+A record is a Struct or a dataclass. It is stored with the names of its fields, so it can gain fields later.
+"""
+
+from collections.abc import Callable, Container, Iterator, Mapping
+from copy import copy
+from typing import Any, get_origin
+
+import msgspec
+from msgspec import inspect as types
+
+Records = Mapping[type, tuple[types.Field, ...]]
+_INSTEAD = {
+    "deque": "a list",
+    "defaultdict": "a dict",
+    "OrderedDict": "a dict, which keeps its order",
+    "Counter": "a dict",
+    "Path": "a str",
+}
+_STORABLE = "numbers, str, bytes, list, tuple, dict, a datetime, an Enum, a dataclass or a msgspec.Struct"
+
+
+def mistakes_in(hint: Any, where: str, *, is_replicated: bool = True) -> Iterator[str]:
+    """Yield why values of a type cannot be stored, each with the cure; sets are wrong only in what `is_replicated`."""
+    try:
+        parts = list(_parts(types.type_info(hint), where, set()))
+        msgspec.msgpack.Decoder(hint)
+    except (TypeError, ValueError, NameError) as error:
+        yield f"{where}: the hint cannot be used: {error}"
+        return
+    for place, part in parts:
+        if is_replicated and isinstance(part, types.SetType | types.FrozenSetType):
+            yield f"{place}: a set has another order on each node; use a list, or a dict with None as its values"
+        elif isinstance(part, types.CustomType) and part.cls is not object:
+            name = getattr(part.cls, "__name__", str(part.cls))
+            yield f"{place}: values of the type {name} cannot be stored; use {_INSTEAD.get(name, _STORABLE)}"
+
+
+def records_in(hint: Any) -> Records:
+    """Return the fields of all records within a type that has no mistakes."""
+    return {
+        get_origin(part.cls) or part.cls: part.fields
+        for _, part in _parts(types.type_info(hint), "", set())
+        if isinstance(part, types.DataclassType) or (isinstance(part, types.StructType) and not part.array_like)
+    }
+
+
+def _parts(info: types.Type, where: str, seen: set[int]) -> Iterator[tuple[str, types.Type]]:
+    """Yield a type and all types within it, each with its place. A type may contain itself."""
+    if id(info) in seen:
+        return
+    seen.add(id(info))
+    yield where, info
+    for field in getattr(info, "fields", ()):
+        yield from _parts(field.type, f"{where}.{field.name}", seen)
+    for name in ("type", "item_type", "key_type", "value_type", "item_types", "types"):
+        inner = getattr(info, name, ())
+        for each in inner if isinstance(inner, tuple) else (inner,):
+            yield from _parts(each, where, seen)
+
+
+def is_default(field: types.Field, value: Any) -> bool:
+    """Return whether a field has the value that it would get if it were left out."""
+    if field.default_factory in (list, dict, bytearray):
+        return bool(value == field.default_factory())
+    return field.default is not msgspec.NODEFAULT and bool(value == field.default)
+
+
+def without(value: Any, records: Records, is_left_out: Callable[[type, types.Field, Any], bool]) -> Any:
+    """Return a copy of a value, for the encoder, in which records lack some of their fields."""
+    if isinstance(value, list | tuple):
+        return [without(each, records, is_left_out) for each in value]
+    if isinstance(value, dict):
+        return {key: without(each, records, is_left_out) for key, each in value.items()}
+    if (kind := type(value)) not in records:
+        return value
+    record = copy(value)
+    for field in records[kind]:
+        inner = getattr(value, field.name)
+        is_kept = not is_left_out(kind, field, inner)
+        _change(record, field.name, without(inner, records, is_left_out) if is_kept else msgspec.UNSET)
+    return record
+
+
+def reset(whole: Any, records: Records, fields: Container[tuple[type, str]]) -> None:
+    """Give some fields their defaults, in all records within a value. That may contain itself, or ignore its hints."""
+    waiting, seen = [whole], set[int]()
+    while waiting:
+        value = waiting.pop()
+        if not (isinstance(value, list | tuple | dict) or type(value) in records) or id(value) in seen:
+            continue
+        seen.add(id(value))
+        if isinstance(value, list | tuple | dict):
+            waiting += value.values() if isinstance(value, dict) else value
+        for field in records.get(type(value), ()):
+            if (type(value), field.name) not in fields:
+                waiting.append(getattr(value, field.name, None))
+            elif field.default_factory is not msgspec.NODEFAULT:
+                _change(value, field.name, field.default_factory())
+            else:
+                _change(value, field.name, msgspec.UNSET if field.default is msgspec.NODEFAULT else field.default)
+
+
+def _change(record: Any, name: str, value: Any) -> None:
+    """Set a field, even if the record is frozen."""
+    (msgspec.structs.force_setattr if isinstance(record, msgspec.Struct) else object.__setattr__)(record, name, value)

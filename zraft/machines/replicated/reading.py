@@ -1,0 +1,52 @@
+"""Reads what a user has written in a replicated class."""
+
+import inspect
+import typing
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import msgspec
+
+MARK = "__zraft_mark__"
+"""The attribute in which a marked function has its `Mark`."""
+
+
+class Mark(NamedTuple):
+    """What a decorator says of a method."""
+
+    is_command: bool
+    since: int
+
+
+def attributes_of(kind: type) -> dict[str, Any]:
+    """Return the attributes of a class and of its bases, without calling descriptors."""
+    own = [each for each in reversed(kind.__mro__) if each not in msgspec.Struct.__mro__]
+    return {name: value for each in own for name, value in vars(each).items()}
+
+
+def marked_in(kind: type) -> dict[str, Any]:
+    """Return the marked methods, also those that a decorator such as `staticmethod` hides."""
+    found = attributes_of(kind).items()
+    hidden = ("__func__", "fget")
+    return {
+        name: value
+        for name, value in found
+        if any(hasattr(each, MARK) for each in (value, *(getattr(value, inner, None) for inner in hidden)))
+    }
+
+
+def declared_in(kind: type) -> tuple[Any, ...]:
+    """Return the declared exceptions; ``errors = (QueueEmpty)`` lacks a comma, but is clear."""
+    errors = attributes_of(kind)["errors"]
+    return tuple(errors) if isinstance(errors, tuple | list) else (errors,)
+
+
+def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
+    """Return the parameters of a method, without self."""
+    return list(inspect.signature(function).parameters.values())[1:]
+
+
+def hints_of(function: Callable[..., Any]) -> tuple[dict[str, Any], Any]:
+    """Return the hints of a method by argument, and that of its result; `Any` where there is none."""
+    hints = typing.get_type_hints(function, include_extras=True)
+    return {each.name: hints.get(each.name, Any) for each in parameters_of(function)}, hints.get("return", Any)
