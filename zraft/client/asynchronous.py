@@ -14,12 +14,14 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Concatenate, Self, cast
 
+from zraft.client.arguments import checked
 from zraft.client.caller import Caller
 from zraft.client.client import Client
 from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end
 from zraft.client.locks import Election, Lock, Turn
 from zraft.client.operations import Parameters, Result, Wait, Work, described
+from zraft.client.querywatch import Following
 from zraft.client.session import Call
 from zraft.client.watches import Watch
 from zraft.config import Config, Limits
@@ -131,6 +133,10 @@ class AsyncClient:
     command = _awaited(Client.command)
     query = _awaited(Client.query)
     locks = _awaited(Client.locks)
+
+    def watch_query(self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes) -> "AsyncQueryWatch[Any]":
+        """Return the answers to `query` as they change, for ``async for`` or to wait for."""
+        return AsyncQueryWatch(self._part._caller, *checked(machine, query, read, "query"))
 
     async def status(self) -> dict[NodeId, Status | None]:
         """Return the status of every node, as `Client.status`."""
@@ -280,6 +286,20 @@ def _has_failed(starting: asyncio.Task[Watch]) -> bool:
 def _close_started(starting: asyncio.Task[Watch]) -> None:
     if not _has_failed(starting):
         starting.result().close()
+
+
+class AsyncQueryWatch(Following[Result]):
+    """The answers to a query, for ``async for``; `QueryWatch` describes them."""
+
+    async def __aiter__(self) -> AsyncIterator[Result]:
+        answer = await _perform(self._caller, self._ask())
+        while answer is not None:
+            yield self._read(answer)
+            answer = await _perform(self._caller, self._next(answer))
+
+    async def until(self, predicate: Callable[[Result], object], timeout_s: float | None = None) -> Result:
+        """Return the first answer for which `predicate` is true, as `QueryWatch.until` does."""
+        return cast(Result, await _perform(self._caller, self._until(predicate, timeout_s)))
 
 
 class AsyncLease:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 import zmq
 
 from zraft import config as configuration
+from zraft.client.arguments import checked, checked_source
 from zraft.client.caller import Caller
 from zraft.client.kv import KeyValueClient
 from zraft.client.leaderrequest import LeaderClient
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
     from zraft.client.escort import EscortClient
     from zraft.client.history import HistoryClient
     from zraft.client.keys import KeysClient
+    from zraft.client.querywatch import QueryWatch
 
 Result = TypeVar("Result")
 PATIENCE_LOWER_S = 0.3
@@ -211,7 +213,7 @@ class Client:
         read
             Converts the bytes that `apply` returned to the result.
         """
-        return Call(machine, command, read)
+        return Call(*checked(machine, command, read, "command"))
 
     @operation
     def query(
@@ -226,10 +228,16 @@ class Client:
         source
             Which nodes may answer. LEADER and ANY are linearizable; STALE is not.
         """
-        return Call(machine, query, read, source)
+        return Call(*checked(machine, query, read, "query"), checked_source(source))
 
     submit_command = submitting(command)
     submit_query = submitting(query)
+
+    def watch_query(self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes) -> "QueryWatch[Any]":
+        """Return the answers to `query` as they change, to iterate over or to wait for; the parameters are those of `query`."""
+        from zraft.client.querywatch import QueryWatch  # noqa: PLC0415
+
+        return QueryWatch(self._caller, *checked(machine, query, read, "query"))
 
     def wait(self, future: "Future[Result]") -> Result:
         """Wait for a future of this client and return its result."""

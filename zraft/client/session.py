@@ -4,7 +4,8 @@ It uses no socket, thread or clock. `connection` passes in times and replies, an
 
 A client has at most one batch of commands under way. Commands submitted in the meantime form the next batch. Reads are
 batched in the same way, next to the commands; so are reads that any node may answer, apart from the other reads. Keep-alives have a lane of their own
-too, so that no other call of a program can cost it a lease.
+too, so that no other call of a program can cost it a lease. So have watched queries, which wait at the leader: a new one
+replaces the request under way by one with all of them.
 
 A node may defer the rest of a batch, without carrying it out. These calls go first into the next batch.
 
@@ -38,6 +39,7 @@ from zraft.errors import (
     KeyRefused,
     OutcomeUnknown,
     SessionExpired,
+    TooLarge,
     Unavailable,
     ZraftError,
 )
@@ -45,11 +47,15 @@ from zraft.machines.kv.commands import LEASE_TIMES, UNKNOWN_COMMAND, UNKNOWN_QUE
 from zraft.raft.types import NodeId
 from zraft.system.host import this_process
 from zraft.wire import requests
-from zraft.wire.requests import FOREIGN_SESSION, OVERTAKEN, REFUSALS, Answer, From, Header, Outcome
+from zraft.wire.requests import FOREIGN_SESSION, OVERTAKEN, QUERY_WATCH_S, QUERY_WATCHES, REFUSALS, Answer, From, Header, Outcome
 
 BATCH_COUNT_MAX = 1_024
 BATCH_BYTES_MAX = 1 << 20
 """Limits of a batch. A single call may be larger."""
+WATCHED_MAX = 10_000
+"""How many queries a client may watch at a time. Together they may have `BATCH_BYTES_MAX`."""
+_REPLACE_EACH_S = 20e-6
+"""A request costs the leader by its watched queries. So it is not replaced for so long, for each of them."""
 BACKOFF_LOWER_S, BACKOFF_UPPER_S = 0.005, 0.1
 """The first and the longest pause after a refusal. It keeps clients from flooding a cluster without a leader."""
 _RANDOM = Random()  # noqa: S311 - only for the length of pauses
@@ -101,6 +107,12 @@ class Call(QuickFuture[Result]):
     """Revision and term with which the node has answered, also for an error; None from a version before 0.6.0."""
     _instead: Callable[[str], NextQuery | None] | None = None
     """Of the `NextQuery` under way."""
+    extra_s = 0.0
+    """How much longer it may take than other calls."""
+    is_wanted = True
+    """False once the program no longer waits for a watched query, which is then not sent again."""
+    misreadings: tuple[type[Exception], ...] = (msgspec.MsgspecError, TypeError, IndexError, ValueError, AttributeError)
+    """The errors of `read` which mean that the answer cannot be decoded. Others go to the caller as they are."""
 
     def __init__(self, machine: str, payload: bytes, read: Callable[[bytes], Any], source: From | None = None) -> None:
         QuickFuture.__init__(self)
@@ -140,10 +152,12 @@ class Call(QuickFuture[Result]):
         try:
             kind = answer[0]
             value = self.read(answer[1:]) if kind == _DONE else answer[1:].decode("utf-8", "replace")
-        except (msgspec.MsgspecError, TypeError, IndexError, ValueError, AttributeError) as error:
-            self.set_exception(unreadable(f"the node's answer cannot be read: {error}"))
+        except self.misreadings as error:
+            failure = unreadable(f"the node's answer cannot be read: {error}")
+            failure.__cause__ = error
+            self.set_exception(failure)
             return True
-        except Exception as error:  # noqa: BLE001 - `read` may be the user's function: its errors go to the caller
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - `read` may be the user's: its errors go to the caller
             self.set_exception(error)
             return True
         if kind == _DONE:
@@ -292,6 +306,10 @@ class ClientSession:
         """Commands that wait for a batch. Any thread appends; only the thread that runs the event loop removes."""
         self._keep_alives, self._reading, self._reading_any = self._lanes = _Lane(), _Lane(), _Lane()
         """For keep-alives, for other queries to the leader, and for those that any node may answer. Used as `writes` is."""
+        self._watching = _Lane()
+        """For watched queries."""
+        self._replace_at = 0.0
+        """When new ones may replace its request."""
         self._renewed_by: NodeId | None = None
         """The node that has answered the last keep-alive."""
         self.header: Header | None = None
@@ -318,6 +336,8 @@ class ClientSession:
 
     def queue_of(self, machine: str, source: From) -> deque[Call[Any]]:
         """Return the queue for a query."""
+        if machine == QUERY_WATCHES:
+            return self._watching.queue
         if source != From.LEADER:
             return self._reading_any.queue
         return self._keep_alives.queue if machine == LEASE_TIMES else self._reading.queue
@@ -334,6 +354,8 @@ class ClientSession:
         for lane in self._lanes:
             if lane.queue and lane.request is None:
                 lane.request = self._next_queries(lane.queue)
+        if self._watching.queue and self._replace_at <= now:
+            self._replace_watched(now)
         for request in self._pending():
             if request.current is None and request.retry_at <= now:
                 yield request
@@ -349,7 +371,7 @@ class ClientSession:
 
     def sent(self, request: PendingRequest, id: int, node: NodeId, now: float) -> None:
         """Record that an attempt was handed to ZeroMQ."""
-        request.sent(id, node, now + self._patience_s)
+        request.sent(id, node, now + self._patience_s + (QUERY_WATCH_S if request is self._watching.request else 0))
         self._attempts[id] = request
         self.route.connected(node)
         self.route.asked(node)
@@ -362,6 +384,7 @@ class ClientSession:
         """Return when the session needs attention if no message arrives; None for never."""
         times = [request.wakes_at() for request in self._pending()]
         times += [queue[0].deadline for queue in self._queues if queue]
+        times += [self._replace_at] if self._watching.queue else []
         return min(times, default=None)
 
     def _pending(self) -> list[PendingRequest]:
@@ -371,12 +394,12 @@ class ClientSession:
             self._writing,
             self._reading.request,
         )
-        slots += (self._reading_any.request, self._closing)
+        slots += (self._reading_any.request, self._watching.request, self._closing)
         return [request for request in slots if request is not None]
 
     @property
     def _queues(self) -> tuple[deque[Call[Any]], ...]:
-        return (self.writes, self._keep_alives.queue, self._reading.queue, self._reading_any.queue)
+        return (self.writes, self._keep_alives.queue, self._reading.queue, self._reading_any.queue, self._watching.queue)
 
     def _next_batch(self) -> PendingRequest | None:
         calls = self._take(self.writes, self._batch_count_max)
@@ -396,6 +419,25 @@ class ClientSession:
             0, calls[0].machine, [call.payload for call in calls], calls[0].source or From.LEADER
         )
         return PendingRequest(queries, None, calls, random=self._random)
+
+    def _replace_watched(self, now: float) -> None:
+        """Form one request of the watched queries under way and the new ones; fail those beyond the limits."""
+        lane, calls, size = self._watching, [], 0
+        if (previous := lane.request) is not None:
+            lane.queue.extendleft(reversed(previous.waiting()))
+            self._finish(previous)
+        self._taken = calls
+        for _ in range(len(lane.queue)):  # Not those that other threads submit meanwhile.
+            call = lane.queue[0]
+            if call.is_wanted and (len(calls) >= WATCHED_MAX or size + len(call.payload) > BATCH_BYTES_MAX):
+                call.fail_queued(_watched_too_much_error())
+            elif call.is_wanted and call.start():
+                calls.append(call)
+                size += len(call.payload)
+            lane.queue.popleft()  # Last, as in `_take`.
+        queries = requests.Queries(0, QUERY_WATCHES, [call.payload for call in calls])
+        lane.request = PendingRequest(queries, None, calls, random=self._random) if calls else None
+        self._replace_at = now + _REPLACE_EACH_S * len(calls)
 
     def _take(self, queue: deque[Call[Any]], count_max: int) -> list[Call[Any]]:
         """Remove and return the calls of the next batch: for one machine and source, within the limits."""
@@ -441,11 +483,13 @@ class ClientSession:
         elif request is self._keep_alives.request:
             self._renewed_by = node
             self._settle_queries(request, node, reply, self._keep_alives.queue)
+        elif request is self._watching.request:
+            self._settle_queries(request, node, reply, self._watching.queue)
         elif request is self._opening:
             self._opened(request, reply, now)
         else:
             self._finish(request)
-        self.route.note_backlog(node, now, has_backlog=any(self._queues))
+        self.route.note_backlog(node, now, has_backlog=any(self._queues[:-1]))  # Watched queries are none.
 
     def _try_elsewhere(self, request: PendingRequest, node: NodeId, reply: requests.Reply, now: float) -> None:
         is_new_hint = self.route.refused(node, reply.leader, reply.message, now)
@@ -544,7 +588,7 @@ class ClientSession:
         request.attempts.clear()
         self._opening = None if request is self._opening else self._opening
         self._writing = None if request is self._writing else self._writing
-        for lane in self._lanes:
+        for lane in (*self._lanes, self._watching):
             lane.request = None if request is lane.request else lane.request
         self._closing = None if request is self._closing else self._closing
 
@@ -602,7 +646,7 @@ class ClientSession:
                     request.retry(now)
         if self._writing:
             self._expire_batch(self._writing, now)
-        for reading in [lane.request for lane in self._lanes]:
+        for reading in [lane.request for lane in (*self._lanes, self._watching)]:
             if reading and not reading.expire(now, unavailable):
                 self._finish(reading)
         # Calls under way were submitted before the queued ones, and fail first.
@@ -617,7 +661,7 @@ class ClientSession:
         self.route.transferring(node)
         for request in self._pending():
             if request.current is not None and request.attempts.get(request.current) == node:
-                request.silent_at = now + self._patience_s
+                request.silent_at = max(request.silent_at, now + self._patience_s)
 
     def _expire_batch(self, batch: PendingRequest, now: float) -> None:
         """Fail the calls of a batch whose deadline has passed.
@@ -651,7 +695,7 @@ class ClientSession:
         """Whether a call that joins `queue` now is sent now, and not with the next batch."""
         if queue is self.writes:
             return self._writing is None
-        return any(lane.queue is queue and lane.request is None for lane in self._lanes)
+        return queue is self._watching.queue or any(lane.queue is queue and lane.request is None for lane in self._lanes)
 
     # Closing
 
@@ -669,7 +713,7 @@ class ClientSession:
         if self._writing:
             unknown = self._writing.unresolved > 0
             _fail_all(self._writing.waiting(), lambda: _closed_under_way_error() if unknown else _closed_error())
-        for reading in [lane.request for lane in self._lanes]:
+        for reading in [lane.request for lane in (*self._lanes, self._watching)]:
             if reading:
                 _fail_all(reading.waiting(), _closed_error)
         self.fail_queued()
@@ -698,7 +742,8 @@ class ClientSession:
             if not call.done():
                 call.set_exception(_interrupted_error())
         fresh = ClientSession(self._patience_s, self._random, self._sequence_base)
-        fresh.writes, fresh._keep_alives.queue, fresh._reading.queue, fresh._reading_any.queue = self._queues
+        fresh.writes, fresh._keep_alives.queue, fresh._reading.queue, fresh._reading_any.queue = self._queues[:-1]
+        fresh._watching.queue = self._watching.queue
         for queue in fresh._queues:
             for call in [call for call in queue if call.done()]:
                 queue.remove(call)
@@ -756,6 +801,13 @@ def _unknown_outcome_error(route: Route, now: float) -> OutcomeUnknown:
 
 def _busy_advice(leader: NodeId) -> str:
     return f"the leader {leader} is busy with earlier calls of this client: make fewer at a time, or raise timeout_s"
+
+
+def _watched_too_much_error() -> TooLarge:
+    return TooLarge(
+        f"a client can watch {WATCHED_MAX:,} queries at a time, with {BATCH_BYTES_MAX:,} bytes in all; "
+        "watch fewer or shorter ones, or open another client"
+    )
 
 
 def _session_expired_error() -> SessionExpired:

@@ -35,11 +35,13 @@ from zraft.replica.logtext import Describer
 from zraft.replica.members import Addresses
 from zraft.replica.pending import PendingRequests
 from zraft.replica.pilot import Discovery, Pilot
+from zraft.replica.querywatches import QueryWatches
 from zraft.replica.scriptlease import LeaseHolder
 from zraft.replica.verification import Verifier
 from zraft.wire.comparison import Difference, Inquiry, Report
 from zraft.wire.events import Publisher
 from zraft.wire.requests import (
+    QUERY_WATCHES,
     BackupRequest,
     Commands,
     Hello,
@@ -163,6 +165,7 @@ class Replica:
             self.raft, machines, environment.digester, known=differences, log=log, on_change=self._difference_changed
         )
         self._verifier = Verifier(self.raft, self.comparison, environment.network)
+        self._query_watches = QueryWatches(self.raft, machines, environment.network, self.comparison.refusal)
         self._commit_poll = CommitPoll(self.raft)
         self._waiting: deque[Write] = deque()
         """Writes whose responses wait for the disk, in order."""
@@ -181,6 +184,7 @@ class Replica:
             (self._compaction.is_due, self._compaction.take),
             (self.pending.has_reads, partial(self.pending.answer_reads, now_ms=self._environment.clock.now_ms)),
             (self.pending.watches.has_work, self.pending.watches.serve),
+            (self._query_watches.has_work, self._query_watches.serve),
         ]
         return Worker(self._budget, jobs)
 
@@ -226,6 +230,8 @@ class Replica:
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, recent, self.raft.leader))
             case VerifyRequest():
                 self._verifier.request(client, request, self._now)
+            case Queries() if request.machine == QUERY_WATCHES:
+                self._query_watches.request(client, request, self._now, key)
             case Commands() if self._compaction.is_overrun:
                 why = "busy: its log grows faster than it can write snapshots"
                 self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
@@ -298,6 +304,7 @@ class Replica:
         self.busy = (self._led and self.pending.answer_keep_alives(self._budget, now_ms)) or self.busy
         self.busy = self.busy or self.raft.log.last_applied != applied  # The core may have something to say to that.
         self.pending.turn(self._now)
+        self._query_watches.turn(self._now)
         invariants.check(self.raft)
         now = now_ms()
         self.busy = self.lease_holder.turn(now) or self.busy
@@ -306,6 +313,7 @@ class Replica:
             self.raft.deadline,
             self.pending.deadline,
             self.pending.watches.deadline,
+            self._query_watches.deadline,
             self._commit_poll.deadline,
             self._compaction.deadline,
             self.lease_holder.deadline,
@@ -382,6 +390,7 @@ class Replica:
     def _report_applied(self, entry: Entry, result: Result) -> None:
         self.pending.applied(entry, result)
         self.comparison.applied(entry, result, self._now)
+        self._query_watches.applied(entry)
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX and self._machines.last_batch is not None:
             entry = logtext.abridged(entry, self._machines.last_batch)
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX:
@@ -405,6 +414,7 @@ class Replica:
         leads = change.leader == self.raft.id
         if self._led and not (leads and change.term == self._publisher.term):
             self.pending.leadership_lost()
+            self._query_watches.refuse_all("leadership moved")
         before, self._led = self._publisher.role, leads
         self._publisher.term, self._publisher.role = change.term, change.role
         data = {"role": change.role, "term": change.term, "leader": change.leader, "reason": change.reason}
@@ -439,6 +449,8 @@ class Replica:
         self.publish_status()
         if why := self.comparison.refusal(CHANGES):
             self.pending.watches.refuse_all(why)
+        if why := self.comparison.refusal(difference.machine):
+            self._query_watches.refuse_all(why)
 
     def endpoints(self) -> dict[NodeId, Endpoints]:
         """Return the endpoints of all current members."""

@@ -33,6 +33,10 @@ OVERTAKEN = "not applied now"
 REVOKED = "this key was revoked, or has expired; ask for a new one: zraft key create"
 FOREIGN_SESSION = "this session was opened with another key"
 """The messages of two denials that a client tells from the others."""
+QUERY_WATCHES = "machines/changes"
+"""In place of a machine: the queries are `zraft.wire.querywatch.Watched`, and wait at the leader."""
+QUERY_WATCH_S = 3.0
+"""How long they wait at most."""
 STORE_WARNED_FROM = 0.8
 """The share of the quota from which nodes warn."""
 MEMBERS_MAX = 64

@@ -1,0 +1,41 @@
+"""Checks what a program passes for a state machine of its own, in that very call.
+
+Calls are encoded later, by another thread and in batches. There one wrong argument would fail them all, or look like a silent node.
+"""
+
+from collections.abc import Callable
+from enum import Enum
+from typing import Any
+
+from zraft.errors import WrongArgument
+from zraft.wire.requests import From
+
+NAME_MAX = 64
+
+
+def checked(machine: object, payload: object, read: object, what: str) -> tuple[str, bytes, Callable[[bytes], Any]]:
+    """Return the first arguments of a `Call`; `what` is the name of the parameter for `payload`."""
+    if not isinstance(payload, bytes | bytearray | memoryview):
+        cure = "write b'...', or text.encode()" if isinstance(payload, str) else "encode it first"
+        raise WrongArgument(f"{what} must be bytes, not {type(payload).__name__}; {cure}")
+    if not callable(read):
+        raise WrongArgument(f"read must be a function that converts the bytes of the answer, not {type(read).__name__}")
+    return machine_name(machine), bytes(payload), read  # A copy, if the program can still change it.
+
+
+def machine_name(machine: object) -> str:
+    """Return the name of a machine as it is sent."""
+    name = machine if type(machine) is str or not isinstance(machine, Enum) else machine.value
+    if not isinstance(name, str):
+        raise WrongArgument(f"the name of a machine must be a str, not {type(name).__name__}")
+    if len(name) > NAME_MAX or not name.isascii():
+        raise WrongArgument(f"{name[:NAME_MAX]!a} is no name of a machine: that has at most {NAME_MAX} ASCII characters")
+    return str.__str__(name)
+
+
+def checked_source(source: Any) -> From:
+    """Return which nodes may answer a query."""
+    try:
+        return From(source)
+    except ValueError:
+        raise WrongArgument(f"source must be From.LEADER, From.ANY or From.STALE of zraft.client, not {source!r}") from None

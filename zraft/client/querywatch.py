@@ -1,0 +1,132 @@
+"""Follows the answer to a query of a user's machine, without polling.
+
+A watch takes turns: it asks the query, and then waits at the leader until the answer is another one (`zraft.wire.querywatch`).
+It does so only while the program waits for it, in that thread or task. So there is nothing to close.
+"""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from math import inf
+from typing import Any, Generic
+
+import msgspec
+
+from zraft.client.caller import Caller
+from zraft.client.future import Wakeup
+from zraft.client.operations import Program, Result, Wait, operation
+from zraft.client.session import BACKOFF_UPPER_S, Call
+from zraft.errors import ClusterReplaced, InvalidRequest, OutcomeUnknown, Unavailable, WrongArgument
+from zraft.wire.querywatch import Watched, answer_digest
+from zraft.wire.requests import QUERY_WATCHES, From
+
+ASK_AGAIN_S = 30.0
+"""After about so long a watch asks its query anyway: a leader may be too busy to let it wait."""
+_UNKNOWN = f"no machine {QUERY_WATCHES!r}"
+"""How a node before 0.9.0 begins its answer."""
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class _Closed(Unavailable):
+    """The client was closed during a watch."""
+
+
+class Following(Generic[Result]):
+    """The work of a watch, for threads and for asyncio; the parameters are those of `Client.query`."""
+
+    def __init__(self, caller: Caller, machine: str, query: bytes, read: Callable[[bytes], Result]) -> None:
+        self._caller, self._machine, self._query, self._read = caller, machine, query, read
+
+    def __repr__(self) -> str:
+        return f"<watch of a query of the machine {self._machine!r}>"
+
+    def _ask(self) -> Call[bytes]:
+        return Call(self._machine, self._query, bytes, From.LEADER)
+
+    def _next(self, answer: bytes) -> Program[bytes | None]:
+        """Return the next answer that is not this one; None once the client is closed."""
+        with suppress(_Closed):
+            return (yield from self._other_than(answer, inf))
+        return None
+
+    def _until(self, predicate: Callable[[Result], object], timeout_s: float | None) -> Program[Result]:
+        if not callable(predicate):
+            raise WrongArgument(f"until needs a function of the answer, such as bool, not {type(predicate).__name__}")
+        until = inf if timeout_s is None else time.monotonic() + timeout_s
+        answer = yield self._ask()
+        while not predicate(result := self._read(answer)):
+            if (answer := (yield from self._other_than(answer, until))) is None:
+                raise TimeoutError(f"the machine {self._machine} had no such answer within {timeout_s:g} s")
+        return result
+
+    def _other_than(self, answer: bytes, until: float) -> Program[bytes | None]:
+        """Return the next answer that is not this one, however long no leader is found; None if that takes too long."""
+        watched = _encode(Watched(self._machine, self._query, answer_digest(answer)))
+        while time.monotonic() < until:
+            try:
+                yield from self._await_change(watched, until)
+                found: bytes | None = yield from self._within(self._ask(), until)
+            except ClusterReplaced:
+                raise
+            except (Unavailable, OutcomeUnknown):
+                self._check_open()
+                yield Wait(Wakeup(), BACKOFF_UPPER_S)
+                continue
+            if found != answer:
+                return found
+        return None
+
+    def _await_change(self, watched: bytes, until: float) -> Program[None]:
+        call: Call[bytes] = Call(QUERY_WATCHES, watched, bytes, From.LEADER)
+        call.extra_s = ASK_AGAIN_S
+        try:
+            yield from self._within(call, until)
+        except InvalidRequest as error:
+            if str(error).startswith(_UNKNOWN):
+                why = "the leader cannot watch a query; this needs zraft 0.9 or later on all nodes: see zraft status"
+                raise InvalidRequest(why) from None
+            raise
+        except Unavailable:
+            if time.monotonic() < call.deadline:  # Otherwise `ASK_AGAIN_S` is over.
+                raise
+        finally:
+            call.is_wanted = False
+
+    def _within(self, call: Call[Any], until: float) -> Program[Any]:
+        """Return the result of a call; None if it has none in time."""
+        if (left_s := until - time.monotonic()) <= 0:
+            return None
+        return (yield Wait(self._caller.submit(call), None if left_s == inf else left_s))
+
+    def _check_open(self) -> None:
+        try:
+            self._caller.connection.check_open()
+        except Unavailable as error:
+            raise _Closed(str(error)) from None
+
+
+class QueryWatch(Following[Result]):
+    """The answers to a query: a loop gets the present one, and then each that differs from the last, until the client is closed.
+
+    Each answer is linearizable. One that lasts only for a moment may be left out. If no leader is found, the first answer
+    fails as a query does; after that the watch waits for one.
+    """
+
+    def __iter__(self) -> Iterator[Result]:
+        answer: bytes | None = self._caller.perform(self._ask())
+        while answer is not None:
+            yield self._read(answer)
+            answer = self._caller.perform(self._next(answer))
+
+    @operation
+    def until(self, predicate: Callable[[Result], object], timeout_s: float | None = None) -> Program[Result]:
+        """Return the first answer, from the present one on, for which `predicate` is true.
+
+        Raises
+        ------
+        TimeoutError
+            There was none within `timeout_s`.
+        Unavailable
+            The client was closed, or no leader has given the first answer.
+        """
+        return self._until(predicate, timeout_s)

@@ -1,0 +1,209 @@
+"""Clients that wait until a query of a user's machine has another answer; `zraft.wire.querywatch` has the protocol.
+
+Only a leader that has applied the entries of its predecessors takes them, so its state is never older than a client's answer.
+A query is answered again only after an entry that may have changed its machine, and once for all clients that watch it.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable
+from math import inf
+
+import msgspec
+
+from zraft.machines import featurelevel
+from zraft.machines.keys import commands as keys
+from zraft.machines.keys import rights
+from zraft.machines.keys.commands import Key
+from zraft.machines.state import Machines
+from zraft.machines.work import Work
+from zraft.raft.core import Raft
+from zraft.raft.types import Entry, EntryKind
+from zraft.replica.budget import IsLate
+from zraft.replica.environment import Network
+from zraft.replica.watches import WAITING_MAX
+from zraft.wire.querywatch import Watched, answer_digest
+from zraft.wire.requests import QUERY_WATCH_S, REVOKED, Answer, Outcome, Queries, Reply
+
+WATCHED_MAX, WATCHED_BYTES_MAX = 100_000, 64 << 20
+"""Limits of the watched queries of all clients: their number and their bytes."""
+_DIFFERS, _SAME = bytes([Answer.DONE]), bytes([Answer.DEFERRED])
+_NO_ANSWER = b"none"
+"""The digest of a query that fails. The client learns why when it asks itself."""
+_decode = msgspec.msgpack.Decoder(Watched).decode
+
+
+class _Question:
+    """One query of one machine, for all who watch it."""
+
+    def __init__(self, machine: str, query: bytes) -> None:
+        self.machine, self.query = machine, query
+        self.digest: bytes | None = None
+        """Of the newest answer; None before the first."""
+        self.clients: dict[bytes, dict[_Client, None]] = {}
+        """By the digest of the answer that they have."""
+
+
+class _Client:
+    """The request of one client."""
+
+    def __init__(self, name: bytes, request: Queries, key: Key | None, until: float) -> None:
+        self.name, self.request, self.key, self.until = name, request.id, key, until
+        self.size = sum(map(len, request.queries))
+        self.watched: list[tuple[_Question, bytes]] = []
+        """In the order of the request, each with the digest of the answer that the client has."""
+
+
+class QueryWatches:
+    """The watched queries of one node.
+
+    Parameters
+    ----------
+    raft, machines
+        The Raft core of the node, and the replicated state.
+    network
+        Sends the replies.
+    distrust
+        Returns why this node must not answer reads of a machine; empty if it may.
+    """
+
+    def __init__(self, raft: Raft, machines: Machines, network: Network, distrust: Callable[[str], str]) -> None:
+        self._raft, self._machines, self._network, self._distrust = raft, machines, network, distrust
+        self._clients: OrderedDict[bytes, _Client] = OrderedDict()
+        """By name, in the order of their `until`."""
+        self._questions: dict[str, dict[bytes, _Question]] = {}
+        """By machine and query."""
+        self._changed: dict[str, None] = {}
+        """The machines whose questions are not in `_due` yet."""
+        self._due: OrderedDict[_Question, None] = OrderedDict()
+        """The questions to answer again, in order."""
+        self._woken: dict[_Client, None] = {}
+        """The clients that have an outdated answer, and no reply yet."""
+        self._count = self._size = 0
+
+    # -- requests ------------------------------------------------------------------------------------------------------
+
+    def request(self, name: bytes, request: Queries, now: float, key: Key | None) -> None:
+        """Take the queries of a client in place of its previous ones, which get their reply now."""
+        if (previous := self._clients.get(name)) is not None:
+            self._reply(previous)
+        try:
+            watched = [_decode(each) for each in request.queries]
+        except (msgspec.MsgspecError, ValueError, RecursionError):
+            self._refuse(name, request.id, Outcome.INVALID, "not a watched query")
+            return
+        client = _Client(name, request, key, now + QUERY_WATCH_S * 1_000)
+        if why := self._refusal(client, watched):
+            self._refuse(name, request.id, Outcome.REFUSED, why)
+        elif any(each.machine in rights.QUERIES for each in watched):  # These have rights of their own.
+            self._refuse(name, request.id, Outcome.INVALID, "only queries of your own machines can be watched")
+        else:
+            self._add(client, watched)
+
+    def _refusal(self, client: _Client, watched: list[Watched]) -> str:
+        """Return why a client must try again later, or elsewhere; empty if it may wait here."""
+        if not self._raft.is_established:
+            return "this node does not lead"
+        is_full = self._count + len(watched) > WATCHED_MAX or self._size + client.size > WATCHED_BYTES_MAX
+        if is_full or len(self._clients) >= WAITING_MAX:
+            return f"busy: {len(self._clients):,} clients watch {self._count:,} queries"
+        return next(filter(None, (self._distrust(each.machine) for each in watched if self._raft.differs)), "")
+
+    def _add(self, client: _Client, watched: list[Watched]) -> None:
+        for each in watched:
+            questions = self._questions.setdefault(each.machine, {})
+            if (question := questions.get(each.query)) is None:
+                question = questions[each.query] = _Question(each.machine, each.query)
+            if question.digest != each.digest:  # Either may be the older one.
+                self._due[question] = None
+            question.clients.setdefault(each.digest, {})[client] = None
+            client.watched.append((question, each.digest))
+        self._clients[client.name] = client
+        self._count, self._size = self._count + len(watched), self._size + client.size
+
+    def _remove(self, client: _Client) -> None:
+        del self._clients[client.name]
+        self._woken.pop(client, None)
+        self._count, self._size = self._count - len(client.watched), self._size - client.size
+        for question, digest in dict.fromkeys(client.watched):
+            del question.clients[digest][client]
+            if not question.clients[digest]:
+                del question.clients[digest]
+            if not question.clients:
+                self._forget(question)
+
+    def _forget(self, question: _Question) -> None:
+        self._due.pop(question, None)
+        del self._questions[question.machine][question.query]
+        if not self._questions[question.machine]:
+            del self._questions[question.machine]
+
+    # -- changes -------------------------------------------------------------------------------------------------------
+
+    def applied(self, entry: Entry) -> None:
+        """Note what an entry may have changed, and end the watches of the keys that it has revoked."""
+        if not self._clients:
+            return
+        machine = self._machines.last_machine
+        if machine in self._questions:
+            self._changed[machine] = None
+        elif machine == featurelevel.MACHINE or entry.kind == EntryKind.MEMBERSHIP:  # Any machine may follow these.
+            self._changed |= dict.fromkeys(self._questions)
+        elif machine == keys.MACHINE:
+            revoked = [each for each in self._clients.values() if self._machines.keys.is_revoked(each.key)]
+            self._end(revoked, Outcome.DENIED, REVOKED)
+
+    def has_work(self) -> bool:
+        """Return whether `serve` has anything to do."""
+        return bool(self._changed or self._due or self._woken)
+
+    def serve(self, is_late: IsLate) -> Work[None]:
+        """Answer the questions that are due, and wake the clients that have another answer; a `Job`."""
+        changed, self._changed = self._changed, {}
+        for machine in changed:
+            self._due.update(dict.fromkeys(self._questions.get(machine, {}).values()))
+        while self._due:
+            yield from self._look(self._due.popitem(last=False)[0])
+            if is_late():
+                break
+        while self._woken:
+            self._reply(next(iter(self._woken)))
+            yield
+
+    def _look(self, question: _Question) -> Work[None]:
+        answer = yield from self._machines.answering(question.machine, question.query)
+        question.digest = answer_digest(answer[1:]) if answer[0] == Answer.DONE else _NO_ANSWER
+        for digest, clients in question.clients.items():
+            if digest != question.digest:
+                self._woken |= clients
+
+    # -- replies -------------------------------------------------------------------------------------------------------
+
+    @property
+    def deadline(self) -> float:
+        """When to call `turn` next, if nothing happens before."""
+        return next(iter(self._clients.values())).until if self._clients else inf
+
+    def turn(self, now: float) -> None:
+        """Reply to the clients that have waited long enough. So they notice a leader that has vanished, and it forgets them."""
+        while self.deadline <= now:
+            self._reply(next(iter(self._clients.values())))
+
+    def refuse_all(self, why: str) -> None:
+        """Have all clients ask again, here or elsewhere."""
+        self._end(list(self._clients.values()), Outcome.REFUSED, why)
+
+    def _reply(self, client: _Client) -> None:
+        answers = [
+            _SAME if question.digest in (None, digest) else _DIFFERS for question, digest in client.watched
+        ]
+        self._remove(client)
+        reply = Reply(client.request, Outcome.DONE, answers, self._raft.leader, "", self._machines.header)
+        self._network.reply(client.name, reply)
+
+    def _end(self, clients: list[_Client], outcome: Outcome, why: str) -> None:
+        for client in clients:
+            self._remove(client)
+            self._refuse(client.name, client.request, outcome, why)
+
+    def _refuse(self, client: bytes, request: int, outcome: Outcome, why: str) -> None:
+        self._network.reply(client, Reply(request, outcome, None, self._raft.leader_hint, why))
