@@ -17,6 +17,7 @@ from zraft.client.leaseclient import LeaseClient
 from zraft.client.leases import Lease
 from zraft.client.locks import Election, Lock
 from zraft.client.members import MembersClient
+from zraft.client.querywatch import QueryWatch
 from zraft.client.watches import Watch
 
 PAGE = (ROOT / "zraft/docs/python-api.md").read_text()
@@ -32,6 +33,7 @@ CLASSES = {
     "election": Election,
     "watch": Watch,
     "data": DistDict,
+    "answers": QueryWatch,
 }
 
 

@@ -42,9 +42,7 @@ class Watching(VirtualCluster):
         reply = self.call(self.leader, Commands(0), self.batch(self.session, *commands, machine=machine))
         assert {answer[0] for answer in reply.result} == {Answer.DONE}
 
-    def watch(
-        self, *known: str, client: str = "a", machine: str = "board", node: VirtualNode | None = None
-    ) -> int:
+    def watch(self, *known: str, client: str = "a", machine: str = "board", node: VirtualNode | None = None) -> int:
         """Send a request for queries, each with its known answer, as ``name=text``."""
         parts = (each.encode().partition(b"=") for each in known)
         queries = [msgspec.msgpack.encode(Watched(machine, name, answer_digest(text))) for name, _, text in parts]

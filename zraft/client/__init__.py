@@ -9,6 +9,7 @@
 4. `eventloop` has the sockets, and `connection` chooses the thread that serves them.
 
 `leases`, `keeper` and `watches` keep leases alive and follow changes, each with one thread for the whole client; `locks` builds on them.
+`proxy` and `querywatch` make the calls for a user's own machine, and `arguments` checks them.
 
 Other modules send requests of their own, outside the client's session:
 

@@ -29,7 +29,9 @@ def machine_name(machine: object) -> str:
     if not isinstance(name, str):
         raise WrongArgument(f"the name of a machine must be a str, not {type(name).__name__}")
     if len(name) > NAME_MAX or not name.isascii():
-        raise WrongArgument(f"{name[:NAME_MAX]!a} is no name of a machine: that has at most {NAME_MAX} ASCII characters")
+        raise WrongArgument(
+            f"{name[:NAME_MAX]!a} is no name of a machine: that has at most {NAME_MAX} ASCII characters"
+        )
     return str.__str__(name)
 
 
@@ -38,4 +40,6 @@ def checked_source(source: Any) -> From:
     try:
         return From(source)
     except ValueError:
-        raise WrongArgument(f"source must be From.LEADER, From.ANY or From.STALE of zraft.client, not {source!r}") from None
+        raise WrongArgument(
+            f"source must be From.LEADER, From.ANY or From.STALE of zraft.client, not {source!r}"
+        ) from None

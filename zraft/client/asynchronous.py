@@ -16,11 +16,12 @@ from typing import Any, Concatenate, Self, cast
 
 from zraft.client.arguments import checked
 from zraft.client.caller import Caller
-from zraft.client.client import Client
+from zraft.client.client import Client, Machine
 from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end
 from zraft.client.locks import Election, Lock, Turn
 from zraft.client.operations import Parameters, Result, Wait, Work, described
+from zraft.client.proxy import Proxy, RemoteMethod, target_of
 from zraft.client.querywatch import Following
 from zraft.client.session import Call
 from zraft.client.watches import Watch
@@ -133,6 +134,14 @@ class AsyncClient:
     command = _awaited(Client.command)
     query = _awaited(Client.query)
     locks = _awaited(Client.locks)
+
+    def machine(self, kind: type[Machine], name: str | None = None) -> type[Machine]:
+        """Return an object with the commands and queries of a `Replicated` class, to be awaited; see `Client.machine`.
+
+        For a type checker it is a ``type[Jobs]``, while that of `Client` is a ``Jobs``.
+        """
+        target = target_of(self._part._caller, kind, name, self._part._mounted)
+        return cast(type[Machine], Proxy(target, _AwaitedMethod))
 
     def watch_query(self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes) -> "AsyncQueryWatch[Any]":
         """Return the answers to `query` as they change, for ``async for`` or to wait for."""
@@ -300,6 +309,18 @@ class AsyncQueryWatch(Following[Result]):
     async def until(self, predicate: Callable[[Result], object], timeout_s: float | None = None) -> Result:
         """Return the first answer for which `predicate` is true, as `QueryWatch.until` does."""
         return cast(Result, await _perform(self._caller, self._until(predicate, timeout_s)))
+
+
+class _AwaitedMethod(RemoteMethod):
+    """A command or query of a proxy of `AsyncClient`."""
+
+    async def __call__(self, /, *arguments: Any, **options: Any) -> Any:
+        """Have the cluster carry it out."""
+        return await _perform(self._caller, self._call(arguments, options))
+
+    def watch(self, /, *arguments: Any, **options: Any) -> Any:
+        """Return the answers of a query as they change, for ``async for`` or to wait for."""
+        return self._watch(AsyncQueryWatch, arguments, options)
 
 
 class AsyncLease:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 import zmq
 
@@ -40,8 +40,10 @@ if TYPE_CHECKING:
     from zraft.client.history import HistoryClient
     from zraft.client.keys import KeysClient
     from zraft.client.querywatch import QueryWatch
+    from zraft.machines.replicated.base import Replicated
 
 Result = TypeVar("Result")
+Machine = TypeVar("Machine", bound="Replicated")
 PATIENCE_LOWER_S = 0.3
 """An attempt may stay unanswered for at least this long before another node is asked."""
 _PATIENCE_UNKNOWN_S = 1.0
@@ -112,6 +114,7 @@ class Client:
             if error.errno in (errno.EMFILE, errno.ENFILE):
                 raise ConfigError("a client cannot open its sockets: too many open files; raise ulimit -n") from error
             raise ConfigError(f"not endpoints (tcp://host:port or ipc://path): {', '.join(seeds)}: {error}") from error
+        self._mounted = {} if config is None else config.machines
         self.kv = KeyValueClient(self._caller)
         """The key-value store."""
         self.leases = LeaseClient(self._caller)
@@ -199,6 +202,24 @@ class Client:
     def header(self) -> requests.Header | None:
         """The store's revision and the term of the newest answer; each future has those of its own answer as `header`."""
         return self._caller.connection.header
+
+    def machine(self, kind: type[Machine], name: str | None = None) -> Machine:
+        """Return an object with the commands and queries of a `Replicated` class, which the cluster carries out.
+
+        ``jobs.add("x")`` waits for the result, ``jobs.add.submit("x")`` returns a future, and ``jobs.count.watch()`` follows
+        the answer of a query. Nothing is sent before the first call.
+
+        Parameters
+        ----------
+        kind
+            The class.
+        name
+            The name of the machine. By default that under which the client's configuration mounts the class, if it has
+            exactly one; otherwise the name of the class in lower case.
+        """
+        from zraft.client.proxy import BlockingMethod, Proxy, target_of  # noqa: PLC0415
+
+        return cast(Machine, Proxy(target_of(self._caller, kind, name, self._mounted), BlockingMethod))
 
     @operation
     def command(self, machine: str, command: bytes, read: Callable[[bytes], Any] = bytes) -> Call[Any]:

@@ -6,7 +6,6 @@ It does so only while the program waits for it, in that thread or task. So there
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from math import inf
 from typing import Any, Generic
 
@@ -27,10 +26,6 @@ _UNKNOWN = f"no machine {QUERY_WATCHES!r}"
 _encode = msgspec.msgpack.Encoder().encode
 
 
-class _Closed(Unavailable):
-    """The client was closed during a watch."""
-
-
 class Following(Generic[Result]):
     """The work of a watch, for threads and for asyncio; the parameters are those of `Client.query`."""
 
@@ -45,9 +40,12 @@ class Following(Generic[Result]):
 
     def _next(self, answer: bytes) -> Program[bytes | None]:
         """Return the next answer that is not this one; None once the client is closed."""
-        with suppress(_Closed):
+        try:
             return (yield from self._other_than(answer, inf))
-        return None
+        except ClusterReplaced:
+            raise
+        except Unavailable:
+            return None
 
     def _until(self, predicate: Callable[[Result], object], timeout_s: float | None) -> Program[Result]:
         if not callable(predicate):
@@ -69,7 +67,7 @@ class Following(Generic[Result]):
             except ClusterReplaced:
                 raise
             except (Unavailable, OutcomeUnknown):
-                self._check_open()
+                self._caller.connection.check_open()
                 yield Wait(Wakeup(), BACKOFF_UPPER_S)
                 continue
             if found != answer:
@@ -97,12 +95,6 @@ class Following(Generic[Result]):
         if (left_s := until - time.monotonic()) <= 0:
             return None
         return (yield Wait(self._caller.submit(call), None if left_s == inf else left_s))
-
-    def _check_open(self) -> None:
-        try:
-            self._caller.connection.check_open()
-        except Unavailable as error:
-            raise _Closed(str(error)) from None
 
 
 class QueryWatch(Following[Result]):

@@ -47,7 +47,17 @@ from zraft.machines.kv.commands import LEASE_TIMES, UNKNOWN_COMMAND, UNKNOWN_QUE
 from zraft.raft.types import NodeId
 from zraft.system.host import this_process
 from zraft.wire import requests
-from zraft.wire.requests import FOREIGN_SESSION, OVERTAKEN, QUERY_WATCH_S, QUERY_WATCHES, REFUSALS, Answer, From, Header, Outcome
+from zraft.wire.requests import (
+    FOREIGN_SESSION,
+    OVERTAKEN,
+    QUERY_WATCH_S,
+    QUERY_WATCHES,
+    REFUSALS,
+    Answer,
+    From,
+    Header,
+    Outcome,
+)
 
 BATCH_COUNT_MAX = 1_024
 BATCH_BYTES_MAX = 1 << 20
@@ -399,7 +409,13 @@ class ClientSession:
 
     @property
     def _queues(self) -> tuple[deque[Call[Any]], ...]:
-        return (self.writes, self._keep_alives.queue, self._reading.queue, self._reading_any.queue, self._watching.queue)
+        return (
+            self.writes,
+            self._keep_alives.queue,
+            self._reading.queue,
+            self._reading_any.queue,
+            self._watching.queue,
+        )
 
     def _next_batch(self) -> PendingRequest | None:
         calls = self._take(self.writes, self._batch_count_max)
@@ -422,11 +438,11 @@ class ClientSession:
 
     def _replace_watched(self, now: float) -> None:
         """Form one request of the watched queries under way and the new ones; fail those beyond the limits."""
-        lane, calls, size = self._watching, [], 0
+        lane, size = self._watching, 0
         if (previous := lane.request) is not None:
             lane.queue.extendleft(reversed(previous.waiting()))
             self._finish(previous)
-        self._taken = calls
+        calls = self._taken = []
         for _ in range(len(lane.queue)):  # Not those that other threads submit meanwhile.
             call = lane.queue[0]
             if call.is_wanted and (len(calls) >= WATCHED_MAX or size + len(call.payload) > BATCH_BYTES_MAX):
@@ -695,7 +711,9 @@ class ClientSession:
         """Whether a call that joins `queue` now is sent now, and not with the next batch."""
         if queue is self.writes:
             return self._writing is None
-        return queue is self._watching.queue or any(lane.queue is queue and lane.request is None for lane in self._lanes)
+        return queue is self._watching.queue or any(
+            lane.queue is queue and lane.request is None for lane in self._lanes
+        )
 
     # Closing
 

@@ -193,9 +193,7 @@ class QueryWatches:
         self._end(list(self._clients.values()), Outcome.REFUSED, why)
 
     def _reply(self, client: _Client) -> None:
-        answers = [
-            _SAME if question.digest in (None, digest) else _DIFFERS for question, digest in client.watched
-        ]
+        answers = [_SAME if question.digest in (None, digest) else _DIFFERS for question, digest in client.watched]
         self._remove(client)
         reply = Reply(client.request, Outcome.DONE, answers, self._raft.leader, "", self._machines.header)
         self._network.reply(client.name, reply)

@@ -5,7 +5,7 @@ a method is looked up: on an object it blocks, and on the class it is awaited. T
 of `AsyncClient` as the class.
 """
 
-from collections.abc import Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from typing import Any, ParamSpec, Protocol, TypeVar, overload
 
@@ -31,6 +31,40 @@ class Awaited(Protocol[Parameters, Result_co]):
         """Have the cluster carry it out."""
 
 
+class Answers(Protocol[Result_co]):
+    """The answers to a query as they change."""
+
+    def __iter__(self) -> Iterator[Result_co]:
+        """Yield the present answer, and then each that differs from the last."""
+
+    def until(self, predicate: Callable[[Result_co], object], timeout_s: float | None = None) -> Result_co:
+        """Return the first answer for which `predicate` is true; raise `TimeoutError` if there is none in time."""
+
+
+class AwaitedAnswers(Protocol[Result_co]):
+    """The same with `AsyncClient`."""
+
+    def __aiter__(self) -> AsyncIterator[Result_co]:
+        """Yield the present answer, and then each that differs from the last."""
+
+    async def until(self, predicate: Callable[[Result_co], object], timeout_s: float | None = None) -> Result_co:
+        """Return the first answer for which `predicate` is true; raise `TimeoutError` if there is none in time."""
+
+
+class BlockingQuery(Blocking[Parameters, Result], Protocol[Parameters, Result]):
+    """A query of a proxy of `Client`."""
+
+    def watch(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> Answers[Result]:
+        """Return its answers as they change."""
+
+
+class AwaitedQuery(Awaited[Parameters, Result_co], Protocol[Parameters, Result_co]):
+    """A query of a proxy of `AsyncClient`."""
+
+    def watch(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> AwaitedAnswers[Result_co]:
+        """Return its answers as they change."""
+
+
 class Command(Protocol[Parameters, Result]):
     """A method that is marked with `command`."""
 
@@ -44,6 +78,6 @@ class Query(Protocol[Parameters, Result]):
     """A method that is marked with `query`."""
 
     @overload
-    def __get__(self, instance: None, owner: type, /) -> Awaited[Parameters, Result]: ...
+    def __get__(self, instance: None, owner: type, /) -> AwaitedQuery[Parameters, Result]: ...
     @overload
-    def __get__(self, instance: object, owner: type, /) -> Blocking[Parameters, Result]: ...
+    def __get__(self, instance: object, owner: type, /) -> BlockingQuery[Parameters, Result]: ...

@@ -1,0 +1,68 @@
+"""A job queue for the tests of proxies, and a cluster that mounts it beside a machine with four methods."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import msgspec
+
+import zraft
+from tests.cluster.cluster_rig import Clusters, lent
+
+
+class Job(msgspec.Struct):
+    """What a worker gets."""
+
+    number: int
+    text: str
+
+
+class Taken(ValueError):
+    """There is such a job already."""
+
+
+class Queue(zraft.Replicated):
+    """Jobs that wait."""
+
+    errors = (Taken,)
+    waiting: list[Job] = []  # noqa: RUF012 - msgspec copies it
+    added: int = 0
+
+    @zraft.command
+    def add(self, text: str, *, once: bool = False) -> int:
+        """Add a job, and return its number."""
+        if once and self.has(text):
+            raise Taken(text)
+        self.added += 1
+        self.waiting.append(Job(self.added, text))
+        return self.added
+
+    @zraft.command
+    def take(self) -> Job | None:
+        return self.waiting.pop(0) if self.waiting else None
+
+    @zraft.command
+    def clear(self) -> None:
+        self.waiting, self.added = [], 0
+
+    @zraft.query
+    def count(self) -> int:
+        return len(self.waiting)
+
+    @zraft.query
+    def has(self, text: str) -> bool:
+        return any(job.text == text for job in self.waiting)
+
+    def plain(self) -> None:
+        """Do nothing."""
+
+
+@contextmanager
+def running() -> Iterator[Clusters]:
+    """Start three nodes with the machines ``work`` and ``board``."""
+    with lent("zp") as made:
+        machines = "{work: 'tests.replicated.proxied:Queue', board: 'tests.replicated.plain_machine:Board'}"
+        made.environment["ZRAFT_MACHINES"] = machines
+        made.run("cluster", "up", "--nodes", "3", "--detach")
+        made.remember()
+        yield made
+        made.run("cluster", "down")

@@ -1,0 +1,133 @@
+"""What `Client.machine` returns: an object with the commands and queries of a `Replicated` class, which the cluster carries out.
+
+Type checkers see the class itself in its place; see `zraft.machines.replicated.calls`.
+"""
+
+import inspect
+import sys
+from collections.abc import Mapping
+from concurrent.futures import Future
+from pathlib import Path
+from typing import Any, NamedTuple, NoReturn
+
+import msgspec
+
+from zraft.client.arguments import machine_name
+from zraft.client.caller import Caller
+from zraft.client.querywatch import Following, QueryWatch
+from zraft.client.session import Call
+from zraft.errors import WrongArgument
+from zraft.machines.replicated.base import Replicated
+from zraft.machines.replicated.interface import interface_of
+from zraft.wire.requests import From
+
+
+class Target(NamedTuple):
+    """A machine, and the client that reaches it."""
+
+    caller: Caller
+    kind: type[Replicated]
+    name: str
+
+
+def target_of(caller: Caller, kind: object, name: str | None, mounted: Mapping[str, str]) -> Target:
+    """Return the target for the arguments of `Client.machine`; `mounted` is ``machines`` of the configuration."""
+    if not (isinstance(kind, type) and issubclass(kind, Replicated)):
+        raise WrongArgument(
+            f"machine needs a subclass of zraft.Replicated, as in client.machine(Jobs), not {kind!r:.80}; "
+            "for a class with four methods, use client.command and client.query"
+        )
+    default = interface_of(kind).name
+    if name is None:
+        names = [each for each, path in mounted.items() if _is_path_of(kind, path)]
+        name = names[0] if len(names) == 1 else default
+    return Target(caller, kind, machine_name(name))
+
+
+def _is_path_of(kind: type, path: str) -> bool:
+    """Return whether ``module:Class`` names this class. It imports nothing: the client may lack the module."""
+    module, _, name = path.partition(":")
+    if getattr(sys.modules.get(module), name, None) is kind:
+        return True
+    home = sys.modules.get(kind.__module__)  # As a script, it has another name than on the nodes.
+    spec, file = getattr(home, "__spec__", None), getattr(home, "__file__", None) or ""
+    return name == kind.__qualname__ and (spec.name == module if spec else Path(file).stem == module.rpartition(".")[2])
+
+
+class _MethodCall(Call[Any]):
+    """The exceptions that a class declares arrive as themselves, also a ValueError."""
+
+    misreadings = (msgspec.MsgspecError,)
+
+
+class RemoteMethod:
+    """A command or query of a proxy."""
+
+    def __init__(self, target: Target, name: str) -> None:
+        method = interface_of(target.kind).methods[name]
+        self._target, self._caller, self._machine = target, target.caller, target.name
+        self._encode, self._read = method.encode, method.read
+        self._source = None if method.is_command else From.LEADER
+        self.__name__, self.__qualname__, self.__doc__ = name, method.function.__qualname__, method.function.__doc__
+        self.__signature__ = inspect.signature(method.function.__get__(self))
+
+    def __repr__(self) -> str:
+        what = "command" if self._source is None else "query"
+        return f"<{what} {self.__name__}{self.__signature__} of the machine {self._machine!r}>"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self._target, self.__name__)
+
+    def _call(self, arguments: tuple[Any, ...], options: dict[str, Any]) -> Call[Any]:
+        return _MethodCall(self._machine, self._encode(arguments, options), self._read, self._source)
+
+    def _watch(self, kind: type[Following[Any]], arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
+        if self._source is None:
+            raise WrongArgument(f"{self.__qualname__} is a command, and only a @zraft.query can be watched")
+        return kind(self._caller, self._machine, self._encode(arguments, options), self._read)
+
+
+class BlockingMethod(RemoteMethod):
+    """A command or query of a proxy of `Client`."""
+
+    def __call__(self, /, *arguments: Any, **options: Any) -> Any:
+        """Have the cluster carry it out, and wait for the result."""
+        return self._caller.perform(self._call(arguments, options))
+
+    def submit(self, /, *arguments: Any, **options: Any) -> Future[Any]:
+        """Return a future at once."""
+        return self._caller.submit(self._call(arguments, options))
+
+    def watch(self, /, *arguments: Any, **options: Any) -> Any:
+        """Return the answers of a query as they change, to iterate over or to wait for."""
+        return self._watch(QueryWatch, arguments, options)
+
+
+class Proxy:
+    """The commands and queries of one machine. The state stays on the nodes, so it has no fields."""
+
+    def __init__(self, target: Target, method_type: type[RemoteMethod]) -> None:
+        methods = {name: method_type(target, name) for name in interface_of(target.kind).methods}
+        vars(self).update(methods, __doc__=target.kind.__doc__, __target__=target, __method_type__=method_type)
+
+    def __repr__(self) -> str:
+        _, kind, name = self.__target__
+        return f"<{kind.__qualname__}, the machine {name!r} of a cluster: {', '.join(interface_of(kind).methods)}>"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Proxy, (self.__target__, self.__method_type__)
+
+    def __getattr__(self, name: str) -> Any:
+        kind = vars(self)["__target__"].kind
+        if name.startswith("__") or not hasattr(kind, name):
+            raise AttributeError(f"{kind.__name__} has no command or query {name!r}", name=name, obj=self)
+        if inspect.isroutine(getattr(kind, name)):
+            cure = "mark it with @zraft.query, or with @zraft.command if it changes the state"
+            raise AttributeError(f"{kind.__name__}.{name} is a plain method, which only the nodes can call; {cure}")
+        raise AttributeError(
+            f"{kind.__name__}.{name} is on the nodes; to read it, write a @zraft.query that returns it"
+        )
+
+    def __setattr__(self, name: str, value: object) -> NoReturn:
+        kind = self.__target__.kind
+        raise AttributeError(f"the state of {kind.__name__} is on the nodes; to set {name}, write a @zraft.command")
