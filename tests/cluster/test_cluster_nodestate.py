@@ -6,6 +6,7 @@ import signal
 from random import Random
 
 from zraft.cluster.nodestate import Backoff, ManagedNode, State
+from zraft.system.callrecord import CallState
 from zraft.wire.requests import Status
 
 
@@ -15,12 +16,16 @@ class FakeProcess:
         self.returncode: int | None = None
         self.last_error = ""
         self.signals: list[int] = []
+        self.call = CallState()
 
     def signal(self, number: int) -> None:
         self.signals.append(number)
 
     def was_suspended(self) -> bool:
         return signal.SIGSTOP in self.signals
+
+    def call_state(self) -> CallState:
+        return self.call
 
 
 class Story:

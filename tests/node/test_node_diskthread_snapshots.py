@@ -196,13 +196,13 @@ def test_file_of_unwatched_process_is_removed(disk: Disk, monkeypatch: pytest.Mo
     assert isinstance(disk.news(), Saved)
 
 
-def test_exception_in_machine_stops_the_node(disk: Disk) -> None:
+def test_exception_in_builtin_machine_stops_the_node(disk: Disk) -> None:
     def broken() -> Iterator[bytes]:
         yield b"so far"
         raise ValueError("no snapshot of this")
 
     disk.thread.save(drafted(3), broken)
-    with pytest.raises(StorageError, match="cannot write a snapshot: ValueError: no snapshot of this; correct"):
+    with pytest.raises(StorageError, match="cannot write a snapshot: ValueError: no snapshot of this; start"):
         disk.news()
 
 

@@ -59,8 +59,8 @@ def test_only_memory_error_in_machine_stops_node(three: NodeRig) -> None:
     def batch(*commands: bytes) -> bytes:
         return msgspec.msgpack.encode(Batch(session, 1, "bad", list(commands)))
 
-    asked = three.ask(leader, Queries(0, "bad", [b"exit", b"deep", b"memory"]), within_s=10)
-    assert answers(asked) == [failed("SystemExit"), failed("RecursionError"), failed("MemoryError")]
+    for query, name in ((b"exit", "SystemExit"), (b"deep", "RecursionError"), (b"memory", "MemoryError")):
+        assert answers(three.ask(leader, Queries(0, "bad", [query]), within_s=10)) == [failed(name)]
     applied = three.ask(leader, Commands(0), batch(b"exit", b"deep"), within_s=10)
     assert answers(applied) == [failed("SystemExit"), failed("RecursionError")]
     three.settled()

@@ -214,5 +214,8 @@ def test_failing_machine_ends_backup_not_node() -> None:
     while reply.outcome == Outcome.DONE:
         reply = ask(cluster, leader, 1, piece_of(reply).offset + len(piece_of(reply).data))
     assert reply.outcome == Outcome.INVALID
-    assert "a state machine failed to return its state: OSError: the other half" in reply.message
+    assert (
+        "the machine zz cannot write its snapshot: OSError: the other half (test_replica_backup.py, line "
+        in reply.message
+    )
     assert cluster.answered(cluster.put(leader, cluster.open_session(leader), b"k")).outcome == Outcome.DONE

@@ -372,9 +372,9 @@ def test_missing_digests_are_explained(cluster: VirtualCluster, leader: VirtualN
     broken, down = (node for node in cluster.running if node is not leader)
     own(broken).is_broken = True
     down.kill()
-    found = verify(cluster)
+    found, line = verify(cluster), own(broken).snapshot.__code__.co_firstlineno + 2
     assert found.not_compared == {
-        broken.id: "cannot take a snapshot of own (KeyError: 'forgotten')",
+        broken.id: f"cannot take a snapshot of own (KeyError: 'forgotten' (test_replica_comparison.py, line {line}))",
         down.id: "does not answer the leader",
     }
     assert (

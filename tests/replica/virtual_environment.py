@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zraft.errors import StorageError
+from zraft.machines.chunks import SnapshotFailed
 from zraft.raft.messages import (
     AppendEntriesResponse,
     InstallSnapshot,
@@ -18,7 +19,7 @@ from zraft.raft.messages import (
 from zraft.raft.ready import Write
 from zraft.raft.types import HardState, Index, NodeId, Snapshot
 from zraft.storage.wal import Storage
-from zraft.storage.writequeue import DiskNews, Draft, State
+from zraft.storage.writequeue import DiskNews, Draft, State, Unsaved
 from zraft.wire.requests import Reply
 
 if TYPE_CHECKING:
@@ -98,7 +99,12 @@ class Disk:
 
     def save(self, draft: Draft, state: State) -> None:
         self._node.effects.append(("save", draft))
-        pieces = state()
+        try:
+            pieces = list(state())
+        except SnapshotFailed as error:
+            unsaved = Unsaved(str(error), error.machine)
+            self._put(lambda: self.storage.keep(draft, unsaved))
+            return
         self._put(lambda: self.storage.save(draft, pieces))
 
     def receive(self, piece: InstallSnapshot) -> None:

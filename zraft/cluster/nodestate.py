@@ -18,12 +18,15 @@ from typing import Protocol
 from zraft import signals as stopsignals
 from zraft.errors import TRY_AGAIN, ConfigError, StorageError
 from zraft.raft.types import NodeId
+from zraft.system.callrecord import CallState
 from zraft.wire.requests import Status
 
 NOT_RESTARTED = " failed and will not be restarted: "
 """In the log line about a failed node, between its name and the reason."""
 _FULL_DISK = "No space left on device"
 """By this text, nodes of version 0.1.0 show that their disk is full. Newer ones have an exit code for what may pass."""
+_LONG_CALL_MS = 100
+"""A shorter call of a user's machine does not explain why a node is silent."""
 _NO_RETRY = (ConfigError.exit_code, StorageError.exit_code)
 
 
@@ -57,6 +60,9 @@ class Process(Protocol):
 
     def was_suspended(self) -> bool:
         """Return whether SIGSTOP has suspended all its threads."""
+
+    def call_state(self) -> CallState:
+        """Return what it has recorded of the calls of users' machines."""
 
 
 class _Ending(Enum):
@@ -220,9 +226,23 @@ class ManagedNode:
             self._kill_at_ms = None
             self._log(f"{self.id} did not stop within {self._stop_ms / 1_000:.0f} s; killing it")
             self.process.signal(signal.SIGKILL)
-        else:
+        elif not self._waits_for_machine(self.process, now_ms):
             self._log(f"{self.id} is hung ({self.health.problem(now_ms)}); restarting it")
             self._end(_Ending.HUNG, signal.SIGKILL, now_ms)
+
+    def _waits_for_machine(self, process: Process, now_ms: float) -> bool:
+        """Give a node more time if it is in a long call of a user's machine, or has just been; return whether it has got any."""
+        if process.was_suspended():
+            return False
+        call = process.call_state()
+        self.health.reset_timeout(call.ended_ms)
+        if call.began_ms + _LONG_CALL_MS <= now_ms < call.until_ms:
+            self.health.reset_timeout(now_ms)
+            seconds = (now_ms - call.began_ms) / 1_000
+            self._log(
+                f"{self.id} has been in a method of the machine {call.machine} for {seconds:.0f} s; waiting for it"
+            )
+        return now_ms < self.health.hung_at_ms(self._hung_after_ms)
 
     def handle_exit(self, now_ms: float) -> None:
         """Choose the next state after the process has exited."""

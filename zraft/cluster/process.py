@@ -10,11 +10,12 @@ import subprocess
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from zraft.config import Config
 from zraft.raft.types import NodeId
-from zraft.system import family, resources
+from zraft.system import callrecord, family, resources
 
 PIPE_BYTES = 1 << 20
 """Capacity of each pipe: what a node can print while the supervisor is suspended at the terminal."""
@@ -45,15 +46,15 @@ class NodeProcess:
         self._deliver = deliver
         self._error_lines: deque[str] = deque(maxlen=_ERROR_LINES_KEPT)
         """The newest lines on standard error."""
-        self._popen = subprocess.Popen(  # noqa: S603
-            command,
-            env=environment,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            bufsize=0,
-            process_group=0,  # Ctrl-C at the terminal reaches only the supervisor, which stops the nodes in order.
-        )
+        self._record: int | None = None
+        """The descriptor of its `callrecord`, while it runs."""
+        with suppress(OSError):  # Without one, a node in a long call counts as hung.
+            self._record = callrecord.create()
+        try:
+            self._popen = _start(command, environment, self._record)
+        except OSError:
+            self._close_record()
+            raise
         resources.restore_file_limit(self._popen.pid)
         family.follow(self._popen.pid)
         self._is_suspended = False
@@ -89,16 +90,39 @@ class NodeProcess:
         """Return whether SIGSTOP has suspended all its threads."""
         return self._is_suspended
 
+    def call_state(self) -> callrecord.CallState:
+        """Return what it has recorded of the calls of users' machines."""
+        return callrecord.CallState() if self._record is None else callrecord.read(self._record)
+
     def changed(self, status: int) -> None:
         """Take in what `changed_children` has said of it: it has exited, or was suspended or continued."""
         self._is_suspended = os.WIFSTOPPED(status)
         if os.WIFEXITED(status) or os.WIFSIGNALED(status):
             self._popen.returncode = os.waitstatus_to_exitcode(status)
+            self._close_record()
+
+    def _close_record(self) -> None:
+        if self._record is not None:
+            os.close(self._record)
+        self._record = None
 
     def _deliver_error(self, line: str) -> None:
         if line.strip():
             self._error_lines.append(line)
         self._deliver(line)
+
+
+def _start(command: Sequence[str], environment: Mapping[str, str], record: int | None) -> subprocess.Popen[bytes]:
+    return subprocess.Popen(  # noqa: S603
+        command,
+        env=environment if record is None else {**environment, callrecord.VARIABLE: str(record)},
+        pass_fds=() if record is None else (record,),
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        bufsize=0,
+        process_group=0,  # Ctrl-C at the terminal reaches only the supervisor, which stops the nodes in order.
+    )
 
 
 def node_command(config: Config, node_id: NodeId) -> list[str]:

@@ -12,12 +12,12 @@ import msgspec
 
 from zraft.config import Config
 from zraft.errors import ConfigError
-from zraft.machines import featurelevel
+from zraft.machines import featurelevel, trial
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.escort import commands as escort
 from zraft.machines.escort.store import Escort
-from zraft.machines.failures import SHOWN_MAX, describe_error, reraise_ctrl_c
+from zraft.machines.failures import SHOWN_MAX, reraise_ctrl_c
 from zraft.machines.history import commands as history
 from zraft.machines.history.store import History
 from zraft.machines.keys import commands as keys
@@ -25,8 +25,10 @@ from zraft.machines.keys.store import Keys
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
+from zraft.machines.places import locate_error
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.base import Replicated
+from zraft.machines.trial import Unfit
 from zraft.text import one_line
 
 DESCRIBERS: Mapping[str, Callable[[bytes], str]] = {
@@ -38,10 +40,11 @@ DESCRIBERS: Mapping[str, Callable[[bytes], str]] = {
     featurelevel.MACHINE: featurelevel.describe,
 }
 """For each built-in machine, and for the feature level, the function that describes one of its commands on one line; never raises."""
-_METHODS = ("apply", "query", "snapshot", "restore")
 
 
-def mount(config: Config) -> tuple[dict[str, StateMachine], dict[str, Callable[[bytes], str]]]:
+def mount(
+    config: Config, warn: Callable[[str], None] = lambda line: None
+) -> tuple[dict[str, StateMachine], dict[str, Callable[[bytes], str]]]:
     """Return all state machines of a cluster by name, empty, and the describers of those that have one.
 
     Raises
@@ -50,7 +53,7 @@ def mount(config: Config) -> tuple[dict[str, StateMachine], dict[str, Callable[[
         A machine that the configuration names cannot be created; see `configured_machines`.
     """
     machines = builtin_machines(**msgspec.structs.asdict(config.limits))
-    configured = configured_machines(config, machines)
+    configured = configured_machines(config, machines, warn)
     described = {name: describe for name, each in configured.items() if (describe := describer(each)) is not None}
     return machines | configured, {**DESCRIBERS, **described}
 
@@ -84,7 +87,9 @@ def builtin_machines(
     }
 
 
-def configured_machines(config: Config, taken: Container[str]) -> dict[str, StateMachine]:
+def configured_machines(
+    config: Config, taken: Container[str], warn: Callable[[str], None] = lambda line: None
+) -> dict[str, StateMachine]:
     """Return a new state machine of each class that `config.machines` names, by name.
 
     Parameters
@@ -93,6 +98,8 @@ def configured_machines(config: Config, taken: Container[str]) -> dict[str, Stat
         The configuration.
     taken
         Names that are already in use.
+    warn
+        Called with a line for each mistake that does not keep a machine from starting; see `trial`.
 
     Raises
     ------
@@ -104,9 +111,11 @@ def configured_machines(config: Config, taken: Container[str]) -> dict[str, Stat
     for name, path in config.machines.items():
         try:
             if name in taken:
-                raise _Unfit("zraft has a machine of that name itself; choose another")
+                raise Unfit("zraft has a machine of that name itself; choose another")
             machines[name] = _create(path)
-        except _Unfit as why:
+            if (spare := trial.spare_of(machines[name])) is not None:
+                trial.try_snapshot(name, spare, warn)
+        except Unfit as why:
             mistakes.append(f"{config.origins.get('machines', config.path)}: machines.{name}: {why}")
     if mistakes:
         raise ConfigError(*mistakes)
@@ -123,7 +132,7 @@ def create_machine(path: str) -> StateMachine:
     """
     try:
         return _create(path)
-    except _Unfit as why:
+    except Unfit as why:
         raise ConfigError(str(why)) from why
 
 
@@ -146,34 +155,28 @@ def describer(machine: StateMachine) -> Callable[[bytes], str] | None:
     return described
 
 
-class _Unfit(Exception):
-    """The reason why a class cannot be mounted."""
-
-
 def _create(path: str) -> StateMachine:
     module_name, colon, class_name = path.partition(":")
     if not (module_name and colon and class_name):
-        raise _Unfit(f"{path!r} names no class; write pkg.mod:Class")
+        raise Unfit(f"{path!r} names no class; write pkg.mod:Class")
     found: Any = _import_module(module_name)
     for part in class_name.split("."):
         found = getattr(found, part, None)
         if found is None:
-            raise _Unfit(f"the module {module_name} has no {class_name}; correct the name")
+            raise Unfit(f"the module {module_name} has no {class_name}; correct the name")
     try:
         is_replicated = isinstance(found, type) and issubclass(found, Replicated)
         machine: StateMachine = Adapter(found) if is_replicated else found()
     except ConfigError as error:
-        raise _Unfit("\n".join(error.mistakes)) from error
+        raise Unfit("\n".join(error.mistakes)) from error
     except MemoryError:
         raise  # The configuration is right, and the node can be started again later.
     except BaseException as error:
         reraise_ctrl_c(error)
-        raise _Unfit(
-            f"{path}() cannot be created: {describe_error(error)}; a machine is created without arguments"
+        raise Unfit(
+            f"{path}() cannot be created: {locate_error(error)}; a machine is created without arguments"
         ) from error
-    missing = [method for method in _METHODS if not callable(getattr(machine, method, None))]
-    if missing:
-        raise _Unfit(f"{path} is no state machine: it lacks {', '.join(missing)}; see zraft.machines.machine")
+    trial.check_methods(path, machine)
     return machine
 
 
@@ -182,10 +185,10 @@ def _import_module(name: str) -> Any:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:
         if error.name is not None and (name == error.name or name.startswith(f"{error.name}.")):
-            raise _Unfit(f"there is no module {error.name}; install it, or put its directory on PYTHONPATH") from error
-        raise _Unfit(f"the module {name} cannot be imported: {describe_error(error)}; install that too") from error
+            raise Unfit(f"there is no module {error.name}; install it, or put its directory on PYTHONPATH") from error
+        raise Unfit(f"the module {name} cannot be imported: {locate_error(error)}; install that too") from error
     except MemoryError:
         raise  # As above.
     except BaseException as error:
         reraise_ctrl_c(error)
-        raise _Unfit(f"the module {name} cannot be imported: {describe_error(error)}; correct it") from error
+        raise Unfit(f"the module {name} cannot be imported: {locate_error(error)}; correct it") from error

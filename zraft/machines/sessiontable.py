@@ -96,6 +96,11 @@ class SessionTable:
         session = self._sessions.get(number)
         return None if session is None else session.owner
 
+    def sequence_of(self, number: int) -> int:
+        """Return the number of the newest batch of a session; 0 if there is no such batch, or no such session."""
+        session = self._sessions.get(number)
+        return 0 if session is None else session.sequence
+
     def end(self, number: int) -> bool:
         """Remove a session; return False if there is none with that number."""
         session = self._sessions.pop(number, None)

@@ -37,6 +37,7 @@ import msgspec
 
 from zraft.errors import AccessDenied, AnswerTooLong, ConfigError, InvalidRequest, StorageError, StoreFull, ZraftError
 from zraft.machines import failures, featurelevel
+from zraft.machines.chunks import SnapshotFailed, chunks_of, restore
 from zraft.machines.digest import digest_of
 from zraft.machines.keys.commands import Key
 from zraft.machines.keys.store import Keys
@@ -44,7 +45,9 @@ from zraft.machines.kv.keyspace import KeySpace
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied, Errand, Evolving, Lease, Numbering, Observer, Proactive, StateMachine
 from zraft.machines.quota import Quota
+from zraft.machines.registry import DESCRIBERS
 from zraft.machines.sessiontable import KEPT_BYTES_MAX, Session, SessionTable
+from zraft.machines.watch import COMMAND, QUERY, RESTORE, Unwatched, Watch
 from zraft.machines.work import SLICE_ITEMS, Work, finish
 from zraft.raft.types import (
     ENTRY_BYTES,
@@ -121,6 +124,8 @@ class Machines:
         See `SessionTable`.
     on_failure
         Called with the machine's name and the exception for each one that is not an InvalidRequest; for the node's log.
+    watch
+        Times the calls of machines.
     """
 
     def __init__(
@@ -131,6 +136,7 @@ class Machines:
         count_max: int = SESSIONS_MAX,
         answers_bytes_max: int = KEPT_BYTES_MAX,
         on_failure: Callable[[str, BaseException], None] | None = None,
+        watch: Watch | None = None,
     ) -> None:
         self._machines = dict(machines)
         self._observers = [machine for _, machine in sorted(machines.items()) if isinstance(machine, Observer)]
@@ -144,6 +150,7 @@ class Machines:
         self.sessions = SessionTable(answers_bytes_max)
         self._ttl_ms, self._count_max = ttl_ms, count_max
         self._on_failure = on_failure
+        self._watch = watch or Unwatched()
         self.index: Index = 0
         """Index of the last entry applied."""
         self.term: Term = 0
@@ -317,7 +324,7 @@ class Machines:
         try:
             try:
                 if store is None:
-                    return _DONE + _apply_whole(self._machines[batch.machine], command, at)
+                    return _DONE + self._apply_watched(batch.machine, command, at)
                 return _DONE + (yield from store.applying(command, at))
             except (InvalidRequest, StoreFull, AccessDenied) as refusal:
                 return failures.refusal_answer(refusal, with_code=at.feature_level >= featurelevel.CODES)
@@ -328,6 +335,20 @@ class Machines:
             if store is not None and isinstance(error, GeneratorExit):
                 raise  # A snapshot replaces the state.
             return self._report_failure(batch.machine, error)
+
+    def _apply_watched(self, name: str, command: bytes, at: Applied) -> bytes:
+        self._watch.begin(name, COMMAND, command)
+        try:
+            return _apply_whole(self._machines[name], command, at)
+        finally:
+            self._watch.end()
+
+    def _query_watched(self, name: str, query: bytes) -> bytes:
+        self._watch.begin(name, QUERY, query)
+        try:
+            return self._machines[name].query(query)
+        finally:
+            self._watch.end()
 
     def _fitted(self, name: str, answer: bytes, answers: "_Answers") -> bytes:
         """Return the answer to a command, or what replaces it if it does not fit into the reply."""
@@ -436,7 +457,9 @@ class Machines:
             return _INVALID + f"no machine {machine!r} is mounted".encode()
         try:
             try:
-                answer = _DONE + (target.query(query) if store is None else (yield from store.answering(query, key)))
+                answer = _DONE + (
+                    self._query_watched(machine, query) if store is None else (yield from store.answering(query, key))
+                )
             except (InvalidRequest, AccessDenied) as refusal:
                 answer = failures.refusal_answer(refusal)
         except BaseException as error:
@@ -451,7 +474,9 @@ class Machines:
         limits = (self.sessions.ttl_ms, self.sessions.count_max)
         replicated = (self.leader, self.membership, *limits, copy(self.lease_state), self.log_bytes)
         head = SnapshotHead(self.index, self.term, self.time_ms, *replicated)
-        parts = [(name, machine.snapshot()) for name, machine in self._machines.items() if self.has_begun(name)]
+        parts = [
+            (name, _snapshot_of(name, machine)) for name, machine in self._machines.items() if self.has_begun(name)
+        ]
         if self.feature_level:
             parts.append((featurelevel.MACHINE, iter([featurelevel.encode(self.feature_level)])))
         parts.sort(key=itemgetter(0))
@@ -464,7 +489,9 @@ class Machines:
             if (names and name not in names) or not self.has_begun(name):
                 continue
             try:
-                found[name] = digest_of(machine.snapshot())
+                found[name] = digest_of(_snapshot_of(name, machine))
+            except SnapshotFailed as failure:
+                failed.append(f"{name} ({failure.why})")
             except BaseException as error:  # noqa: BLE001 - the other machines can still be compared
                 failures.reraise_ctrl_c(error)
                 failed.append(f"{name} ({failures.describe_error(error)})")
@@ -478,7 +505,7 @@ class Machines:
         StorageError
             The snapshot is incomplete, or holds a machine that is not mounted. The state is then unusable.
         """
-        head, sessions, self.feature_level = read_snapshot(chunks, self._machines)
+        head, sessions, self.feature_level = read_snapshot(chunks, self._machines, self._watch)
         self.index, self.term, self.time_ms = head.index, head.term, head.time_ms
         self.leader, self.membership = head.leader, head.membership
         self.lease_state, self.log_bytes = head.lease_state, head.log_bytes
@@ -621,7 +648,7 @@ def _record(payload: bytes) -> Iterator[bytes]:
 
 
 def read_snapshot(
-    chunks: Iterable[bytes], machines: Mapping[str, StateMachine]
+    chunks: Iterable[bytes], machines: Mapping[str, StateMachine], watch: Watch
 ) -> tuple[SnapshotHead, list[Session], int]:
     """Restore every machine from the stream and return the rest: head, sessions and feature level.
 
@@ -640,7 +667,7 @@ def read_snapshot(
                 continue
             if name not in machines:
                 raise StorageError(f"the snapshot holds the machine {name!r}, which is not mounted; mount it")
-            machines[name].restore(section)
+            _restore(name, machines[name], section, watch)
             for _ in section:
                 raise StorageError(f"the machine {name!r} left a part of its snapshot unread; it cannot be restored")
             restored.add(name)
@@ -648,8 +675,24 @@ def read_snapshot(
         raise StorageError(f"the snapshot is damaged: {error}; restore it from another node") from error
     records.expect_end()
     for name in sorted(set(machines) - restored):
-        machines[name].restore(())
+        _restore(name, machines[name], (), watch)
     return head, sessions, level
+
+
+def _snapshot_of(name: str, machine: StateMachine) -> Iterator[bytes]:
+    return machine.snapshot() if name in DESCRIBERS else chunks_of(name, machine)
+
+
+def _restore(name: str, machine: StateMachine, chunks: Iterable[bytes], watch: Watch) -> None:
+    """Restore a machine. An exception of a built-in one means damage; that of a user's is a mistake in its class."""
+    if name in DESCRIBERS:
+        machine.restore(chunks)
+        return
+    watch.begin(name, RESTORE, b"")
+    try:
+        restore(name, machine, chunks)
+    finally:
+        watch.end()
 
 
 class Contents(msgspec.Struct, frozen=True):

@@ -21,9 +21,9 @@ from zraft.errors import ConfigError, StorageError, Unavailable
 from zraft.hooks.healthcheck import CheckSettings, HealthCheck
 from zraft.hooks.programs import check_hooks
 from zraft.keys import KeyPair
-from zraft.machines.failures import describe_error
 from zraft.machines.machine import StateMachine
 from zraft.machines.state import Machines
+from zraft.machines.watch import Watch
 from zraft.node import debuglog, logsinks
 from zraft.node.eventfile import EventFile
 from zraft.raft.core import Raft
@@ -134,7 +134,13 @@ def core_settings(config: Config, node_id: NodeId, disk_id: str, clock: Clock) -
     )
 
 
-def recover(config: Config, storage: Storage, mounted: dict[str, StateMachine]) -> tuple[Machines, Recovered]:
+def recover(
+    config: Config,
+    storage: Storage,
+    mounted: dict[str, StateMachine],
+    on_failure: Callable[[str, BaseException], None],
+    watch: Watch,
+) -> tuple[Machines, Recovered]:
     """Restore the newest snapshot; return state machines and the start state of the core. Raises like `start_from`."""
     kind: type[Machines] = Machines
     if logsinks.shows("DEBUG"):
@@ -144,7 +150,8 @@ def recover(config: Config, storage: Storage, mounted: dict[str, StateMachine]) 
         mounted,
         ttl_ms=config.sessions.ttl_ms,
         count_max=config.sessions.count_max,
-        on_failure=lambda name, error: logger.error("the machine {} failed: {}", name, describe_error(error)),
+        on_failure=on_failure,
+        watch=watch,
     )
     return machines, start_from(storage, machines.restore, logger.error)
 

@@ -226,7 +226,7 @@ def _utc(record: "Record") -> str:
 def _trace(record: "Record") -> str:
     error = record["exception"]
     if error is None or error.value is None:
-        return ""
+        return str(record["extra"].get("trace", ""))
     import traceback  # noqa: PLC0415 - needed only after an error
 
     return "".join(traceback.format_exception(error.value))

@@ -40,8 +40,10 @@ from zraft.node.connectionlimit import RareWarning
 from zraft.node.counters import NodeCounters, drops, to_peers
 from zraft.node.digestchild import ForkedDigester
 from zraft.node.diskthread import DiskThread
+from zraft.node.failurelog import FailureLog
 from zraft.node.joins import Joins
 from zraft.node.peers import PeerMembership
+from zraft.node.slowcalls import SlowCalls
 from zraft.node.transport import FaultyLinks, Rejections, Transport
 from zraft.node.volume import ReplicaDirectory
 from zraft.raft.types import FEATURE_LEVEL, Membership, NodeId
@@ -153,7 +155,7 @@ class Node:
     """
 
     _longest_turn_ms = 0.0
-    """Since the last status."""
+    """Since the last status; without long calls of users' machines, which a restart would not cure."""
     _places: object = None
     """The places of the surveyor that the connections have followed."""
     on_voting: Callable[[], None] | None = None
@@ -168,7 +170,9 @@ class Node:
         self._boot_id = new_boot_id()
         bootstrap.check_scripts(config)
         self._secret = bootstrap.secret(config)
-        self._mounted, self._describers = mount(config)
+        self._mounted, self._describers = mount(config, logger.warning)
+        self._failure_log = FailureLog(self._clock.now_ms)
+        self._slow_calls = SlowCalls(config, self._mounted, self._describers)
         self._rejected = Rejections(self._clock.now_ms)
         self._storage = bootstrap.open_storage(config, node_id)
         self._guard = GuardProcess(config.hooks.grace_ms, config.data_directory(node_id) / LOCK)
@@ -186,12 +190,15 @@ class Node:
         self._publisher = self._new_publisher()
         self._rejected.publisher = self._publisher
         self._faulty_links = FaultyLinks(config.cluster.faults, self._transport, self._publisher, logger.warning)
-        self._machines, self._recovered = bootstrap.recover(config, self._storage, self._mounted)
+        self._machines, self._recovered = bootstrap.recover(
+            config, self._storage, self._mounted, self._failure_log.failed, self._slow_calls
+        )
         self._disk = DiskThread(self._storage, self._clock.now_ms, self._counters)
         self._digester = ForkedDigester()
         self._checkup = bootstrap.health_check(config, node_id)
         self._scheduler = self._new_scheduler()
         self._replica = self._new_replica()
+        self._slow_calls.has_peers = lambda: self._replica.raft.peers
         self._admission = Admission(self._replica.pending.access, self._transport, self._rejected, self._clock.now_ms)
         self._joins = Joins(config, self._replica.raft, self._peer_membership.addresses)
         logsinks.attach(
@@ -325,7 +332,7 @@ class Node:
         if found == {self._guard} and not reports and due > 0 and self._clock.now_ms() < deadline:
             self._guard.flush()
             return  # Only the answer to a ping or a renewal.
-        began = replica.tick()
+        began, self._slow_calls.spent_ms = replica.tick(), 0.0
         if self._disk in found:
             replica.disk_done()
         if transport.peers_in in found:
@@ -380,7 +387,7 @@ class Node:
     def _do_periodic_work(self, began: float) -> None:
         """Check the guard, and once a second publish the status; `began` is when this turn began."""
         now = self._clock.now_ms()
-        self._longest_turn_ms = max(self._longest_turn_ms, now - began)
+        self._longest_turn_ms = max(self._longest_turn_ms, now - began - self._slow_calls.spent_ms)
         self._counters.turn_ended((now - began) / 1_000)
         self._clean_stop.look_after_guard(now, self._scheduler.settings.kill_margin_ms)
         if now >= self._next_line_at:
@@ -407,6 +414,7 @@ class Node:
             logger.debug("slow event loop: the longest turn of the last second took {:.0f} ms", self._longest_turn_ms)
         self._longest_turn_ms = 0.0
         self._rejected.log_rest()
+        self._failure_log.log_rest()
         self._guard.ping(now)
         self._foreign_processes.look_if_due(now)
         logsinks.publish_pending()
@@ -422,6 +430,7 @@ class Node:
     def close(self) -> None:
         """Close everything; raise if the disk fails now. Every acknowledged write is durable already."""
         logsinks.detach()
+        self._slow_calls.close()
         self._digester.cancel()
         self._guard.close(0, self._replica.guard_reported)
         if self._checkup is not None:
@@ -456,6 +465,7 @@ class Node:
     def warnings(self) -> list[str]:
         """Return the problems that the replica does not know of."""
         others = (*self._transport.links.refusals(), self.unfit(), self._foreign_processes.warning, self._stranger())
+        others += (*self._slow_calls.warnings(),)
         return self._faulty_links.warnings + self._addressee.warnings() + [warning for warning in others if warning]
 
     def unfit(self) -> str:

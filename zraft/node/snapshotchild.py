@@ -16,8 +16,8 @@ in this order:
   child.
 - It uses no socket, log or lock of the node, and exits by `os._exit`, so that no other code of the node runs in it.
 
-`storage.snapshots` paces the writes. The exit code is 0, the `errno` of a failed system call, or `BROKEN`. The child
-writes the error message to a page of shared memory, since it has no descriptors.
+`storage.snapshots` paces the writes. The exit code is 0, the `errno` of a failed system call, `MACHINE_FAILED`
+or `BROKEN`. The child writes the error message to a page of shared memory, since it has no descriptors.
 """
 
 import errno
@@ -32,6 +32,7 @@ from functools import partial
 from typing import NoReturn
 
 from zraft.errors import StorageError
+from zraft.machines.chunks import SnapshotFailed
 from zraft.signals import STOPPING, name_of
 from zraft.storage.writequeue import Unsaved
 from zraft.system import family
@@ -39,8 +40,8 @@ from zraft.system.descriptors import Bell, open_descriptors
 from zraft.system.exits import ExitWatch
 from zraft.system.parent import die_with_parent
 
-BROKEN = 255
-"""Exit code after any other error than a failed system call; above every errno."""
+MACHINE_FAILED, BROKEN = 254, 255
+"""Exit codes after a mistake of a user's machine, and after any other error than a failed system call; above every errno."""
 NICENESS = 19
 _MESSAGE_BYTES = mmap.PAGESIZE
 
@@ -109,11 +110,12 @@ class SnapshotChild:
             return Unsaved(f"the snapshot process was killed by {name_of(-code)}")
         if code == errno.ENOMEM:
             return Unsaved("the snapshot process ran out of memory")
+        message = self._message[:].split(b"\0", 1)[0].decode(errors="replace")
+        if code == MACHINE_FAILED:
+            machine, _, reason = message.partition("\n")
+            return Unsaved(reason, machine)
         if code == BROKEN:
-            message = self._message[:].split(b"\0", 1)[0].decode(errors="replace")
-            return StorageError(
-                f"cannot write a snapshot: {message}; correct the state machine that raised this, and start the node again"
-            )
+            return StorageError(f"cannot write a snapshot: {message}; start the node again")
         return OSError(code, os.strerror(code))
 
     def close(self) -> None:
@@ -138,6 +140,9 @@ def _run(write: Callable[[], None], node: int, niceness: int, message: mmap.mmap
         code = 0
     except MemoryError:
         code = errno.ENOMEM
+    except SnapshotFailed as error:
+        code = MACHINE_FAILED
+        _write_text(message, f"{error.machine}\n{error}")
     except OSError as error:
         code = error.errno or BROKEN
         _write_message(message, error)
@@ -168,5 +173,9 @@ def _write_message(message: mmap.mmap, error: BaseException) -> None:
         text = f"{type(error).__name__}: {error}"
     except Exception:  # noqa: BLE001 - the exception's own __str__ failed
         text = type(error).__name__
+    _write_text(message, text)
+
+
+def _write_text(message: mmap.mmap, text: str) -> None:
     data = text.encode(errors="backslashreplace").replace(b"\0", b"")[: _MESSAGE_BYTES - 1]
     message[: len(data)] = data

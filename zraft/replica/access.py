@@ -181,10 +181,12 @@ class Access:
 
 
 def shown_to(key: Key | None, status: Status) -> Status:
-    """Return a status for a key. One with a prefix does not learn what scripts print."""
-    if key is None or not key.prefix or status.script is None:
+    """Return a status for a key. One with a prefix does not learn what scripts print, nor data of users' machines."""
+    if key is None or not key.prefix:
         return status
-    return msgspec.structs.replace(status, script=msgspec.structs.replace(status.script, output=""))
+    script = status.script and msgspec.structs.replace(status.script, output="")
+    warnings = [each for each in status.warnings if not each.startswith("the machine ")]
+    return msgspec.structs.replace(status, script=script, warnings=warnings)
 
 
 def _judge(request: Any, batch: bytes | None, key: Key) -> tuple[str, int]:

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 
 import msgspec
 
+from zraft.machines.chunks import SnapshotFailed
 from zraft.machines.failures import describe_error
 from zraft.machines.keys.commands import Key
 from zraft.machines.state import Machines
@@ -225,9 +226,10 @@ class Backups:
         self._network.reply(client, Reply(wanted.id, Outcome.DONE, result, self._raft.leader))
 
     def _fail(self, client: bytes, wanted: BackupRequest, error: Exception) -> None:
-        self._refuse(
-            client, wanted, Outcome.INVALID, f"a state machine failed to return its state: {describe_error(error)}"
-        )
+        why = f"a state machine failed to return its state: {describe_error(error)}"
+        if isinstance(error, SnapshotFailed):
+            why = f"{error}; correct the class and restart the nodes"
+        self._refuse(client, wanted, Outcome.INVALID, why)
 
     def _refuse(self, client: bytes, wanted: BackupRequest, outcome: Outcome, message: str) -> None:
         self._network.reply(client, Reply(wanted.id, outcome, None, self._raft.leader_hint, message))

@@ -13,6 +13,8 @@ afterwards every page that the node changes must be copied. Clients hardly notic
 a quorum. So the nodes take turns. The length of the log is part of the replicated state, hence equal on all nodes at
 the same entry. Each node takes its snapshots at positions one period apart, and the positions of the members are spread
 evenly over the period. A node forks right after a heartbeat, so that no heartbeat waits for the fork.
+
+If a user's state machine fails to write its snapshot, the node keeps its log and tries again; `loglimit` bounds the log then.
 """
 
 import math
@@ -25,6 +27,7 @@ from zraft.raft.messages import InstallSnapshot
 from zraft.raft.types import EntryId, NodeId, Snapshot
 from zraft.replica.budget import IsLate
 from zraft.replica.environment import Clock, Network
+from zraft.replica.loglimit import LogLimit
 from zraft.storage.writequeue import Damaged, Draft, Fetched, Saved, Stored, Unsaved, WriteQueue
 
 HEARTBEAT_MS = 250
@@ -37,6 +40,8 @@ EFFORT_MIN, BYTES_PER_EFFORT = 3_000_000, 16
 """A snapshot is due after so much `Machines.effort`, some seconds of work; for a large state, after more."""
 RETRY_MS = 5_000
 """Delay after a failed snapshot, if the node has no snapshot of the entries that its log no longer holds."""
+PAUSE_LOWER_MS, PAUSE_UPPER_MS, PAUSE_FACTOR = 1_000, 30_000, 10
+"""The pause after a machine has failed doubles between these bounds. It is also so many times as long as the attempt, at least."""
 
 
 class Compaction:
@@ -85,6 +90,11 @@ class Compaction:
         """`Machines.log_bytes` at which the next snapshot is due."""
         self._saving = False
         """Whether a snapshot is being written."""
+        self._started_ms = self._rested_ms = 0.0
+        """When it was started; and before when no attempt should follow one in which a machine has failed."""
+        self._pause_ms = PAUSE_LOWER_MS
+        self.limit = LogLimit(machines)
+        """What follows if a machine fails to write its snapshot."""
         self.after_heartbeat = False
         """Set when a heartbeat is sent or received."""
         self.deadline = math.inf
@@ -93,6 +103,9 @@ class Compaction:
     def is_due(self) -> bool:
         """Return whether to start a snapshot now. Called between two entries, in every turn that gets there."""
         after_heartbeat, self.after_heartbeat = self.after_heartbeat, False
+        if self.limit.may_be_cured and not self._saving:
+            self.limit.may_be_cured = False
+            self.deadline = min(self.deadline, max(self._rested_ms, self._clock.now_ms() + PAUSE_LOWER_MS))
         return not self._saving and (self._is_due(after_heartbeat) or self._has_waited_enough())
 
     def take(self, is_late: IsLate) -> Work[None]:
@@ -111,7 +124,7 @@ class Compaction:
         assert self._machines.index == log.last_applied, "the state machines are behind the last applied index"
         self._saving, self._started_at = True, self._machines.log_bytes
         self._due_at = self._next_mark()
-        self._effort_at = self._machines.effort
+        self._effort_at, self._started_ms = self._machines.effort, self._clock.now_ms()
         draft = Draft(EntryId(term, log.last_applied), self._machines.time_ms, membership)
         self._disk.save(draft, self._machines.snapshot)
 
@@ -155,6 +168,10 @@ class Compaction:
                     self._saving, self._size = False, snapshot.size
                     self._due_at = self._next_mark()
                     self._raft.snapshot_taken(snapshot)
+                    self._end_failures()
+                case Unsaved() if event.machine:
+                    self._saving = False
+                    self._machine_failed(event)
                 case Unsaved(reason):
                     self._saving = False
                     self._report_failure(reason)
@@ -167,6 +184,22 @@ class Compaction:
                     self._raft.snapshots.lost(snapshot)
                     self._due_at = 0
 
+    def _machine_failed(self, failure: Unsaved) -> None:
+        """Warn of a machine that has not written its snapshot, and try again after a pause."""
+        now = self._clock.now_ms()
+        self._rested_ms = now + PAUSE_FACTOR * (now - self._started_ms)
+        self.deadline = max(now + self._pause_ms, self._rested_ms)
+        self._pause_ms = min(2 * self._pause_ms, PAUSE_UPPER_MS)
+        self.limit.failed(failure, self._period())
+        self._log("WARNING", f"{self.limit.warning()}; trying again in {(self.deadline - now) / 1_000:.0f} s")
+
+    def _end_failures(self) -> None:
+        """Note that the snapshot which was started or installed last is on disk."""
+        if self.limit.failure is not None:
+            self._log("INFO", f"there is a snapshot of the machine {self.limit.failure.machine} again")
+        self.limit.saved(self._started_at)
+        self._pause_ms = PAUSE_LOWER_MS
+
     def _report_failure(self, reason: str) -> None:
         """Log a failed snapshot. Try again soon if followers may need one."""
         newest, base = self._raft.snapshots.newest, self._raft.log.base
@@ -174,6 +207,9 @@ class Compaction:
         if base.index and (newest is None or newest.last.index < base.index):
             self.deadline = self._clock.now_ms() + RETRY_MS
             then = f"there is none up to index {base.index}, so trying again in {RETRY_MS // 1_000} s"
+        elif self.limit.failure is not None:  # With a full log, none would become due.
+            self.deadline = self._clock.now_ms() + PAUSE_UPPER_MS
+            then = f"trying again in {PAUSE_UPPER_MS // 1_000} s"
         self._log("WARNING", f"snapshot failed: {reason}; {then}")
 
     def fetch(self, target: NodeId, wanted: InstallSnapshot) -> None:
@@ -192,3 +228,4 @@ class Compaction:
         assert self._machines.index == snapshot.last.index, "the snapshot does not end where its name says"
         self._size, self._started_at, self.deadline = snapshot.size, self._machines.log_bytes, math.inf
         self._due_at = self._next_mark()
+        self._end_failures()

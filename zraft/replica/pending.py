@@ -15,6 +15,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from zraft.machines.failures import refusal_answer
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv.commands import CHANGES, LEASE_TIMES, MACHINE
@@ -31,6 +32,7 @@ from zraft.replica.budget import Budget, IsLate
 from zraft.replica.environment import Network
 from zraft.replica.expiry import Expiry
 from zraft.replica.featurelevel import AGREEING, LevelRaiser
+from zraft.replica.loglimit import LogLimit
 from zraft.replica.members import Addresses, MembershipRequests
 from zraft.replica.watches import Watches
 from zraft.wire.requests import (
@@ -164,6 +166,8 @@ class PendingRequests:
         """Checks connections and requests of keys."""
         self.levels = LevelRaiser(raft, machines)
         """Raises the feature level, and explains refusals until then."""
+        self.log_limit = LogLimit(machines)
+        """Refuses commands if a machine has written no snapshot for too long."""
 
     @property
     def count(self) -> int:
@@ -372,11 +376,32 @@ class PendingRequests:
             refusal = self.levels.too_early(batch.machine, now)
             self._refuse(client, request.id, Outcome(refusal.outcome), refusal.message)
             return
+        if self.log_limit.is_reached and (full := self._refusal_by_log(batch, len(data))) is not None:
+            self._answer(client, request.id, full)
+            return
         if batch.machine == keys.MACHINE:
             stamped = [keys.stamped(command, self._wall_ms()) for command in batch.commands]
             batch = msgspec.structs.replace(batch, commands=stamped)
             data = _encode(batch)
         self._propose(client, request.id, EntryKind.COMMAND, data, now, batch=batch)
+
+    def _refusal_by_log(self, batch: Batch, size: int) -> Result | None:
+        """Return the refusal of a batch while the log is full; None if it may enter.
+
+        A refusal says that nothing was changed, so it must not go to the repetition of a batch that is in the log.
+        """
+        if not isinstance(self._raft.role, Leader):
+            return None
+        if not self._raft.is_established:
+            return Result(Outcome.REFUSED, message="busy: its log is full")
+        waiting = self._newest.get(batch.session)
+        if waiting is not None and waiting.batch is not None and waiting.batch.sequence >= batch.sequence:
+            return None
+        if self._machines.sessions.sequence_of(batch.session) >= batch.sequence:
+            return None
+        if (error := self.log_limit.admit(batch, size)) is None:
+            return None
+        return Result(Outcome.DONE, [refusal_answer(error)] * len(batch.commands))
 
     def _session_change(self, client: bytes, request: int, closes: int, now: float, key: Key | None = None) -> None:
         self._propose(client, request, EntryKind.SESSION, _encode(self._machines.session_change(closes, key)), now)

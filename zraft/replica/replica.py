@@ -150,6 +150,7 @@ class Replica:
         self._levels = self.pending.levels
         outside = (environment.disk, environment.network, environment.clock)
         self._compaction = Compaction(self.raft, machines, *outside, bytes_min=snapshot_bytes, log=log)
+        self.pending.log_limit = self._compaction.limit
         self.lease_holder = LeaseHolder(
             self.raft,
             machines,
@@ -490,7 +491,7 @@ class Replica:
         """Return how this node differs, how full it is, and the problems that a leader knows of. Only the leader tracks its followers."""
         role = self.raft.role
         own = [f"{each.text}; {each.advice}" for each in self.comparison.differences.values()]
-        own += filter(None, [self._machines.quota.warning()])
+        own += filter(None, [self._machines.quota.warning(), self._compaction.limit.warning()])
         if self._committed and self._now > self._behind_since + BEHIND_MS:
             own.append("is still applying its log, which has heavy requests; reads and writes wait for that")
         if not isinstance(role, Leader):

@@ -36,6 +36,8 @@ class Unsaved(msgspec.Struct, frozen=True):
 
     reason: str
     """For the log."""
+    machine: str = ""
+    """The state machine that has not returned its state; empty if the reason is another."""
 
 
 class Stored(msgspec.Struct, frozen=True):

@@ -14,6 +14,7 @@ module         what                                  without the calls of Linux
 `exits`        learn that a child has ended          the same: a thread that waits
 `parent`       end with the parent                   a thread that looks
 `host`         forks and handlers of a program       the same
+`callrecord`   memory shared with a child            a temporary file
 `family`       list and signal descendants           process groups; a process can leave its group
 `signalqueue`  wait for signals                      the same, but their origin is unknown
 `terminal`     give a process group the terminal     the same

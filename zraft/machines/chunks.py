@@ -1,0 +1,133 @@
+"""Takes the chunks of a snapshot from a user's machine, and gives them back. A mistake is named with machine and line.
+
+Whatever the machine raises is its own mistake: its OSError does not mean that the disk has failed, and its DecodeError
+not that the snapshot is damaged. Only MemoryError passes, since it depends on the node.
+"""
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+
+from zraft.errors import StorageError
+from zraft.machines.failures import reraise_ctrl_c
+from zraft.machines.machine import StateMachine
+from zraft.machines.places import definition_of, locate_error, with_place
+
+_BYTES = bytes | bytearray | memoryview
+
+
+class SnapshotFailed(StorageError):
+    """A machine has not returned its state. A node goes on, and keeps its log."""
+
+    def __init__(self, machine: str, why: str) -> None:
+        super().__init__(f"the machine {machine} cannot write its snapshot: {why}")
+        self.machine, self.why = machine, why
+
+
+class RestoreFailed(StorageError):
+    """A machine has not taken its state back. A node ends, and a supervisor does not start it again."""
+
+    def __init__(self, machine: str, why: str) -> None:
+        super().__init__(
+            f"the machine {machine} cannot restore its snapshot: {why}; the data is intact: correct the class, and try again"
+        )
+        self.why = why
+
+
+def chunks_of(name: str, machine: StateMachine) -> Iterator[bytes]:
+    """Call `snapshot` now, and return its chunks that are not empty; plain bytes count as one chunk.
+
+    Raises
+    ------
+    SnapshotFailed
+        Now, or while the chunks are read.
+    """
+    with _failure_of(name):
+        given: object = machine.snapshot()
+    if given is None or isinstance(given, str):
+        raise _not_bytes(name, machine, "None" if given is None else "a str")
+    return _checked(name, machine, [given] if isinstance(given, _BYTES) else given)
+
+
+def _checked(name: str, machine: StateMachine, given: object) -> Iterator[bytes]:
+    try:
+        chunks: Iterator[object] = iter(given)  # type: ignore[call-overload]
+    except TypeError as error:
+        raise _not_bytes(name, machine, f"an object of the type {type(given).__name__}") from error
+    while True:
+        with _failure_of(name):
+            chunk = next(filter(None, chunks), None)
+        if chunk is None:
+            return
+        try:
+            data = chunk if isinstance(chunk, bytes) else bytes(memoryview(chunk))  # type: ignore[arg-type]
+        except TypeError as error:
+            raise _not_bytes(name, machine, f"a chunk of the type {type(chunk).__name__}") from error
+        yield data
+
+
+@contextmanager
+def _failure_of(name: str) -> Iterator[None]:
+    try:
+        yield
+    except MemoryError:
+        raise
+    except BaseException as error:
+        reraise_ctrl_c(error)
+        raise SnapshotFailed(name, locate_error(error)) from error
+
+
+def _not_bytes(name: str, machine: StateMachine, what: str) -> SnapshotFailed:
+    method = with_place("snapshot()", definition_of(machine.snapshot))
+    return SnapshotFailed(name, f"{method} has returned {what}, but must return bytes, or yield chunks of bytes")
+
+
+def restore(name: str, machine: StateMachine, chunks: Iterable[bytes]) -> None:
+    """Give a machine its chunks.
+
+    Raises
+    ------
+    RestoreFailed
+        It has raised, or has not read all of them. An error of `chunks` itself is raised as it is.
+    """
+    source = _Source(chunks)
+    try:
+        machine.restore(source)
+    except MemoryError:
+        raise
+    except BaseException as error:
+        reraise_ctrl_c(error)
+        source.raise_failure()
+        empty = "" if source.count or next(source, None) else "; it got no chunks, which mean the empty state"
+        raise RestoreFailed(name, f"{locate_error(error)}{empty}") from error
+    source.raise_failure()
+    if next(source, None) is not None:
+        method = with_place("restore()", definition_of(machine.restore))
+        raise RestoreFailed(name, f'{method} has left chunks unread; b"".join(chunks) reads all')
+
+
+class _Source:
+    """Chunks that remember their own failure, so that a machine can neither hide it nor be blamed for it."""
+
+    def __init__(self, chunks: Iterable[bytes]) -> None:
+        self._chunks = iter(chunks)
+        self._failure: Exception | None = None
+        self.count = 0
+        """How many chunks were read."""
+
+    def __iter__(self) -> "_Source":
+        return self
+
+    def __next__(self) -> bytes:
+        try:
+            chunk = next(self._chunks, None)
+        except Exception as error:
+            self._failure = error
+            raise
+        if chunk is None:
+            raise StopIteration
+        self.count += 1
+        return chunk
+
+    def raise_failure(self) -> None:
+        if self._failure is not None:
+            raise self._failure

@@ -1,0 +1,96 @@
+"""Where in the code of a user something has happened: file and line, and tracebacks without the frames of zraft."""
+
+import linecache
+import os
+from collections.abc import Iterable
+from itertools import groupby
+from traceback import walk_tb
+from types import FrameType
+
+from zraft.machines.failures import SHOWN_MAX, describe_error
+from zraft.text import one_line
+
+FRAMES_SHOWN_MAX, CAUSES_SHOWN_MAX = 20, 2
+"""A traceback has so many frames of each exception, and so many exceptions that led to the last one."""
+_ZRAFT = os.path.dirname(os.path.dirname(__file__)) + os.sep
+_STANDARD = (os.path.dirname(os.__file__) + os.sep, "<frozen ")
+_INSTALLED = (f"{os.sep}site-packages{os.sep}", f"{os.sep}dist-packages{os.sep}")
+
+Frames = Iterable[tuple[FrameType, int]]
+"""Frames with their lines, the outermost first."""
+
+
+def place_in(frames: Frames) -> str:
+    """Return the innermost place in the user's own code, such as ``jobs.py, line 12``; empty if there is none.
+
+    An installed package counts only if there is nothing else: the machine may be part of one.
+    """
+    places = [(frame.f_code.co_filename, line) for frame, line in frames]
+    installed = [place for place in places if _is_installed(place[0]) and not place[0].startswith(_ZRAFT)]
+    own = [place for place in places if not _is_installed(place[0]) and not place[0].startswith((_ZRAFT, *_STANDARD))]
+    return _place(*(own or installed)[-1]) if own or installed else ""
+
+
+def place_of(error: BaseException) -> str:
+    """Return where the user's code has raised `error`, or has called what raised it; empty if it has not."""
+    return place_in(walk_tb(error.__traceback__))
+
+
+def definition_of(function: object) -> str:
+    """Return where a function or method of the user begins; empty if that is not known."""
+    code = getattr(function, "__code__", None)
+    return "" if code is None or code.co_filename.startswith(_ZRAFT) else _place(code.co_filename, code.co_firstlineno)
+
+
+def with_place(text: str, place: str) -> str:
+    """Return a text with the place after it, as Python does for a SyntaxError."""
+    return f"{text} ({place})" if place else text
+
+
+def locate_error(error: BaseException) -> str:
+    """Return an exception and its place, as one line of limited length."""
+    has_own = isinstance(error, SyntaxError) and error.filename and not error.filename.startswith("<")
+    return with_place(describe_error(error), "" if has_own else place_of(error))
+
+
+def traceback_text(error: BaseException) -> str:
+    """Return a traceback of limited size, with the exceptions that led to it; empty if only zraft's own code is in it."""
+    if not place_of(error):
+        return ""
+    lines = _traceback_lines(error)
+    for _ in range(CAUSES_SHOWN_MAX):
+        cause = error.__cause__ if error.__suppress_context__ else error.__context__
+        if cause is None:
+            break
+        error, lines = cause, [*_traceback_lines(cause), "That has led to:", *lines]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _traceback_lines(error: BaseException) -> list[str]:
+    places = ((frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in walk_tb(error.__traceback__))
+    runs = [(place, len(list(same))) for place, same in groupby(places) if not place[0].startswith(_ZRAFT)]
+    half, left_out = FRAMES_SHOWN_MAX // 2, len(runs) - FRAMES_SHOWN_MAX
+    if left_out > 0:
+        lines = [*_frame_lines(runs[:half]), f"  [{left_out} more frames]", *_frame_lines(runs[-half:])]
+    else:
+        lines = _frame_lines(runs)
+    return ["Traceback (most recent call last):", *lines, describe_error(error)]
+
+
+def _frame_lines(runs: list[tuple[tuple[str, int, str], int]]) -> list[str]:
+    lines = []
+    for (file, line, function), count in runs:
+        lines.append(f'  File "{file}", line {line}, in {function[:SHOWN_MAX]}')
+        if source := linecache.getline(file, line or 0).strip():
+            lines.append(f"    {source[:SHOWN_MAX]}")
+        if count > 1:
+            lines.append(f"  [{count - 1} more times]")
+    return [one_line(line) for line in lines]
+
+
+def _is_installed(file: str) -> bool:
+    return any(directory in file for directory in _INSTALLED)
+
+
+def _place(file: str, line: int) -> str:
+    return one_line(f"{os.path.basename(file)}, line {line}")

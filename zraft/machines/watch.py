@@ -1,0 +1,26 @@
+"""The interface by which a node times the calls of state machines, which have no clock themselves."""
+
+from typing import Protocol
+
+COMMAND, QUERY, RESTORE = "command", "query", "restore"
+"""The kinds of calls."""
+
+
+class Watch(Protocol):
+    """Is told of each call of a machine that cannot pause."""
+
+    def begin(self, machine: str, kind: str, data: bytes) -> None:
+        """Note that a call begins. Only for a query, this may raise `InvalidRequest`: then there is no call."""
+
+    def end(self) -> None:
+        """Note that the call has ended, in whatever way; may raise as `begin` does."""
+
+
+class Unwatched:
+    """A `Watch` that does nothing."""
+
+    def begin(self, machine: str, kind: str, data: bytes) -> None:
+        """Do nothing."""
+
+    def end(self) -> None:
+        """Do nothing."""

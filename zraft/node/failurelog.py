@@ -1,0 +1,52 @@
+"""Logs the exceptions of state machines with their tracebacks, at a limited rate: a replay may have millions of them."""
+
+from collections.abc import Callable
+
+from loguru import logger
+
+from zraft.machines.places import locate_error, place_of, traceback_text
+
+AGAIN_MS = 10_000
+"""For so long after its traceback, an exception of the same type at the same place is only counted."""
+KINDS_MAX = 10
+"""So many tracebacks are logged within that time."""
+
+
+class FailureLog:
+    """The exceptions of the machines of one node."""
+
+    def __init__(self, now_ms: Callable[[], float]) -> None:
+        self._now_ms = now_ms
+        self._until_ms = 0.0
+        """When to log the counts, and begin anew."""
+        self._repeated: dict[tuple[str, str, str], int] = {}
+        """By machine, type and place: how often it was raised since its traceback."""
+        self._others = 0
+        """How many exceptions were beyond `KINDS_MAX`."""
+
+    def failed(self, machine: str, error: BaseException) -> None:
+        """Log or count an exception."""
+        self.log_rest()
+        if not self._repeated:
+            self._until_ms = self._now_ms() + AGAIN_MS
+        kind = (machine, type(error).__name__, place_of(error))
+        if kind in self._repeated:
+            self._repeated[kind] += 1
+        elif len(self._repeated) == KINDS_MAX:
+            self._others += 1
+        else:
+            self._repeated[kind] = 0
+            logger.bind(trace=traceback_text(error)).error("the machine {} failed: {}", machine, locate_error(error))
+
+    def log_rest(self) -> None:
+        """Log the counts, if that is due."""
+        if self._now_ms() < self._until_ms:
+            return
+        for (machine, kind, place), count in self._repeated.items():
+            if count:
+                logger.error(
+                    "the machine {} failed {:,} more times: {}{}", machine, count, kind, place and f" ({place})"
+                )
+        if self._others:
+            logger.error("machines failed {:,} more times, in other ways", self._others)
+        self._repeated, self._others = {}, 0

@@ -1,0 +1,74 @@
+"""Bounds the log while a state machine cannot write its snapshot: beyond a limit, the leader refuses commands of clients.
+
+All else goes on, since it adds little or nothing to the log: reads, keep-alives, sessions, the script lease, elections and
+membership changes. A follower takes whatever its leader sends.
+"""
+
+from collections import Counter
+
+from zraft.errors import StoreFull
+from zraft.machines.keys.commands import MACHINE as KEYS
+from zraft.machines.state import Machines
+from zraft.raft.types import ENTRY_BYTES
+from zraft.storage.writequeue import Unsaved
+from zraft.text import size_text
+from zraft.wire.requests import Batch
+
+BYTES_MIN, PERIODS = 64 << 20, 4
+"""The limit of the log since the last snapshot: so many snapshot periods, and so many bytes at least."""
+ROOM_BYTES = 16 << 20
+"""How much a leader takes beyond the limit for the failing machine, where a command may be the cure; as much for keys."""
+
+
+class LogLimit:
+    """Knows whether a machine of this node fails to write its snapshot, and what follows from that."""
+
+    def __init__(self, machines: Machines) -> None:
+        self._machines = machines
+        self._saved_at = machines.log_bytes
+        """`Machines.log_bytes` of the newest snapshot."""
+        self._bytes_max = BYTES_MIN
+        self._beyond: Counter[str] = Counter()
+        """By machine: the bytes that were taken beyond the limit."""
+        self.failure: Unsaved | None = None
+        """The last failure of a machine, until a snapshot succeeds."""
+        self.may_be_cured = False
+        """Set when a command for that machine is taken beyond the limit."""
+
+    def saved(self, log_bytes: int) -> None:
+        """Note that there is a snapshot of the state with this `Machines.log_bytes`."""
+        self._saved_at, self.failure, self.may_be_cured = log_bytes, None, False
+        self._beyond.clear()
+
+    def failed(self, failure: Unsaved, period: int) -> None:
+        """Note that a machine has not written its snapshot."""
+        self.failure, self._bytes_max = failure, max(BYTES_MIN, PERIODS * period)
+
+    @property
+    def is_reached(self) -> bool:
+        """Whether commands are refused."""
+        return self.failure is not None and self._machines.log_bytes - self._saved_at >= self._bytes_max
+
+    def admit(self, batch: Batch, size: int) -> StoreFull | None:
+        """Count a new batch of so many bytes once the limit `is_reached`, or return the error for its commands."""
+        assert self.failure is not None, "the log has no limit"
+        size += ENTRY_BYTES
+        if batch.machine not in (self.failure.machine, KEYS) or self._beyond[batch.machine] + size > ROOM_BYTES:
+            return StoreFull(
+                f"the log is full, since {self.failure.reason}; nothing was changed; {self._cure(self.failure.machine)}"
+            )
+        self._beyond[batch.machine] += size
+        self.may_be_cured |= batch.machine == self.failure.machine
+        return None
+
+    def warning(self) -> str:
+        """Return what an operator should know; empty if snapshots succeed."""
+        if self.failure is None:
+            return ""
+        limit = size_text(self._bytes_max)
+        effect = f"has reached {limit}, so" if self.is_reached else f"is kept, and from {limit} on"
+        return f"{self.failure.reason}; the log {effect} a leader refuses commands; {self._cure(self.failure.machine)}"
+
+    @staticmethod
+    def _cure(machine: str) -> str:
+        return f"correct the class and restart the nodes, or send {machine} a command that removes the cause"

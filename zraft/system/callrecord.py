@@ -1,0 +1,63 @@
+"""Memory in which a node tells its supervisor that it is in a method of a user's machine, and so not hung.
+
+A message could not tell that: the method may hold the interpreter, so that no thread of the node runs.
+"""
+
+import mmap
+import os
+from struct import Struct
+from typing import NamedTuple
+
+VARIABLE = "_ZRAFT_CALL_RECORD"
+"""Has the number of the inherited descriptor. It is no option, so its name is not like theirs."""
+_RECORD = Struct("ddd64s")
+
+
+class CallState(NamedTuple):
+    """What the record says. Times are those of `boot_ms`."""
+
+    began_ms: float = 0.0
+    """When the present call began."""
+    until_ms: float = 0.0
+    """Until when it may run; 0 if there is none."""
+    ended_ms: float = 0.0
+    """When the last long call ended."""
+    machine: str = ""
+
+
+def create() -> int:
+    """Return the descriptor of a new, empty record; raises OSError."""
+    try:
+        fd: int = getattr(os, "memfd_create")("zraft-calls")  # noqa: B009 - not every system has it
+    except (AttributeError, OSError):
+        import tempfile  # noqa: PLC0415 - slow to import
+
+        with tempfile.TemporaryFile() as file:
+            fd = os.dup(file.fileno())
+    try:
+        os.write(fd, bytes(_RECORD.size))
+    except OSError:
+        os.close(fd)
+        raise
+    return fd
+
+
+def read(fd: int) -> CallState:
+    """Return what the node has written last."""
+    began_ms, until_ms, ended_ms, machine = _RECORD.unpack(os.pread(fd, _RECORD.size, 0))
+    return CallState(began_ms, until_ms, ended_ms, machine.rstrip(b"\0").decode(errors="replace"))
+
+
+def inherited() -> mmap.mmap:
+    """Return the record that the supervisor has given to this process; without one, a record that is never read."""
+    number = os.environ.pop(VARIABLE, None)
+    if number is None:
+        return mmap.mmap(-1, _RECORD.size)
+    try:
+        return mmap.mmap(int(number), _RECORD.size)
+    finally:
+        os.close(int(number))
+
+
+write = _RECORD.pack_into
+"""Takes the record, 0, and the fields of `CallState`, the last one as bytes."""
