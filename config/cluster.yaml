@@ -104,13 +104,17 @@ election:
   # Also: ZRAFT_ELECTION_TIMEOUT_UPPER_MILLIS.
   timeout_upper_ms: 1000
 
-# Your own state machines: the name that clients use and the class, as in {tickets: "shop.tickets:Tickets"}. Each node
-# imports the class when it starts, so install it there or put it on PYTHONPATH. zraft/machines/machine.py describes
-# the interface.
-# Use the same machines on every node: the effect of a command must not depend on the leader. A node stops with an
-# error if the log has a command for a machine that it lacks.
+# Your own state machines: the name that clients use and the class, as in {jobs: "jobs:Jobs"}. Each node imports the
+# class when it starts. `zraft cluster up --machine jobs:Jobs` writes this for you: see `zraft help state-machines`.
+# Use the same machines on every node. A node does not start if its data is of a machine that it lacks.
 # Variable: ZRAFT_MACHINES, as YAML in one line.
 machines: {}
+
+modules:
+  # Directories with the modules of `machines`, as in [../app]; in the variable, with colons between them. A module that
+  # is not there is looked for where Python looks (PYTHONPATH, installed packages), and then beside this file.
+  # Other files in these directories never take the place of a module that is installed.
+  path: []
 
 # The options in `limits` and `sessions` take effect through the log: every node must apply a command in the same way,
 # also when it replays the log later. A new leader whose configuration differs writes its own limits into the log, and

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from zraft.client.asynchronous import AsyncClient
     from zraft.client.client import Client
     from zraft.client.distdict import DistDict
+    from zraft.cluster.embedded import run_node
     from zraft.errors import (
         AccessDenied,
         InvalidRequest,
@@ -62,12 +63,14 @@ __all__ = [
     "__version__",
     "command",
     "query",
+    "run_node",
 ]
 
 _HOMES = {
     "AsyncClient": "zraft.client.asynchronous",
     "Client": "zraft.client.client",
     "DistDict": "zraft.client.distdict",
+    "run_node": "zraft.cluster.embedded",
     **dict.fromkeys(
         (
             "AccessDenied",

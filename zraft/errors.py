@@ -20,6 +20,8 @@ code  meaning, the same for every command
 
 TRY_AGAIN = 75
 """Exit code with which a node tells its supervisor to start it again later, instead of that of a `TemporaryStorageError`."""
+UNFIT_MACHINE = 78
+"""Exit code with which a node tells its supervisor of an `UnfitMachine`, instead of that of a `ConfigError`."""
 
 
 class ZraftError(Exception):
@@ -155,6 +157,10 @@ class ConfigError(ZraftError):
     def __init__(self, *mistakes: str) -> None:
         super().__init__("\n".join(mistakes))
         self.mistakes = mistakes
+
+
+class UnfitMachine(ConfigError):
+    """A node cannot start: the class of a state machine is missing, cannot be loaded, or does not fit the node's data."""
 
 
 class Unavailable(ZraftError):

@@ -14,14 +14,15 @@ import typer
 
 from zraft import config
 from zraft.cli import recover as recovery
-from zraft.cli.options import TWO_CLUSTERS, AsJson, Yes, confirm_removal, standard_input
+from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal, standard_input
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import find_path, run_directory
-from zraft.cluster import faults, launch, output, resize
+from zraft.cluster import faults, launch, output, resize, rolling
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.rundirectory import FILE, Scripts
 from zraft.config import Config
 from zraft.config.loading import refuse_discovery
+from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.system.clock import boot_ms, process_start_ms
 from zraft.text import wants_colour
@@ -67,6 +68,7 @@ def up(
     follower_script: Annotated[
         Path | None, typer.Option(metavar="PROGRAM", help="Run it on a node that starts, or stops leading.")
     ] = None,
+    machine: Machines = None,
     env_file: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Environment of the nodes, as KEY=VALUE lines.")
     ] = None,
@@ -97,7 +99,8 @@ def up(
     if file is not None and directory is not None:
         raise ConfigError(TWO_CLUSTERS)
     place = None if file else directory or run_directory()
-    options = launch.UpOptions(nodes, place, file, fresh, Scripts(leader_script, follower_script), env_file, http)
+    scripts = Scripts(leader_script, follower_script)
+    options = launch.UpOptions(nodes, place, file, fresh, scripts, env_file, http, Choice.of(machine), log is None)
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
     began_ms = boot_ms() if fresh and not yes else process_start_ms()  # A question takes as long as a person takes.
     steps: tuple[str, ...] = ()
@@ -218,9 +221,23 @@ def stop(node: OwnNode = None, directory: Directory = None, config_file: ConfigF
 
 
 @app.command()
-def restart(node: OwnNode = None, directory: Directory = None, config_file: ConfigFile = None) -> None:
-    """Stop a node cleanly and start it again."""
-    _request("restart", node, directory, config_file)
+def restart(
+    node: Annotated[
+        str | None, typer.Argument(metavar="[NODE]", help="Node name, leader, or follower; default: all, one by one.")
+    ] = None,
+    directory: Directory = None,
+    config_file: ConfigFile = None,
+) -> None:
+    """Stop a node cleanly and start it again.
+
+    Without a name, all nodes here are restarted one by one, up to the first that does not come back.
+    """
+    if node is not None:
+        _request("restart", node, directory, config_file)
+        return
+    settings = _load_running(directory, config_file)
+    for line in rolling.restart_all(settings, launch.patience_s(settings)):
+        print(line, flush=True)
 
 
 @app.command()

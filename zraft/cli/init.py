@@ -7,7 +7,7 @@ import typer
 
 from zraft.cli import machineoptions as options
 from zraft.cli.events import print_note
-from zraft.cli.options import AsJson
+from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import run_directory
 from zraft.cli.token import invitation, token_keys
@@ -15,6 +15,7 @@ from zraft.cluster import firstnode
 from zraft.cluster.machine import Machine
 from zraft.cluster.rundirectory import Scripts
 from zraft.config.endpoints import is_private
+from zraft.config.machinelist import Choice
 from zraft.errors import ZraftError
 from zraft.system.clock import process_start_ms
 
@@ -31,6 +32,7 @@ def init(
     bind: options.Bind = None,
     leader_script: options.LeaderScript = None,
     follower_script: options.FollowerScript = None,
+    machines: Machines = None,
     no_start: options.NoStart = False,
     timeout: options.StepTimeout = 30,
     as_json: AsJson = False,
@@ -45,7 +47,8 @@ def init(
     """
     check_system()
     check_file_limit()
-    machine = Machine.of(directory or run_directory(), node, listen, bind, Scripts(leader_script, follower_script))
+    scripts = Scripts(leader_script, follower_script)
+    machine = Machine.of(directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines))
     settings, token = firstnode.create(machine, name)
     where = options.where(settings, directory)
     try:

@@ -11,7 +11,7 @@ import typer
 
 from zraft.cli import machineoptions as options
 from zraft.cli.events import print_note
-from zraft.cli.options import AsJson, standard_input
+from zraft.cli.options import AsJson, Machines, standard_input
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import run_directory
 from zraft.client.tokens import Token, looks_like_token, read_token
@@ -19,6 +19,7 @@ from zraft.cluster import joining, resize
 from zraft.cluster.machine import Machine
 from zraft.cluster.rundirectory import Scripts
 from zraft.config import Config
+from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError, ZraftError
 from zraft.system.clock import process_start_ms
 from zraft.wire.requests import Members
@@ -44,6 +45,7 @@ def join(
     bind: options.Bind = None,
     leader_script: options.LeaderScript = None,
     follower_script: options.FollowerScript = None,
+    machines: Machines = None,
     no_start: options.NoStart = False,
     timeout: options.StepTimeout = 15,
     as_json: AsJson = False,
@@ -57,7 +59,8 @@ def join(
     """
     check_system()
     check_file_limit()
-    machine = Machine.of(directory or run_directory(), node, listen, bind, Scripts(leader_script, follower_script))
+    scripts = Scripts(leader_script, follower_script)
+    machine = Machine.of(directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines))
     settings = joining.enter(machine, _token(words or ["-"]), timeout, print_note)
     known = None if no_start else _take_part(machine, settings, timeout)
     if known is None:

@@ -7,7 +7,7 @@ takes the lock of the directory, so both work while its node runs.
 import json
 import os
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple, TypeVar
@@ -17,7 +17,8 @@ import typer
 
 from zraft import config as configuration
 from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.target import chosen, find_config
+from zraft.cli.streams import say
+from zraft.cli.target import chosen, config_here, find_config
 from zraft.client.status import read_status, survey
 from zraft.config import Config
 from zraft.errors import ConfigError, NotFound, StorageError, Unavailable
@@ -56,8 +57,8 @@ def show(
     Each line has index@term, kind, cluster time in seconds, and content. Entries of a running node are marked with *
     when they are committed and applied.
 
-    A data directory is only read, and its node may run. To see commands of your own state machines as text, name the
-    configuration too.
+    A data directory is only read, and its node may run. If it is not of the cluster here, name its configuration too,
+    to see commands of your own state machines as text.
 
     Exit code 1: there is no such entry. Exit code 5: the directory is damaged; intact entries before the damage are
     printed.
@@ -188,9 +189,20 @@ def _ask(config: Config, node: str, timeout_s: float, count: int, until: int) ->
     return status
 
 
+def _describers_here(directory: Path) -> Mapping[str, Callable[[bytes], str]]:
+    """Return the describers of the cluster here if the directory is of one of its nodes; else those that are built in."""
+    here = config_here()
+    if here is not None and Path(here.storage.directory).resolve() == directory.resolve().parent:
+        try:
+            return mount(here)[1]
+        except ConfigError as error:
+            say(f"note: your own commands are not shown as text: {error}")
+    return DESCRIBERS
+
+
 def _directory_source(directory: Path, config_file: Path | None) -> _Source:
     _check_exists(directory, "name a node, or a node's data directory")
-    describers = DESCRIBERS if config_file is None else mount(configuration.load(config_file))[1]
+    describers = _describers_here(directory) if config_file is None else mount(configuration.load(config_file))[1]
     found, damage = read_directory(directory, read_log)
 
     def entries(first: int, last: int) -> Iterator[EntryView]:

@@ -2,8 +2,6 @@
 
 import gc
 import os
-import sys
-from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -14,8 +12,9 @@ from zraft.cli import streams
 from zraft.cli.options import ConfigFile
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import listed_node, load_config, places
+from zraft.config.machinelist import as_supervised
 from zraft.config.validation import LEVELS
-from zraft.errors import TRY_AGAIN, ConfigError, TemporaryStorageError
+from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorageError, UnfitMachine
 from zraft.storage.failures import lacks_memory, out_of_memory
 from zraft.system.parent import die_with_parent
 
@@ -89,9 +88,7 @@ def run(
     if supervised is None:
         logsinks.say_warnings(settings)  # The supervisor logs them once for all of its nodes.
     else:
-        # Only now, after zraft itself is loaded: state machines may lie in the working directory.
-        with suppress(FileNotFoundError):
-            sys.path.insert(0, os.getcwd())
+        settings = as_supervised(settings)
     gc.disable()  # Until the event loop runs: the recovered state stays, and scanning it as it grows takes time.
     try:
         if directory is not None:
@@ -106,6 +103,8 @@ def run(
         logsinks.say_end(reason)
         if supervised is not None and isinstance(reason, TemporaryStorageError):
             reason.exit_code = TRY_AGAIN
+        if supervised is not None and isinstance(reason, UnfitMachine):
+            reason.exit_code = UNFIT_MACHINE
         if reason is error:
             raise
         raise reason from error

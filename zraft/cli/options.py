@@ -49,6 +49,14 @@ ConfigFile = Annotated[
 Timeout = Annotated[float, typer.Option("--timeout", min=0.001, metavar="SECONDS", help="Give up after this long.")]
 LocalNode = Annotated[str | None, typer.Option("--id", metavar="NODE", help="Default: the only one of this machine.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Do not ask.")]
+Machines = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--machine",
+        metavar="[NAME=]MODULE:CLASS",
+        help="Replicate a class of yours: jobs:Jobs is Jobs in ./jobs.py. Repeatable; kept for later starts.",
+    ),
+]
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 
 SINCE_HELP = "Not older: 2026-01-31T12:00Z (UTC unless it says so), 02:00, or 90s, 10m, 2h, 1d ago."

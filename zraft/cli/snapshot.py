@@ -11,12 +11,13 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from zraft.cli.options import AsJson, ConfigFile
-from zraft.cli.target import find_config, load_config
+from zraft.cli.options import AsJson, ConfigFile, Machines
+from zraft.cli.target import config_here, find_config, load_config
 from zraft.client.backup import fetch_state
 from zraft.cluster.recovery import restore as restore_cluster
 from zraft.cluster.rundirectory import new_run_directory
 from zraft.config import Config
+from zraft.config.machinelist import Choice, found_in
 from zraft.errors import ConfigError
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import count_keys
@@ -121,6 +122,7 @@ def restore(
     nodes: Annotated[
         int | None, typer.Option(metavar="N", help="Number of nodes, 1 to 9, default 3; not with --config.")
     ] = None,
+    machines: Machines = None,
     as_json: AsJson = False,
 ) -> None:
     """Create a new cluster from a snapshot file.
@@ -128,6 +130,8 @@ def restore(
     Without --config, the command makes a run directory, as zraft cluster up does. With --config, it writes the data
     directories of all nodes. The configuration must then have a new cluster.id or cluster.name. Directories must be
     empty. With discovery.dns, it writes those of discovery.expect identical replicas.
+
+    A new run directory gets the state machines of --machine, and those of the cluster here whose data is in FILE.
 
     Terms (and so fencing tokens) and revisions continue 1,000,000 above those in FILE. So none is used twice, unless
     the old cluster has used more than that since FILE was saved. Client sessions of the old cluster are ended.
@@ -140,6 +144,10 @@ def restore(
             if nodes is not None:
                 instead = "set discovery.expect" if config.discovery.dns else f"{config_file} lists its nodes"
                 raise ConfigError(f"--nodes is for a new run directory; {instead}")
+            if machines:
+                raise ConfigError(
+                    "--machine is for a new run directory; name the class in machines of the configuration"
+                )
             place = directory or Path(config.storage.directory)
             start = f"zraft cluster up --config {config_file}"
             if config.discovery.dns is not None:
@@ -148,7 +156,9 @@ def restore(
                 config = stack.enter_context(restoring(config, place))
                 start = "zraft node run, in each replica"
         elif directory is not None:
-            config = stack.enter_context(new_run_directory(directory, nodes))
+            config = stack.enter_context(
+                new_run_directory(directory, nodes, _with_those_here(Choice.of(machines), saved.pieces()))
+            )
             place = Path(config.storage.directory)
             start = f"zraft cluster up --dir {directory}"
         else:
@@ -168,6 +178,17 @@ def restore(
     if elsewhere:
         print(f"move each node's directory from {place} to {config.storage.directory}, where the node expects it")
     print(f"start it with: {start}")
+
+
+def _with_those_here(choice: Choice, pieces: Iterator[bytes]) -> Choice:
+    """Return `choice` with the machines of the cluster here that the pieces of a snapshot have."""
+    here = config_here()
+    if here is None or not here.machines:
+        return choice
+    saved = contents(pieces, {}).machines
+    machines = {name: class_path for name, class_path in here.machines.items() if name in saved}
+    beside = os.path.dirname(here.path)
+    return choice.after(machines, [*here.modules.path, *found_in(Path(beside), machines)]) if machines else choice
 
 
 def _print_restored(config: Config, snapshot: Snapshot, place: Path) -> None:

@@ -63,6 +63,14 @@ def load_config(option: str | Path | None, *, overrides: Mapping[str, object] | 
     return config.load(None if _has_no_file(option) else find_path(option), overrides=overrides)
 
 
+def config_here() -> Config | None:
+    """Return the configuration that commands use without ``--config``; None if there is no valid one."""
+    try:
+        return load_config(None)
+    except ConfigError:
+        return None
+
+
 def _has_no_file(option: str | Path | None) -> bool:
     if option or os.environ.get("ZRAFT_CONFIG") or not os.environ.get("ZRAFT_DISCOVERY_DNS"):
         return False

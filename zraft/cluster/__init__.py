@@ -15,8 +15,10 @@ Reading order:
 `control`, `commands`
     Commands such as ``zraft cluster kill``: a JSON frame to the supervisor, a generator that acts and waits for the
     effect, and a JSON frame back.
-`resize`, `faults`
-    ``zraft cluster add`` and ``remove``; ``partition``, ``isolate`` and ``heal``.
+`ownmachines`, `embedded`
+    The user's classes at a start, and ``--machine``. `zraft.run_node`: one node as the child of any program.
+`resize`, `rolling`, `faults`
+    ``zraft cluster add`` and ``remove``; ``restart`` of all nodes; ``partition``, ``isolate`` and ``heal``.
 `machine`, `firstnode`, `joining`
     ``zraft init`` and ``zraft join``: a run directory with one node of a cluster on several machines.
 `recovery`

@@ -164,7 +164,7 @@ def _wait(cluster: SupervisedCluster, request: Request) -> Steps:
     found = cluster.elected()
     if found is None and runs_alone():
         return Answer(cluster.diagnosis())
-    if found is None:
+    if found is None or cluster.stopping:
         raise Unavailable(cluster.diagnosis())
     return Answer("", {"leader": found.leader, "term": found.term, "agreeing": list(found.agreeing)})
 

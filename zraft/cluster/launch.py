@@ -21,6 +21,7 @@ from zraft.cluster.control import ControlClient, Reply, error_of, listens
 from zraft.cluster.gateways import addresses, check_gateways, supervised, wait_until_open
 from zraft.cluster.nodestate import NOT_RESTARTED
 from zraft.cluster.output import LOG_BYTES_MAX, OWN_NAME, BriefPrinter, Prefixer, Printer
+from zraft.cluster.ownmachines import check_machines, keep, pass_on
 from zraft.cluster.process import with_own_code
 from zraft.cluster.processlog import ProcessLog
 from zraft.cluster.rundirectory import (
@@ -39,6 +40,7 @@ from zraft.cluster.verdictlines import VerdictLines
 from zraft.config import Config
 from zraft.config.hooklist import set_programs
 from zraft.config.loading import refuse_discovery
+from zraft.config.machinelist import Choice
 from zraft.config.nodelist import set_gateways
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
@@ -72,6 +74,9 @@ class UpOptions(NamedTuple):
     env_file: Path | None = None
     http: int | None = None
     """Port of the first node's gateway; None to leave the configuration as it is."""
+    machines: Choice = Choice()
+    tries_machines: bool = True
+    """False if the classes have just been tried."""
 
 
 class Launch(NamedTuple):
@@ -118,8 +123,10 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
             raise ConfigError(already_running(str(options.file)))
         _check_scripts(settings, Scripts())
         check_gateways(settings)
+        _check_machines(settings, options, environment)
         _enable_faults(environment, settings)
         notes = (*_warnings(settings), *_describe_overridden_scripts(options.file, others, options.scripts))
+        notes += pass_on(options.file, options.machines, environment)
         return Launch(settings, environment, lock_data(settings), ("--config", settings.path), notes)
     assert options.directory is not None, "the options name neither a run directory nor a file"
     directory = RunDirectory(options.directory.absolute())
@@ -131,6 +138,8 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
     try:
         reused = _create_unless_exists(directory, options, confirm)
         settings = _load(directory.file, environment, options.scripts)
+        if reused:
+            _check_machines(settings, options, environment)
         if options.http is not None:
             settings = set_gateways(settings, options.http, environment, check_gateways)
         else:
@@ -138,6 +147,8 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
         defaults = _default_scripts(settings)
         _check_scripts(settings, defaults)
         unsaved = _save_scripts(directory.file, others, options.scripts) if reused else ()
+        keep(directory.file, options.machines)
+        unsaved += pass_on(directory.file, options.machines, environment)
     except BaseException:
         lock.release()
         raise
@@ -204,6 +215,8 @@ def supervise(
                 report=VerdictLines(printer.plain).look if steps and not launch.settings.spans_machines else None,
             )
             code = supervisor.run()
+            if supervisor.failure:
+                raise ConfigError(supervisor.failure)
             return StorageError.exit_code if watch.lost else code
     finally:
         printer.close(_FLUSH_S)
@@ -319,7 +332,12 @@ def _refuse_one_of_several(directory: RunDirectory, flag: str) -> None:
 def _check_new_cluster(directory: RunDirectory, options: UpOptions, environment: dict[str, str]) -> None:
     """Raise `ConfigError` for an invalid new cluster, before any file is created or deleted."""
     text = directory.text(options.nodes or NODES_DEFAULT, options.scripts)
-    check_text(directory.file, environment, options.scripts, text)
+    _check_machines(check_text(directory.file, environment, options.scripts, text), options, environment)
+
+
+def _check_machines(settings: Config, options: UpOptions, environment: dict[str, str]) -> None:
+    if options.tries_machines:
+        check_machines(settings, options.machines, environment)
 
 
 def check_text(file: Path, environment: dict[str, str], flags: Scripts, text: str) -> Config:

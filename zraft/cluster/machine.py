@@ -17,8 +17,10 @@ from typing import Any, NamedTuple
 
 from zraft import config
 from zraft.cluster import launch
+from zraft.cluster.ownmachines import check_machines
 from zraft.cluster.rundirectory import MEMBERS, SECRET, RunDirectory, Scripts, places_and_scripts
 from zraft.config import Config, endpoints
+from zraft.config.machinelist import Choice, found_in
 from zraft.config.members import write_members
 from zraft.config.nodelist import bind_error
 from zraft.config.secret import write_secret
@@ -51,16 +53,22 @@ class Machine(NamedTuple):
     """The address on which it listens, if that is not the one in its endpoints."""
     scripts: Scripts
     environment: dict[str, str]
+    choice: Choice = Choice()
+    """The state machines of ``--machine``."""
 
     @classmethod
-    def of(cls, directory: Path, node: NodeId | None, listen: str, bind: str | None, scripts: Scripts) -> "Machine":
+    def of(
+        cls, directory: Path, node: NodeId | None, listen: str, bind: str | None, scripts: Scripts, *, choice: Choice
+    ) -> "Machine":
         """Return the machine that the options of a command describe; raise `ConfigError` if they are invalid."""
         try:
             bind = None if bind is None else endpoints.listener(bind)
         except ValueError as error:
             raise ConfigError(f"--bind: {error}") from None
         absolute = Scripts(*(path and path.absolute() for path in scripts))
-        return cls(RunDirectory(directory.absolute()), _names(node), _endpoints(listen), bind, absolute, {**os.environ})
+        return cls(
+            RunDirectory(directory.absolute()), _names(node), _endpoints(listen), bind, absolute, {**os.environ}, choice
+        )
 
     def text(self, node: NodeId, cluster: str, cluster_id: int, shared: Mapping[str, Mapping[str, Any]]) -> str:
         """Return its configuration; `shared` has the options that it takes over from the cluster, by section."""
@@ -81,7 +89,9 @@ class Machine(NamedTuple):
             *(line for name, options in sections.items() for line in _section(name, options)),
             *places_and_scripts(self.scripts),
         ]
-        return "\n".join(lines) + "\n"
+        taken_over = shared.get("machines", {})
+        choice = self.choice.after(taken_over, found_in(Path(), taken_over))
+        return choice.written_in_new(self.directory.file, "\n".join(lines) + "\n")
 
     def checked(self, text: str) -> Config:
         """Return the configuration with this text; raise `ConfigError` if its node could not start here."""
@@ -92,6 +102,8 @@ class Machine(NamedTuple):
                     f"{settings.origins[key]}: would take the place of what this command writes; unset it"
                 )
         _check_ports(settings, self.environment)
+        if self.choice.machines:
+            check_machines(settings, self.choice, self.environment)
         return settings
 
     @contextmanager
@@ -127,7 +139,7 @@ class Machine(NamedTuple):
 
     def start(self, timeout_s: float, process_start_ms: float) -> str:
         """Start the node as `zraft cluster up --detach` does; return the line that says how it is."""
-        options = launch.UpOptions(directory=self.directory.path, scripts=self.scripts)
+        options = launch.UpOptions(directory=self.directory.path, scripts=self.scripts, machines=self.choice)
         prepared = launch.prepare(options, self.environment, lambda _: False)
         return launch.detach(prepared, timeout_s=timeout_s, process_start_ms=process_start_ms)
 

@@ -4,7 +4,7 @@ Time is an argument everywhere. These are the transitions; `paused` also ends wh
 
     stopped --start--> running --pause--> paused --resume--> running
     running --exit--> backoff --delay over--> running
-    running --exit with code 5, or 2 before its first answer--> failed
+    running --exit with code 5 or 78, or 2 before its first answer--> failed
     running --stop--> stopped
     failed  --start--> running
 """
@@ -16,7 +16,7 @@ from random import Random
 from typing import Protocol
 
 from zraft import signals as stopsignals
-from zraft.errors import TRY_AGAIN, ConfigError, StorageError
+from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, StorageError
 from zraft.raft.types import NodeId
 from zraft.system.callrecord import CallState
 from zraft.wire.requests import Status
@@ -27,7 +27,7 @@ _FULL_DISK = "No space left on device"
 """By this text, nodes of version 0.1.0 show that their disk is full. Newer ones have an exit code for what may pass."""
 _LONG_CALL_MS = 100
 """A shorter call of a user's machine does not explain why a node is silent."""
-_NO_RETRY = (ConfigError.exit_code, StorageError.exit_code)
+_NO_RETRY = (ConfigError.exit_code, StorageError.exit_code, UNFIT_MACHINE)
 
 
 class State(StrEnum):
@@ -145,6 +145,11 @@ class ManagedNode:
     def answered(self) -> bool:
         """Whether the running process has answered a status request."""
         return self.process is not None and self.health.status is not None
+
+    @property
+    def lacks_machine(self) -> bool:
+        """Whether it has failed since a state machine is missing or unfit. The other nodes of this machine have the same class."""
+        return self.state is State.FAILED and self.exit_code == UNFIT_MACHINE
 
     @property
     def deadline_ms(self) -> float | None:

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from zraft import config
 from zraft.config import Config
+from zraft.config.machinelist import Choice
 from zraft.config.nodelist import NUMBERED, read_node_names
 from zraft.errors import ConfigError
 from zraft.files import Lock, make_directory, replace_text
@@ -149,7 +150,7 @@ class RunDirectory:
 
 
 @contextmanager
-def new_run_directory(path: Path, nodes: int | None) -> Iterator[Config]:
+def new_run_directory(path: Path, nodes: int | None, machines: Choice) -> Iterator[Config]:
     """Yield the configuration of a new cluster; write it to `path` when the block has written the data of the nodes.
 
     Raises
@@ -164,8 +165,8 @@ def new_run_directory(path: Path, nodes: int | None) -> Iterator[Config]:
         raise ConfigError(f"{path}: holds a cluster already; choose a new or empty directory with --dir")
     lock = directory.open()
     try:
-        text = directory.text(nodes or NODES_DEFAULT, Scripts())
-        yield config.load(directory.file, text=text)
+        text = machines.written_in_new(directory.file, directory.text(nodes or NODES_DEFAULT, Scripts()))
+        yield machines.added_to(config.load(directory.file, text=text))
         directory.write(text)
     finally:
         lock.release()

@@ -24,7 +24,7 @@ from zraft.cluster.process import NodeProcess, Stream, changed_children, node_co
 from zraft.cluster.status import StatusPoller, ready_text
 from zraft.config import Config
 from zraft.config.secret import keyring_of
-from zraft.errors import ZraftError
+from zraft.errors import ConfigError, ZraftError
 from zraft.hooks.foreignprocesses import describe_process
 from zraft.raft.types import NodeId
 from zraft.signals import Wakeup
@@ -107,6 +107,8 @@ class Supervisor:
         self._has_children = True
         """Whether any child is left, including the orphans that this process adopts as a subreaper."""
         self._exit_code = 0
+        self.failure = ""
+        """Why a node could not load its state machines, if that has ended the start of the cluster."""
         self._ready = False
         """Whether the cluster has been ready at least once."""
         self._unready_at_ms = self._now_ms + UNREADY_MS
@@ -331,13 +333,17 @@ class Supervisor:
         return self._ready or (self.config.spans_machines and any(node.answered for node in self.nodes.values()))
 
     def _report_readiness(self) -> None:
-        """Print once that the cluster is ready, or log why it is not; shut down when all nodes have failed."""
+        """Print once that the cluster is ready, or log why it is not; shut down when all nodes have failed, or a class has."""
         if self._ready and self._report is not None and self._shutdown is None:
             self._report(self._verdict(), self._now_ms)
         if self._ready or self._shutdown is not None:
             return
         found = self.elected()
-        if found is not None:
+        if unfit := [node for node in self.nodes.values() if node.lacks_machine]:
+            self._exit_code, self.failure = ConfigError.exit_code, f"{unfit[0].id}: {unfit[0].reason}"
+            self._log(f"{unfit[0].id} cannot load its state machines; stopping")
+            self.shut_down()
+        elif found is not None:
             self._ready = True
             seconds = (self._now_ms - self._born_ms) / 1_000
             self._printer.ready(ready_text(self.config, found, seconds) + addresses(self.config))

@@ -8,12 +8,14 @@ Read the modules in this order:
 
 * `schema`: every option with its default.
 * `loading`: reads all sources in order.
+* `inmemory`: the same for a configuration that a program has made.
 * `yamlreader`: reads YAML and keeps line numbers.
 * `environment`: reads environment variables.
 * `settings`: merges the sources and checks each value.
 * `endpoints`: checks endpoints and makes paths absolute.
 * `validation`: checks values against each other.
 * `nodelist`: adds nodes to a configuration file and removes them.
+* `machinelist`: reads ``--machine``, and adds state machines to a configuration file.
 * `members`: the members that a node has recorded, where the configuration lists only that node.
 * `secret`: the secret file, and the keys that a configuration gives to a process.
 * `clientfile`: gives the file of a client other keys of its cluster.
@@ -34,6 +36,7 @@ from zraft.config.schema import (
     Limits,
     Log,
     Membership,
+    Modules,
     Monitor,
     Node,
     Security,
@@ -58,6 +61,7 @@ __all__ = [
     "Limits",
     "Log",
     "Membership",
+    "Modules",
     "Monitor",
     "Node",
     "Security",

@@ -43,12 +43,17 @@ def set_programs(file: Path, programs: Mapping[str, Path]) -> bool:
         text = _set_program(text, event, path)
     if not _is_as_wanted(file, text, msgspec.structs.replace(before, hooks=wanted)):
         return False
+    rewrite(file, text)
+    return True
+
+
+def rewrite(file: Path, text: str) -> None:
+    """Replace the text of a configuration file; raise `ConfigError` if it cannot be written."""
     target = Path(os.path.realpath(file))
     try:
         replace_text(target, text, target.stat().st_mode & 0o777)
     except OSError as error:
         raise ConfigError(f"{file}: cannot be changed: {why_unwritable(error)}") from error
-    return True
 
 
 def _is_as_wanted(file: Path, text: str, wanted: Config) -> bool:

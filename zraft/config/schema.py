@@ -240,6 +240,13 @@ class Supervisor(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     backoff_upper_ms: Milliseconds = 30_000
 
 
+class Modules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Where the classes of `Config.machines` are looked for."""
+
+    path: tuple[str, ...] = ()
+    """Directories that come before those of Python. The directory of the configuration file comes after them."""
+
+
 class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The whole configuration; `load` returns it after all checks."""
 
@@ -266,6 +273,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The variable or flag that set each option, ``nodes`` or ``machines``; none for those set by file or default."""
     security: Security = Security()
     discovery: Discovery = Discovery()
+    modules: Modules = Modules()
 
     @property
     def cluster_id(self) -> int:

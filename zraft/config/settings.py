@@ -1,6 +1,7 @@
 """Merges the sources of a configuration: checks each value, and remembers the place that it came from."""
 
 import math
+import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -23,9 +24,9 @@ _REQUIRED = [name for name, field in _NODE_FIELDS.items() if field.required]
 _NODE_CHECKS = {"listen": endpoints.listener, "http": endpoints.url}
 """What returns the checked value of such a key of a node."""
 _TOP_LEVEL = {*SECTIONS, "nodes", "machines"}
-_MACHINE_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
+MACHINE_NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
 _DOTTED = r"[^\W\d]\w*(?:\.[^\W\d]\w*)*"
-_CLASS = re.compile(f"{_DOTTED}:{_DOTTED}")
+CLASS_PATH = re.compile(f"{_DOTTED}:{_DOTTED}")
 _CHECK = "hooks.check"
 _LEADER = "hooks.leader"
 _PROGRAM_KEYS = frozenset((*(f"hooks.{event}" for event in HOOK_EVENTS), _CHECK))
@@ -94,6 +95,8 @@ class Settings:
                 name: at for name, at in self.sources.items() if not name.startswith(f"{key}.")
             } | found.sources
             checked = found.value
+        elif key == "modules.path":
+            checked = self._check_directories(key, value, at, layer)
         else:
             checked = self._check_value(key, value, OPTIONS[key].type, at, layer)
         if checked is not INVALID:
@@ -153,9 +156,9 @@ class Settings:
         self.machines = content or {}
         for name, value in self.machines.items():
             there = f"{layer.at('machines', name)}: machines.{name}"
-            if not _MACHINE_NAME.fullmatch(name):
+            if not MACHINE_NAME.fullmatch(name):
                 self.mistakes.append(f"{there}: the name must be 1 to 64 of A-Z a-z 0-9 . _ -")
-            if not isinstance(value, str) or not _CLASS.fullmatch(value):
+            if not isinstance(value, str) or not CLASS_PATH.fullmatch(value):
                 self.mistakes.append(f"{there}: must name a class as package.module:Class, not {describe_value(value)}")
 
     def put_text(self, key: str, text: str, layer: Layer) -> None:
@@ -206,6 +209,14 @@ class Settings:
             if checked is not INVALID:
                 values[key] = checked
         return values
+
+    def _check_directories(self, key: str, value: Any, at: str, layer: Layer) -> Any:
+        if isinstance(value, str):
+            value = [value] if layer.strict else list(filter(None, value.split(os.pathsep)))
+        if not isinstance(value, list | tuple) or not all(_is_text(each) and each for each in value):
+            self.mistakes.append(f"{at}: {key}: must be a list of directories, not {describe_value(value)}")
+            return INVALID
+        return tuple(endpoints.absolute(each, layer.base) for each in value)
 
     def _check_value(self, key: str, value: Any, kind: Any, at: str, layer: Layer, *, endpoint: bool = False) -> Any:
         try:

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from zraft.config import Config
-from zraft.errors import ConfigError
+from zraft.errors import ConfigError, UnfitMachine
 from zraft.machines import featurelevel, trial
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.catalog.store import Catalog
@@ -20,6 +20,7 @@ from zraft.machines.escort.store import Escort
 from zraft.machines.failures import SHOWN_MAX, reraise_ctrl_c
 from zraft.machines.history import commands as history
 from zraft.machines.history.store import History
+from zraft.machines.importpath import look_as_configured
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys.store import Keys
 from zraft.machines.kv import commands as kv
@@ -108,6 +109,7 @@ def configured_machines(
     """
     machines: dict[str, StateMachine] = {}
     mistakes = []
+    look_as_configured(config)
     for name, path in config.machines.items():
         try:
             if name in taken:
@@ -118,7 +120,7 @@ def configured_machines(
         except Unfit as why:
             mistakes.append(f"{config.origins.get('machines', config.path)}: machines.{name}: {why}")
     if mistakes:
-        raise ConfigError(*mistakes)
+        raise UnfitMachine(*mistakes)
     return machines
 
 

@@ -86,6 +86,7 @@ def run(
     status_every_s: float | None = None,
     watches_lock: bool = True,
     directory: ReplicaDirectory | None = None,
+    on_ready: Callable[[], None] | None = None,
 ) -> int:
     """Run the node `node_id` of `config` until SIGTERM, SIGINT or SIGHUP; return the exit code.
 
@@ -99,6 +100,8 @@ def run(
         Whether to stop when the lock file of the data directory is removed. A supervisor watches its own instead.
     directory
         The data directory, if the node is one of identical replicas.
+    on_ready
+        Called once the node serves its sockets.
 
     Raises
     ------
@@ -115,6 +118,7 @@ def run(
         if directory is not None:
             directory.note_log()
             node.on_voting = directory.note_voting
+        node.on_ready = on_ready
         code = node.run(status_every_s)
     except BaseException as error:
         node.failed(error)
@@ -160,6 +164,8 @@ class Node:
     """The places of the surveyor that the connections have followed."""
     on_voting: Callable[[], None] | None = None
     """Called every second while this node is a voter and has a leader."""
+    on_ready: Callable[[], None] | None = None
+    """Called once it serves its sockets."""
 
     def __init__(self, config: Config, node_id: NodeId, listening: NodeConfig | None = None) -> None:
         self._config = config = with_bundled(config)
@@ -311,6 +317,8 @@ class Node:
         self._peer_membership.connect_new(self._replica.raft)
         self._replica.turn()
         servicemanager.notify(servicemanager.READY)
+        if self.on_ready is not None:
+            self.on_ready()
         while not self._clean_stop.finished():
             self._turn()
         self._clean_stop.check_guard()

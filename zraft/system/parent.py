@@ -25,9 +25,14 @@ def die_with_parent(parent: int, *, execs: bool = False) -> None:
     if os.getppid() != parent:
         raise ProcessLookupError(errno.ESRCH, f"its parent {parent} is gone")
     if not is_arranged and not execs:
-        from threading import Thread  # noqa: PLC0415 - guard and keeper start faster without it
+        die_with_process(parent)
 
-        Thread(target=_follow, args=(parent,), name="parent watch", daemon=True).start()
+
+def die_with_process(parent: int) -> None:
+    """Have a thread kill this process when `parent` ends. The kernel would do so when the thread that started it ends."""
+    from threading import Thread  # noqa: PLC0415 - guard and keeper start faster without it
+
+    Thread(target=_follow, args=(parent,), name="parent watch", daemon=True).start()
 
 
 def _follow(parent: int) -> None:

@@ -1,0 +1,90 @@
+"""The child process of `zraft.run_node`: runs one node, and reports to `zraft.cluster.embedded` in its parent."""
+
+import gc
+import os
+import sys
+from functools import partial
+from importlib.machinery import SourceFileLoader
+from importlib.util import spec_from_file_location
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from zraft import config
+from zraft.cli.requirements import check_file_limit, check_libzmq, check_system
+from zraft.cluster import embedded
+from zraft.cluster.embedded import MAIN, Order, Report
+from zraft.errors import ZraftError
+from zraft.machines import importpath
+from zraft.node import logsinks, server
+from zraft.storage.failures import lacks_memory, out_of_memory
+from zraft.system.parent import die_with_process
+
+
+def main(fields: dict[str, Any]) -> None:
+    """Carry out an `Order`, and exit."""
+    order = msgspec.convert(fields, Order)
+    die_with_process(order.parent)
+    os.set_inheritable(order.reports, False)
+    embedded.is_node = True
+    try:
+        code = _run(order)
+    except ZraftError as error:
+        _report(
+            order,
+            Report(
+                next(each.__name__ for each in type(error).__mro__ if each.__module__ == ZraftError.__module__),
+                str(error),
+            ),
+        )
+        code = error.exit_code
+    logsinks.flush()
+    os._exit(code)  # Threads and exit handlers of the user's main file belong to the parent.
+
+
+def _run(order: Order) -> int:
+    check_libzmq()
+    check_system()
+    check_file_limit()
+    settings = config.apply_priority(order.config, order.node)
+    logsinks.configure(settings, order.node, quiet=True)
+    logsinks.say_warnings(settings)
+    gc.disable()  # As in `zraft node run`.
+    try:
+        settings = msgspec.structs.replace(settings, machines=_as_in_parent(order))
+        listening = config.listening(settings, order.node)
+        return server.run(settings, order.node, listening=listening, on_ready=partial(_report, order, Report()))
+    except Exception as error:
+        logsinks.say_end(out_of_memory() if lacks_memory(error) else error)
+        if lacks_memory(error):
+            raise out_of_memory() from error
+        raise
+
+
+def _as_in_parent(order: Order) -> dict[str, str]:
+    """Make the modules of the machines importable from where the parent has them; return the machines."""
+    machines = dict(order.config.machines)
+    importpath.look_in(order.path, [each for each in machines.values() if not each.startswith(f"{MAIN}:")])
+    if order.main_file is None or not any(each.startswith(f"{MAIN}:") for each in machines.values()):
+        return machines
+    name = order.main_module or _pin_main_file(order.main_file)
+    return {
+        key: name + each.removeprefix(MAIN) if each.startswith(f"{MAIN}:") else each for key, each in machines.items()
+    }
+
+
+def _pin_main_file(file: str) -> str:
+    """Give the program's main file a name under which it can be imported without running as the program."""
+    name = Path(file).stem
+    if not name.isidentifier() or name in sys.modules or name in sys.stdlib_module_names:
+        name = "__zraft_main__"
+    spec = spec_from_file_location(name, file, loader=SourceFileLoader(name, file))
+    assert spec is not None, "a spec with a loader always exists"
+    importpath.pin(spec)
+    return name
+
+
+def _report(order: Order, report: Report) -> None:
+    report.message = report.message.encode(errors="backslashreplace").decode()
+    os.write(order.reports, msgspec.json.encode(report) + b"\n")

@@ -1,0 +1,312 @@
+"""`zraft.run_node`: one node as a child process of the user's program. The child's side is `zraft.cli.embedded`.
+
+The child gets an `Order` on its standard input. On a pipe it reports, a line each, that it is up, and why it has failed.
+"""
+
+import logging
+import os
+import signal
+import subprocess
+import sys
+import sysconfig
+import threading
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from types import TracebackType
+from typing import Any, Self
+
+import msgspec
+
+from zraft import errors
+from zraft.cluster.nodestate import describe_exit
+from zraft.config import Config, load
+from zraft.config.inmemory import checked
+from zraft.config.loading import refuse_discovery
+from zraft.errors import ConfigError, Unavailable, ZraftError
+from zraft.raft.types import NodeId
+from zraft.system.descriptors import is_readable
+
+MAIN = "__main__"
+_BOOT = (
+    "import json, sys; order = json.loads(sys.stdin.buffer.readline()); sys.path[:] = order['first_path'];"
+    " from zraft.cli.embedded import main; main(order)"
+)
+_STOP_MARGIN_S = 10
+_LOOK_EVERY_S = 0.2
+_READ_BYTES = 1 << 16
+
+is_node = False
+"""Whether this process is such a child."""
+
+
+class Order(msgspec.Struct):
+    """What the child needs to know."""
+
+    config: Config
+    node: NodeId
+    parent: int
+    reports: int
+    """The descriptor of the pipe."""
+    first_path: list[str]
+    """``sys.path`` while zraft is loaded: with the standard library first."""
+    path: list[str]
+    main_file: str | None
+    """The main file of the program."""
+    main_module: str | None
+    """Its name, if the program was started with ``python -m``."""
+
+
+class Report(msgspec.Struct):
+    """A line of the child: it is up, or else has failed."""
+
+    error: str = ""
+    """The name of its class in `zraft.errors`."""
+    message: str = ""
+
+
+def run_node(
+    config: str | os.PathLike[str] | Config | Mapping[str, Any], node: str, *, timeout_s: float = 600.0
+) -> "ChildNode":
+    """Return a context manager that runs a node as a child process, for ``with`` or ``async with``.
+
+    The block begins when the node serves its sockets; there need be no leader yet. At its end the node is stopped cleanly.
+    It also ends with this process, however that ends. Its log is in the log directory of the configuration.
+
+    Parameters
+    ----------
+    config
+        A configuration file, a `Config`, or a dict with the sections of such a file.
+    node
+        The id of one of its nodes.
+    timeout_s
+        How long the node may take to start, which includes reading its data.
+
+    Raises
+    ------
+    ConfigError
+        The configuration is invalid, or has no such node.
+    """
+    if is_node:
+        raise ConfigError(
+            "run_node() is called while a node imports the file with your class; put the code that starts the program"
+            f' below if __name__ == "{MAIN}":'
+        )
+    settings = _settings(config)
+    refuse_discovery(settings.discovery.dns, "run_node")
+    known = [each.id for each in settings.nodes]
+    if node not in known:
+        raise ConfigError(
+            f"{settings.path or 'the configuration'}: there is no node {node!r} in it; its nodes are {', '.join(known)}"
+        )
+    return ChildNode(settings, node, timeout_s)
+
+
+def _settings(config: object) -> Config:
+    if isinstance(config, str | os.PathLike):
+        return load(Path(config))
+    if isinstance(config, Config | Mapping):
+        return checked(config)
+    raise ConfigError(f"run_node: the configuration must be a path, a Config or a dict, not {type(config).__name__}")
+
+
+class ChildNode:
+    """A node that runs as a child of this process; `run_node` returns it.
+
+    A node that fails is not restarted. The logger ``zraft`` gets the reason at once, and `wait` and `stop` raise it.
+    """
+
+    def __init__(self, config: Config, node: NodeId, timeout_s: float) -> None:
+        self.config = config
+        """The configuration; a `Client` takes it too."""
+        self.id = node
+        self._timeout_s = timeout_s
+        self._child: _Child | None = None
+
+    @property
+    def pid(self) -> int | None:
+        """The id of its process; None unless it runs."""
+        return None if self._child is None or self._child.ended.is_set() else self._child.pid
+
+    def start(self) -> None:
+        """Start the node, also after it has ended; return when it serves, or raise the error with which it ends."""
+        self._await_start(self._spawn())
+
+    def stop(self) -> None:
+        """Stop the node cleanly: a leader hands over first. Raise the error with which it has failed, if it has."""
+        child = self._child
+        if child is None or child.parent != os.getpid():  # A fork leaves the node to its parent.
+            return
+        limit_ms = self.config.election.timeout_upper_ms + self.config.hooks.stopping_ms
+        child.send(signal.SIGTERM)
+        try:
+            has_ended = child.ended.wait(limit_ms / 1_000 + _STOP_MARGIN_S)
+        finally:
+            child.kill()  # Also at a second Ctrl-C.
+        if not has_ended:
+            raise ZraftError(f"{self.id} did not stop in time, and was killed; see {child.log}")
+        child.raise_failure()
+
+    def kill(self) -> None:
+        """End the node with SIGKILL, as a crash would. That is no failure."""
+        if self._child is not None and self._child.parent == os.getpid():
+            self._child.kill()
+
+    def wait(self, timeout_s: float | None = None) -> bool:
+        """Wait until the node ends; return False if it still runs, and raise the error with which it has failed."""
+        child = self._child
+        if child is not None:
+            if not child.ended.wait(timeout_s):
+                return False
+            child.raise_failure()
+        return True
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
+        try:
+            self.stop()
+        except ZraftError as failure:
+            if error is None:
+                raise
+            error.add_note(str(failure))
+
+    async def __aenter__(self) -> Self:
+        import asyncio  # noqa: PLC0415 - other programs start faster without it
+
+        child = self._spawn()
+        try:
+            await asyncio.to_thread(self._await_start, child)
+        except BaseException:
+            child.kill()
+            raise
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: TracebackType | None) -> None:
+        import asyncio  # noqa: PLC0415 - as above
+
+        await asyncio.to_thread(self.__exit__, kind, error, traceback)
+
+    def _spawn(self) -> "_Child":
+        if self.pid is not None:
+            raise ConfigError(f"{self.id} is already running (pid {self.pid})")
+        self._child = _Child(self.config, self.id)
+        return self._child
+
+    def _await_start(self, child: "_Child") -> None:
+        try:
+            if not child.settled.wait(self._timeout_s):
+                raise Unavailable(f"{self.id} has not started within {self._timeout_s:g} s; see {child.log}")
+            if not child.is_up:
+                child.raise_failure()
+                raise Unavailable(f"{self.id} was stopped before it had started")
+        except BaseException:
+            child.kill()
+            raise
+
+
+class _Child:
+    """One process of a node, and the thread that reads its reports and collects it."""
+
+    def __init__(self, config: Config, node: NodeId) -> None:
+        self.parent = os.getpid()
+        self.log = Path(config.log.directory) / f"{node}.log"
+        self.is_up = False
+        self.settled = threading.Event()
+        """Set when it is up, or has ended."""
+        self.ended = threading.Event()
+        self._node = node
+        self._sent: set[int] = set()
+        self._failure: ZraftError | None = None
+        reading, writing = os.pipe()
+        try:
+            order = msgspec.json.encode(_order(config, node, writing))
+            self._popen = subprocess.Popen(  # noqa: S603
+                [sys.executable, "-P", "-u", "-c", _BOOT, "zraft", "node", node],
+                env={
+                    name: value for name, value in os.environ.items() if name not in ("NOTIFY_SOCKET", "PYTHONOPTIMIZE")
+                },
+                stdin=subprocess.PIPE,
+                pass_fds=(writing,),
+                start_new_session=True,  # Ctrl-C reaches only the program, which may need the node until its block ends.
+            )
+        except BaseException:
+            os.close(reading)
+            raise
+        finally:
+            os.close(writing)
+        self.pid = self._popen.pid
+        threading.Thread(target=self._follow, args=(order, reading), name=f"zraft node {node}", daemon=True).start()
+
+    def send(self, number: int) -> None:
+        """Send it a signal, unless it has ended."""
+        if self._popen.poll() is None:
+            self._sent.add(number)
+            self._popen.send_signal(number)
+
+    def kill(self) -> None:
+        """End it now."""
+        self.send(signal.SIGKILL)
+        self.ended.wait()
+
+    def raise_failure(self) -> None:
+        """Raise the error with which it has ended, once."""
+        failure, self._failure = self._failure, None
+        if failure is not None:
+            raise failure
+
+    def _follow(self, order: bytes, reading: int) -> None:
+        try:
+            assert self._popen.stdin is not None
+            with suppress(BrokenPipeError), self._popen.stdin as pipe:  # Its exit code says why.
+                pipe.write(order + b"\n")
+            report = self._read(reading)
+            self._failure = self._failure_of(self._popen.wait(), report)
+            if self._failure is not None and self.is_up:
+                logging.getLogger("zraft").error("%s", self._failure)
+        finally:
+            os.close(reading)
+            self.ended.set()
+            self.settled.set()
+
+    def _read(self, reading: int) -> Report:
+        """Return the last report. The pipe may stay open after the node's end, in a fork of either process."""
+        data = b""
+        while True:
+            has_ended = self._popen.poll() is not None
+            if is_readable(reading, 0 if has_ended else _LOOK_EVERY_S):
+                data += (more := os.read(reading, _READ_BYTES))
+                has_ended = not more
+            if not self.is_up and data.startswith(msgspec.json.encode(Report())):
+                self.is_up = True
+                self.settled.set()
+            if has_ended:
+                return msgspec.json.decode([b"{}", *data.split(b"\n")[:-1]][-1], type=Report)
+
+    def _failure_of(self, code: int, report: Report) -> ZraftError | None:
+        if report.error:
+            kind: type[ZraftError] = getattr(errors, report.error, ZraftError)
+            return kind(f"{self._node}: {report.message}")
+        if -code in self._sent or (self._sent and code == 0):
+            return None
+        how = describe_exit(code, "") if code or not self.is_up else "stopped by a signal"
+        return ZraftError(f"{self._node} has ended: {how}; see {self.log}")
+
+
+def _order(config: Config, node: NodeId, reports: int) -> Order:
+    main = sys.modules[MAIN]
+    file, spec = getattr(main, "__file__", None), getattr(main, "__spec__", None)
+    if not (file and os.path.isfile(file)):
+        file = None
+        for class_path in config.machines.values():
+            if class_path.startswith(f"{MAIN}:"):
+                raise ConfigError(
+                    f"{class_path}: a node cannot import a class that is in no file; put it into one, and import it"
+                )
+    path = [os.path.abspath(each) for each in sys.path if isinstance(each, str)]
+    standard = sysconfig.get_path("stdlib")
+    first_path = sorted(path, key=lambda each: each not in (standard, os.path.join(standard, "lib-dynload")))
+    module = spec.name if spec is not None and spec.name != MAIN else None
+    return Order(config, node, os.getpid(), reports, first_path, path, file and os.path.abspath(file), module)

@@ -1,0 +1,79 @@
+"""The user's state machines at the start of a cluster: tries their classes, and keeps the choice of ``--machine``."""
+
+import subprocess
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+
+from zraft import config
+from zraft.cluster.nodestate import describe_exit
+from zraft.cluster.process import with_own_code
+from zraft.config import Config
+from zraft.config.environment import read_text
+from zraft.config.hooklist import rewrite
+from zraft.config.machinelist import Choice, as_supervised, as_variables
+from zraft.errors import ConfigError
+
+_LOADING_S = 120
+
+
+def check_machines(settings: Config, choice: Choice, environment: Mapping[str, str]) -> None:
+    """Raise `ConfigError` if a node could not load the classes of the configuration and of `choice`."""
+    settings = as_supervised(choice.added_to(settings))
+    if not settings.machines:
+        return
+    classes = ", ".join(settings.machines.values())
+    try:
+        done = subprocess.run(
+            [sys.executable, "-m", "zraft.node.trial"],
+            input=msgspec.json.encode(settings),
+            env=with_own_code(environment),
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            timeout=_LOADING_S,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise ConfigError(
+            f'{classes}: not loaded after {_LOADING_S} s; put what the module runs below if __name__ == "__main__":'
+        ) from None
+    if done.returncode:
+        lines = done.stdout.decode().splitlines() or [
+            f"{classes}: cannot be loaded: {describe_exit(done.returncode, '')}"
+        ]
+        raise ConfigError(*(_by_option(line, settings, choice) for line in lines))
+
+
+def _by_option(line: str, settings: Config, choice: Choice) -> str:
+    """Return a mistake with ``--machine`` as its place if the machine is from there: the file does not have it yet."""
+    for name, class_path in choice.machines.items():
+        place = f"{settings.origins.get('machines', settings.path)}: machines.{name}: "
+        if line.startswith(place):
+            return f"--machine {class_path}: {line.removeprefix(place)}"
+    return line
+
+
+def keep(file: Path, choice: Choice) -> None:
+    """Write the machines into the file of a run directory, for later starts, if its format allows that."""
+    if choice.machines:
+        before = read_text(file, "the configuration")
+        after = choice.written_in(file, before)
+        if after is not None and after != before:
+            rewrite(file, after)
+
+
+def pass_on(file: Path, choice: Choice, environment: dict[str, str]) -> tuple[str, ...]:
+    """Put the machines into the variables of the nodes, unless they get them anyway; return notes on what is not kept."""
+    if not choice.machines:
+        return ()
+    settings = config.load(file, env=environment)
+    if choice.added_to(settings) != settings:
+        environment |= as_variables(choice.added_to(settings))
+    kept = config.load(file, env={}).machines
+    return tuple(
+        f"note: machine {name}: {class_path}, for this start only; to keep it, add it to machines in {file}"
+        for name, class_path in choice.machines.items()
+        if kept.get(name) != class_path
+    )

@@ -1,0 +1,46 @@
+"""``zraft cluster restart`` without a node: restarts all nodes, each when the one before takes part again."""
+
+import time
+from collections.abc import Iterator
+
+from zraft.client.status import ask_statuses, is_removed
+from zraft.cluster.control import ControlClient
+from zraft.config import Config
+from zraft.errors import Unavailable
+from zraft.raft.types import NodeId, Role
+
+_ANSWER_S = 5.0
+_LOOK_EVERY_S = 0.05
+
+
+def restart_all(settings: Config, timeout_s: float) -> Iterator[str]:
+    """Restart the nodes, and yield a line for each; raise `Unavailable` at the first that does not come back.
+
+    Those that are down come first, so that a repetition does not take a second node down. The leader comes last.
+    """
+    with ControlClient.of(settings) as control:
+        rows = control.ask("status", timeout_s=_ANSWER_S).result["nodes"]
+        rows.sort(key=lambda row: (row["state"] == "running", row["role"] == Role.LEADER))
+        for number, row in enumerate(rows, 1):
+            left = rows[number:]
+            try:
+                yield control.ask("restart", row["node"], timeout_s=timeout_s).message
+                if left and left[0]["state"] == "running":
+                    _await_leader(settings, row["node"], timeout_s)
+            except Unavailable as error:
+                others = f"; not restarted: {' '.join(each['node'] for each in left)}" if left else ""
+                raise Unavailable(f"{error}{others}") from error
+
+
+def _await_leader(settings: Config, node: NodeId, timeout_s: float) -> None:
+    """Wait until a node knows a leader, and has applied what that has committed."""
+    deadline = time.monotonic() + timeout_s
+    while time.monotonic() < deadline:
+        statuses = ask_statuses(settings, [each.id for each in settings.nodes])
+        own = statuses[node]
+        if own is not None and is_removed(own, statuses.values()):
+            return
+        if own is not None and own.leader is not None and own.last_applied >= own.commit_index > 0:
+            return
+        time.sleep(_LOOK_EVERY_S)
+    raise Unavailable(f"{node} follows no leader after {timeout_s:.0f} s; see zraft status")

@@ -1,0 +1,159 @@
+"""Reads the option ``--machine``, and adds its state machines to a configuration. Comments are preserved."""
+
+import json
+import os
+from collections.abc import Iterable, Mapping
+from importlib.machinery import PathFinder
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+
+from zraft.config.environment import MACHINES
+from zraft.config.loading import load
+from zraft.config.schema import Config, Modules
+from zraft.config.settings import CLASS_PATH, MACHINE_NAME
+from zraft.config.yamlreader import read
+from zraft.errors import ConfigError
+
+
+class Choice(NamedTuple):
+    """State machines that a command adds to those of a configuration."""
+
+    machines: Mapping[str, str] = {}
+    """The class of each, by name."""
+    directories: tuple[str, ...] = ()
+    """Where their modules are, unless they are installed."""
+
+    @classmethod
+    def of(cls, words: Iterable[str] | None) -> "Choice":
+        """Return what the values of ``--machine`` say; raise `ConfigError` if one is invalid."""
+        machines: dict[str, str] = {}
+        directories: list[str] = []
+        for word in words or ():
+            name, class_path, directory = _read_word(word)
+            if machines.setdefault(name, class_path) != class_path:
+                raise ConfigError(
+                    f"--machine {word}: {machines[name]} has the name {name} too; give one another, as in NAME={class_path}"
+                )
+            directories += _if_there(class_path, directory)
+        return cls(machines, _unique(directories))
+
+    def after(self, machines: Mapping[str, str], directories: Iterable[str]) -> "Choice":
+        """Return these and other machines. Of two with the same name, this one counts."""
+        return Choice({**machines, **self.machines}, _unique((*self.directories, *directories)))
+
+    def added_to(self, config: Config) -> Config:
+        """Return the configuration with these machines."""
+        both = self.after(config.machines, config.modules.path)
+        return msgspec.structs.replace(config, machines=dict(both.machines), modules=Modules(both.directories))
+
+    def written_in(self, file: Path, text: str) -> str | None:
+        """Return the valid text of `file` with these machines; None if its format does not allow that."""
+        before = load(file, text=text, env={})
+        wanted = self.added_to(before)
+        for name, class_path in wanted.machines.items():
+            if before.machines.get(name) != class_path:
+                text = _set(text, "machines", name, class_path)
+        if wanted.modules != before.modules:
+            text = _set(
+                text, "modules", "path", [_from(Path(before.path).parent, each) for each in wanted.modules.path]
+            )
+        try:
+            after = load(file, text=text, env={})
+        except ConfigError:
+            return None
+        return text if msgspec.structs.replace(after, warnings=wanted.warnings) == wanted else None
+
+    def written_in_new(self, file: Path, text: str) -> str:
+        """Return a text that zraft has made for `file` with these machines."""
+        written = self.written_in(file, text) if self.machines else text
+        if written is None:
+            raise ConfigError(
+                f"--machine: {file} cannot name {', '.join(map(ascii, self.directories))}; move the module"
+            )
+        return written
+
+
+def as_variables(config: Config) -> dict[str, str]:
+    """Return the variables that give another configuration the machines of this one."""
+    return {
+        MACHINES: json.dumps(config.machines, ensure_ascii=False),
+        "ZRAFT_MODULES_PATH": os.pathsep.join(config.modules.path),
+    }
+
+
+def as_supervised(config: Config) -> Config:
+    """Return the configuration of a supervised node, which also finds modules in the working directory."""
+    try:
+        here = [os.getcwd()] if config.machines else []
+    except FileNotFoundError:  # The directory was deleted.
+        return config
+    return msgspec.structs.replace(config, modules=Modules(_unique((*config.modules.path, *here))))
+
+
+def found_in(directory: Path, machines: Mapping[str, str]) -> list[str]:
+    """Return the directory if it has the module of one of these machines."""
+    return [each for class_path in machines.values() for each in _if_there(class_path, directory.absolute())]
+
+
+def _read_word(word: str) -> tuple[str, str, Path]:
+    """Return the name, the class, and the directory in which to look for its module."""
+    name, equals, rest = word.rpartition("=")
+    module, _, kind = rest.rpartition(":")
+    directory = Path.cwd()
+    if module.endswith(".py") and not Path(module.replace(".", "/") + ".py").exists():
+        directory, module = _module_of(word, Path(os.path.abspath(os.path.expanduser(module))))
+    if not CLASS_PATH.fullmatch(f"{module}:{kind}"):
+        raise ConfigError(
+            f"--machine {word}: must be MODULE:CLASS or NAME=MODULE:CLASS, such as jobs:Jobs for the class Jobs in jobs.py"
+        )
+    name = name if equals else kind.rpartition(".")[2].lower()
+    if not MACHINE_NAME.fullmatch(name):
+        raise ConfigError(f"--machine {word}: its name must be 1 to 64 of A-Z a-z 0-9 . _ -, as in NAME={rest}")
+    return name, f"{module}:{kind}", directory
+
+
+def _module_of(word: str, file: Path) -> tuple[Path, str]:
+    """Return the directory from which a file is imported, and its name as a module."""
+    if not file.is_file():
+        raise ConfigError(f"--machine {word}: there is no file {file}")
+    if not file.stem.isidentifier():
+        raise ConfigError(
+            f"--machine {word}: Python cannot import {file.name}; name it with letters, digits and _ only"
+        )
+    directory = next(each for each in file.parents if not (each / "__init__.py").exists() or each == each.parent)
+    return directory, ".".join(file.relative_to(directory).with_suffix("").parts)
+
+
+def _if_there(class_path: str, directory: Path) -> list[str]:
+    top = class_path.partition(":")[0].partition(".")[0]
+    return [str(directory)] if PathFinder.find_spec(top, [str(directory)]) else []
+
+
+def _unique(directories: Iterable[str]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(directories))
+
+
+def _from(base: Path, directory: str) -> str:
+    """Return a relative path for a directory that holds `base`, so that a project can be moved with its cluster."""
+    return os.path.relpath(directory, base) if base.is_relative_to(directory) else directory
+
+
+def _set(text: str, section: str, key: str, value: Any) -> str:
+    document, lines = read(text), text.splitlines()
+    pair = f"{json.dumps(key) if section == 'machines' else key}: {json.dumps(value, ensure_ascii=False)}"
+    if (section,) not in document.lines:
+        return "\n".join([*lines, f"{section}:", f"  {pair}", ""])
+    head = document.lines[section,]
+    below = [line for place, line in document.lines.items() if place[0] == section and line > head]
+    if not below:
+        whole = {**(document.value[section] or {}), key: value}
+        _, mark, comment = lines[head - 1].partition(" #")
+        lines[head - 1] = f"{section}: {json.dumps(whole, ensure_ascii=False)}{mark}{comment}"
+    else:
+        like = lines[min(below) - 1]
+        own = [line for place, line in document.lines.items() if place[:2] == (section, key)]
+        first, end = (min(own) - 1, max(own)) if own else (max(below), max(below))
+        lines[first:end] = [like[: len(like) - len(like.lstrip())] + pair]
+    return "\n".join([*lines, ""])

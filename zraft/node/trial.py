@@ -1,0 +1,32 @@
+"""A program that loads the state machines of a configuration as a node would, and prints why that fails.
+
+It reads the `Config` as JSON from standard input. `zraft cluster up` runs it, since the user's code must not run in the
+supervisor, and needs the environment of the nodes.
+"""
+
+import os
+import sys
+
+import msgspec
+
+from zraft.config import Config
+from zraft.errors import ConfigError
+from zraft.node import server
+
+
+def main() -> None:
+    """Try the machines, and exit."""
+    config = msgspec.json.decode(sys.stdin.buffer.read(), type=Config)
+    code = 0
+    with open(os.dup(1), "w", encoding="utf-8", errors="backslashreplace") as report:
+        os.dup2(2, 1)  # What a module prints is no part of the report.
+        try:
+            server.mount(config)  # type: ignore[attr-defined]  # With all modules loaded that a node has.
+        except ConfigError as error:
+            report.write(str(error))
+            code = error.exit_code
+    os._exit(code)  # A module may have started threads.
+
+
+if __name__ == "__main__":
+    main()
