@@ -144,27 +144,6 @@ def test_the_command_that_follows_the_leader(place: Path) -> None:
         watch.communicate()
 
 
-@pytest.mark.processes
-def test_the_state_machine_of_ones_own(place: Path) -> None:
-    machine, use = [block for block in blocks("python") if "tickets" in block]
-    assert len(machine.splitlines()) <= 40
-    (start,) = [block for block in blocks("sh") if "ZRAFT_MACHINES" in block]
-    home = place / "shop"
-    home.mkdir()
-    (home / "tickets.py").write_text(machine)
-    # The tests need no zraft that is installed: the checkout goes on the path as well.
-    run(place, "sh", "-e", "-c", "cd shop\n" + start.replace('"$PWD"', f'"$PWD:{ROOT}"'))
-    (simulate,) = [block for block in blocks("sh") if "zraft simulate" in block]
-    path = f"export PYTHONPATH=$PWD:{ROOT}"
-    found = run(place, "sh", "-e", "-c", f"cd shop\n{path}\n{simulate.replace('0..100', '0..3')}")
-    assert "0 failed" in found or "found nothing" in found, found
-    try:
-        printed = run(place, "sh", "-c", 'cd shop && exec "$@"', "sh", sys.executable, "-c", use).splitlines()
-        assert printed == ["b'1' b'2' b'1'", """b'{"Ada": 1, "Bob": 2}'"""]
-    finally:
-        run(place, "sh", "-c", "cd shop && zraft cluster down")
-
-
 def test_readme_names_the_test_command() -> None:
     assert "`scripts/test` runs the tests" in TEXT
     assert "scripts/test\n" in (ROOT / ".ci" / "run").read_text()

@@ -29,7 +29,11 @@ PROVEN = (
     "my-singleton-job",
     "zraft hooks check",
     "zraft leader --watch",
-    "ZRAFT_MACHINES",
+    "--detach --machine jobs:Jobs",
+    "python producer.py",
+    "# clients go on meanwhile",
+    "python app.py",
+    "python customers.py",
     "zraft simulate",
     "zraft elections",
     "zraft catalog",
@@ -45,7 +49,7 @@ PROVEN = (
     "zraft token revoke",
     "a$ zraft cluster restart",
 )
-"""What tells the README's shell examples apart; each is run by a test: here, in `test_readme`, or in `test_gateway_manual`."""
+"""What tells the README's shell examples apart; each is run by a test: here, in `test_readme`, `test_replicated_page`, or in `test_gateway_manual`."""
 WAIT_S = 30
 
 

@@ -15,6 +15,7 @@ CONTENT = yaml.safe_load(TEXT)
 ELSEWHERE = {
     "storage.directory": "../.data",
     "log.directory": "../.data/log",
+    "modules.path": [],
     "hooks.leader": "../scripts/leader.sh",
     "hooks.follower": "../scripts/follower.sh",
     "supervisor.control": "ipc://../.data/run/supervisor.sock",
