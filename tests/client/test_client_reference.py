@@ -19,6 +19,7 @@ from zraft.client.locks import Election, Lock
 from zraft.client.members import MembersClient
 from zraft.client.querywatch import QueryWatch
 from zraft.client.watches import Watch
+from zraft.cluster.embedded import ChildNode
 
 PAGE = (ROOT / "zraft/docs/python-api.md").read_text()
 CLASSES = {
@@ -34,6 +35,7 @@ CLASSES = {
     "watch": Watch,
     "data": DistDict,
     "answers": QueryWatch,
+    "node": ChildNode,
 }
 
 
