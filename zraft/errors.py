@@ -21,7 +21,7 @@ code  meaning, the same for every command
 TRY_AGAIN = 75
 """Exit code with which a node tells its supervisor to start it again later, instead of that of a `TemporaryStorageError`."""
 UNFIT_MACHINE = 78
-"""Exit code with which a node tells its supervisor of an `UnfitMachine`, instead of that of a `ConfigError`."""
+"""Exit code with which a node tells its supervisor that a state machine is missing, or does not fit the node's data."""
 
 
 class ZraftError(Exception):

@@ -15,6 +15,7 @@ from zraft.cli.target import listed_node, load_config, places
 from zraft.config.machinelist import as_supervised
 from zraft.config.validation import LEVELS
 from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorageError, UnfitMachine
+from zraft.machines.chunks import RestoreFailed
 from zraft.storage.failures import lacks_memory, out_of_memory
 from zraft.system.parent import die_with_parent
 
@@ -103,7 +104,7 @@ def run(
         logsinks.say_end(reason)
         if supervised is not None and isinstance(reason, TemporaryStorageError):
             reason.exit_code = TRY_AGAIN
-        if supervised is not None and isinstance(reason, UnfitMachine):
+        if supervised is not None and isinstance(reason, UnfitMachine | RestoreFailed):
             reason.exit_code = UNFIT_MACHINE
         if reason is error:
             raise
