@@ -19,7 +19,7 @@ from zraft.config import Config
 from zraft.errors import ConfigError, Unavailable
 from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire.names import present
-from zraft.wire.requests import Status
+from zraft.wire.requests import MachineView, Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
 app = typer.Typer(add_completion=False)
@@ -43,6 +43,7 @@ _KEYS = (
         "store_bytes",
         "store_bytes_max",
         "secrets",
+        "machines",
     ),
 )
 _HEADERS = (
@@ -193,6 +194,11 @@ def _secret_lines(answers: Answers) -> list[str]:
     return [f"secret of {' '.join(names)}: {text}" for text, names in nodes.items()]
 
 
+def _machine_text(name: str, machine: MachineView) -> str:
+    waits = " (not in force)" if machine.in_force is None else f" (in force: {machine.in_force})"
+    return one_line(f"{name} version {machine.version}{'' if machine.in_force == machine.version else waits}")
+
+
 def _secrets_text(status: Status) -> str:
     first, *others = [*map(one_line, status.secrets)] or [_PLAIN]
     return f"{first}, also accepted: {' '.join(others)}" if others else first
@@ -241,6 +247,8 @@ def block(status: Status) -> list[str]:
     }
     if use := StoreUse.of([status]):
         facts["store"] = str(use)
+    if status.machines:
+        facts["machines"] = ", ".join(_machine_text(name, each) for name, each in status.machines.items())
     if status.secrets:
         facts["secret"] = _secrets_text(status)
     if status.script is not None:

@@ -9,6 +9,7 @@ import signal
 import sys
 
 from zraft.errors import ZraftError
+from zraft.machines.featurelevel import OWN_MACHINES
 from zraft.machines.machine import Errand
 from zraft.text import one_line
 from zraft.wire.requests import ANSWERS_BYTES_MAX, BATCH_BYTES_MAX, REFUSALS, Answer
@@ -39,9 +40,22 @@ def refusal_answer(refusal: ZraftError, *, with_code: bool = True) -> bytes:
     return bytes([code]) + str(refusal).encode(errors="backslashreplace")
 
 
-def failure_answer(machine: str, error: BaseException) -> bytes:
+def failure_answer(machine: str, error: BaseException, level: int, *, is_command: bool) -> bytes:
     """Return the answer for a bug in a machine: only the exception's type, as its text may contain memory addresses."""
-    return f"the machine {machine} failed: {type(error).__name__}".encode(errors="backslashreplace")
+    code, text = Answer.INVALID, f"the machine {machine} failed: {type(error).__name__}"
+    if level >= OWN_MACHINES:
+        effect = "part of the command's change may stay; " if is_command else ""
+        code, text = Answer.FAILED, f"{text}; {effect}the log of the node has the traceback"
+    return bytes([code]) + text.encode(errors="backslashreplace")
+
+
+def as_bytes(result: bytes | str | None) -> bytes:
+    """Return the result of a user's method. A text counts as its UTF-8, and no result as an empty one."""
+    if isinstance(result, bytes | bytearray | memoryview):
+        return result
+    if result is None or isinstance(result, str):
+        return (result or "").encode()
+    raise TypeError(f"apply() and query() must return bytes, not {type(result).__name__}")
 
 
 def answers_too_long(machine: str, size: int) -> ValueError:

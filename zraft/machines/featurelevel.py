@@ -18,26 +18,36 @@ level  version  data format  what begins with it
 2      0.3.0    3            limits for a transaction as a whole; any printable text as a topic's name
 3      0.6.0    4            a quota; larger transactions; deferred commands; refusals with codes
 4      0.8.0    5            keys of clients and tokens; owners of sessions and leases
+5      0.9.0    6            users' machines come into force; their failures have a code; str and None as results
 =====  =======  ===========  ===========================================================================
 
 A log is replayed at the levels at which it was written. So the rules of each level stay, with the texts of their refusals.
+
+**Users' machines** come into force in the same way, from level 5 on. Each member reports an `Edition` of each of its machines: the
+version of the class, and the names of its commands and fields. What all members have, the leader appends to the command of the level.
+`editions` keeps what is in force.
 """
+
+from collections.abc import Iterable
 
 import msgspec
 
 from zraft.errors import ConfigError, StorageError
-from zraft.raft.types import FEATURE_LEVEL
+from zraft.raft.types import FEATURE_LEVEL, Editions
+from zraft.text import one_line
 
 MACHINE = "requires-zraft-0.2"
 """The name under which the command is in the log, and the level in a snapshot."""
 WHOLE_TRANSACTIONS = TOPIC_TEXTS = 2
 QUOTA = DEFERRING = CODES = 3
 KEYS = 4
+OWN_MACHINES = 5
 """The level at which each of these begins."""
 MACHINES_FROM = {"zraft/keys": KEYS}
 """The level at which a newer machine begins. Below it, the machine is in no entry, snapshot or comparison of states."""
-encode = msgspec.msgpack.Encoder().encode
+encode = msgspec.msgpack.Encoder(order="deterministic").encode
 _decode = msgspec.msgpack.Decoder(int).decode
+_decode_editions = msgspec.msgpack.Decoder(Editions).decode
 
 
 def describe(command: bytes) -> str:
@@ -45,7 +55,30 @@ def describe(command: bytes) -> str:
     try:
         return f"feature level {_decode(command)}"
     except msgspec.MsgspecError:
+        return _describe_editions(command)
+
+
+def _describe_editions(command: bytes) -> str:
+    try:
+        editions = _decode_editions(command)
+    except (msgspec.MsgspecError, UnicodeDecodeError):
         return f"not a feature level ({len(command)} B)"
+    return one_line("in force: " + ", ".join(f"version {each.version} of {name}" for name, each in editions.items()))
+
+
+def commands(level: int, editions: Editions) -> list[bytes]:
+    """Return the commands of the entry that brings a level and users' machines into force; also their part of a snapshot."""
+    return [encode(level), encode(editions)] if editions else [encode(level)]
+
+
+def read_all(given: Iterable[bytes]) -> tuple[int, Editions]:
+    """Return the arguments of `commands`; raises as `read` does."""
+    first, *others = given
+    level = read(first)
+    try:
+        return level, _decode_editions(others[0]) if others else {}
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        raise StorageError(f"not the machines in force: {error}") from error
 
 
 def read(command: bytes) -> int:

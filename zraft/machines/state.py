@@ -11,13 +11,14 @@ other commands again, after those of other clients.
 All nodes decide alike: the session table and its limits change only with log entries, and are part of the snapshot.
 Session 0 belongs to the cluster itself and is not in the table; see `zraft.machines.machine.Proactive`.
 
-A leader accepts no command for a state machine that it does not have. So a node that finds such a command in the log
-has fewer machines than the others, and stops. If it skipped the command, its state would differ from theirs.
+From feature level 5 on, all nodes refuse the commands for a machine that is not in force (`editions`). Below it, a node that finds
+a command for a machine that it does not have stops. If it skipped the command, its state would differ from that of the others.
 
 **Snapshot format.** A snapshot is a sequence of records, each a 32-bit big-endian length and a payload::
 
     a SnapshotHead
     sessions, 256 to a record, least recently used first; an empty record
+    from feature level 5 on: the level and the editions in force, like a machine; at levels 1 to 4 they are sorted with these
     for each machine, by name: its name, its chunks unchanged, an empty record
     an empty record
 
@@ -35,23 +36,35 @@ from typing import Annotated
 
 import msgspec
 
-from zraft.errors import AccessDenied, AnswerTooLong, ConfigError, InvalidRequest, StorageError, StoreFull, ZraftError
+from zraft.errors import AccessDenied, AnswerTooLong, InvalidRequest, StorageError, StoreFull, ZraftError
 from zraft.machines import failures, featurelevel
 from zraft.machines.chunks import SnapshotFailed, chunks_of, restore
 from zraft.machines.digest import digest_of
+from zraft.machines.editions import WAITS, OwnMachines, not_mounted
 from zraft.machines.keys.commands import Key
 from zraft.machines.keys.store import Keys
 from zraft.machines.kv.keyspace import KeySpace
 from zraft.machines.kv.store import KeyValueStore
-from zraft.machines.machine import Applied, Errand, Evolving, Lease, Numbering, Observer, Proactive, StateMachine
+from zraft.machines.machine import (
+    Applied,
+    Errand,
+    Evolving,
+    Lease,
+    Numbering,
+    Observer,
+    Proactive,
+    StateMachine,
+)
 from zraft.machines.quota import Quota
 from zraft.machines.registry import DESCRIBERS
+from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.sessiontable import KEPT_BYTES_MAX, Session, SessionTable
 from zraft.machines.watch import COMMAND, QUERY, RESTORE, Unwatched, Watch
 from zraft.machines.work import SLICE_ITEMS, Work, finish
 from zraft.raft.types import (
     ENTRY_BYTES,
     Ballot,
+    Editions,
     Entry,
     EntryId,
     EntryKind,
@@ -139,7 +152,9 @@ class Machines:
         watch: Watch | None = None,
     ) -> None:
         self._machines = dict(machines)
-        self._observers = [machine for _, machine in sorted(machines.items()) if isinstance(machine, Observer)]
+        self.own = OwnMachines(machines)
+        """The users' machines, and what of them is in force."""
+        self._all_observers = {name: each for name, each in sorted(machines.items()) if isinstance(each, Observer)}
         """The machines that follow elections and membership changes, ordered by name."""
         self._proactive = {name: each for name, each in sorted(machines.items()) if isinstance(each, Proactive)}
         self._store = next((each for each in machines.values() if isinstance(each, KeyValueStore)), None)
@@ -171,6 +186,10 @@ class Machines:
         """The commands of the last entry applied; None if it has none. Not part of the state."""
         self.last_key: Key | None = None
         """The key that has sent them; None for the secret. Not part of the state."""
+
+    @property
+    def _observers(self) -> list[tuple[str, Observer]]:
+        return [(name, each) for name, each in self._all_observers.items() if self.has_begun(name)]
 
     @property
     def last_machine(self) -> str:
@@ -214,17 +233,17 @@ class Machines:
         if entry.kind == EntryKind.NOOP:
             ballot = _decode_ballot(entry.data)
             self.leader = ballot.leader
-            for observer in self._observers:
-                observer.leader_elected(ballot, self._at(entry, 0))
+            for name, observer in self._observers:
+                observer.leader_elected(ballot, self._at(entry, 0, name))
         elif entry.kind == EntryKind.MEMBERSHIP:
             self.membership = decode_membership(entry.data)
-            for observer in self._observers:
-                observer.membership_changed(self.membership, self._at(entry, 0))
+            for name, observer in self._observers:
+                observer.membership_changed(self.membership, self._at(entry, 0, name))
         elif entry.kind == EntryKind.OFFICE and not self.lease_state.apply(entry.data, entry.term, entry.time_ms):
             return Result(Outcome.INVALID, message="not a change of the script lease")
         return _NOTHING
 
-    def _at(self, entry: Entry, session: int) -> Applied:
+    def _at(self, entry: Entry, session: int, machine: str) -> Applied:
         return Applied(
             entry.index,
             entry.term,
@@ -234,7 +253,13 @@ class Machines:
             self.membership,
             self.feature_level,
             self.last_key,
+            self.own.version(machine),
         )
+
+    def _here(self, machine: str) -> Applied:
+        """Return the place of the last entry applied."""
+        place = (self.index, self.term, self.time_ms, OWN_SESSION, self.leader, self.membership)
+        return Applied(*place, self.feature_level, version=self.own.version(machine))
 
     def _apply_command(self, entry: Entry, batch: Batch | None) -> Work[Result]:
         if batch is None:
@@ -269,23 +294,23 @@ class Machines:
 
     def _apply_batch(self, batch: Batch, entry: Entry) -> Work[Result]:
         if batch.machine == featurelevel.MACHINE:
-            return self._raise_level(featurelevel.read(batch.commands[0]), entry)
-        if batch.machine not in self._machines:
-            raise ConfigError(
-                f"entry {entry.index} of the log is for the machine {batch.machine!r}, which this node does not have; "
-                "mount it here as on the other nodes (machines, in the configuration)"
-            )
+            return self._raise_level(*featurelevel.read_all(batch.commands), entry)
+        if batch.machine not in self._machines and self.feature_level < featurelevel.OWN_MACHINES:
+            raise not_mounted(batch.machine, f"entry {entry.index} of the log is for")
+        if self.own.waits(batch.machine, self.feature_level):
+            return Result(Outcome.DONE, [WAITS] * len(batch.commands))
         answers = _Answers(self.feature_level)
-        yield from self._apply_commands(batch, self._at(entry, batch.session), answers)
+        yield from self._apply_commands(batch, self._at(entry, batch.session, batch.machine), answers)
         return Result(Outcome.DONE, answers.given + [_DEFERRED] * (len(batch.commands) - len(answers.given)))
 
-    def _raise_level(self, level: int, entry: Entry) -> Result:
+    def _raise_level(self, level: int, editions: Editions, entry: Entry) -> Result:
         """Use new features from here on. A later leader may have proposed the same again."""
+        self.own.add(editions, self.feature_level, level)
         if level > self.feature_level:
             self.feature_level = level
-            for _, machine in sorted(self._machines.items()):
-                if isinstance(machine, Evolving):
-                    machine.raise_level(level, self._at(entry, OWN_SESSION))
+            for name, machine in sorted(self._machines.items()):
+                if isinstance(machine, Evolving) and not self.own.waits(name, self.feature_level):
+                    machine.raise_level(level, self._at(entry, OWN_SESSION, name))
         return _NOTHING
 
     def _apply_commands(self, batch: Batch, at: Applied, answers: "_Answers") -> Work[None]:
@@ -334,19 +359,22 @@ class Machines:
             failures.reraise_ctrl_c(error)
             if store is not None and isinstance(error, GeneratorExit):
                 raise  # A snapshot replaces the state.
-            return self._report_failure(batch.machine, error)
+            return self._report_failure(batch.machine, error, is_command=True)
 
     def _apply_watched(self, name: str, command: bytes, at: Applied) -> bytes:
         self._watch.begin(name, COMMAND, command)
         try:
-            return _apply_whole(self._machines[name], command, at)
+            result = _apply_whole(self._machines[name], command, at)
+            return failures.as_bytes(result) if at.feature_level >= featurelevel.OWN_MACHINES else result
         finally:
             self._watch.end()
 
     def _query_watched(self, name: str, query: bytes) -> bytes:
+        if isinstance(machine := self._machines[name], Adapter):
+            machine.stand_at(self._here(name))
         self._watch.begin(name, QUERY, query)
         try:
-            return self._machines[name].query(query)
+            return failures.as_bytes(machine.query(query))
         finally:
             self._watch.end()
 
@@ -375,11 +403,11 @@ class Machines:
             self._on_failure(name, error)
         return _INVALID + f"{done}{error}".encode(errors="backslashreplace")
 
-    def _report_failure(self, name: str, error: BaseException) -> bytes:
+    def _report_failure(self, name: str, error: BaseException, *, is_command: bool = False) -> bytes:
         """Report a bug in a machine, and return the answer for it."""
         if self._on_failure is not None:
             self._on_failure(name, error)
-        return _INVALID + failures.failure_answer(name, error)
+        return failures.failure_answer(name, error, self.feature_level, is_command=is_command)
 
     def _apply_session_change(self, entry: Entry) -> Result:
         try:
@@ -405,7 +433,9 @@ class Machines:
 
     def has_begun(self, name: str) -> bool:
         """Return whether all nodes know a machine of that name, if this one does."""
-        return self.feature_level >= featurelevel.MACHINES_FROM.get(name, 0)
+        return self.feature_level >= featurelevel.MACHINES_FROM.get(name, 0) and not self.own.waits(
+            name, self.feature_level
+        )
 
     @property
     def space(self) -> KeySpace | None:
@@ -435,7 +465,7 @@ class Machines:
     @property
     def proactive(self) -> Iterable[str]:
         """Names of the machines that may have errands."""
-        return self._proactive.keys()
+        return [name for name in self._proactive if self.has_begun(name)]
 
     def errand(self, name: str, random: Random) -> Errand | None:
         """Return the next errand of a proactive machine; None if it has none or fails."""
@@ -455,6 +485,8 @@ class Machines:
         target, store = self._machines.get(machine), self._pausing.get(machine)
         if target is None:
             return _INVALID + f"no machine {machine!r} is mounted".encode()
+        if store is None and self.own.waits(machine, self.feature_level):
+            return WAITS
         try:
             try:
                 answer = _DONE + (
@@ -478,8 +510,10 @@ class Machines:
             (name, _snapshot_of(name, machine)) for name, machine in self._machines.items() if self.has_begun(name)
         ]
         if self.feature_level:
-            parts.append((featurelevel.MACHINE, iter([featurelevel.encode(self.feature_level)])))
+            parts.append((featurelevel.MACHINE, iter(featurelevel.commands(self.feature_level, self.own.in_force))))
         parts.sort(key=itemgetter(0))
+        if self.feature_level >= featurelevel.OWN_MACHINES:  # A class that is too old must not get to read its part.
+            parts.sort(key=lambda part: part[0] != featurelevel.MACHINE)
         return write_snapshot(head, self.sessions.copy(), parts)
 
     def digests(self, names: Container[str] = ()) -> Digests:
@@ -505,7 +539,7 @@ class Machines:
         StorageError
             The snapshot is incomplete, or holds a machine that is not mounted. The state is then unusable.
         """
-        head, sessions, self.feature_level = read_snapshot(chunks, self._machines, self._watch)
+        head, sessions, self.feature_level = read_snapshot(chunks, self._machines, self.own, self._watch)
         self.index, self.term, self.time_ms = head.index, head.term, head.time_ms
         self.leader, self.membership = head.leader, head.membership
         self.lease_state, self.log_bytes = head.lease_state, head.log_bytes
@@ -532,11 +566,10 @@ class Machines:
         self.leader, self.membership = None, membership
         if not keeps_sessions:
             self.sessions.restore((), self.sessions.ttl_ms, self.sessions.count_max)
-        at = Applied(last.index, last.term, self.time_ms, 0, None, membership, self.feature_level)
-        for observer in self._observers:
-            observer.membership_changed(membership, at)
-        for _, machine in sorted(self._machines.items()):
-            if isinstance(machine, Numbering):
+        for name, observer in self._observers:
+            observer.membership_changed(membership, self._here(name))
+        for name, machine in sorted(self._machines.items()):
+            if isinstance(machine, Numbering) and not self.own.waits(name, self.feature_level):
                 machine.leap(by)
 
 
@@ -648,13 +681,14 @@ def _record(payload: bytes) -> Iterator[bytes]:
 
 
 def read_snapshot(
-    chunks: Iterable[bytes], machines: Mapping[str, StateMachine], watch: Watch
+    chunks: Iterable[bytes], machines: Mapping[str, StateMachine], own: OwnMachines, watch: Watch
 ) -> tuple[SnapshotHead, list[Session], int]:
     """Restore every machine from the stream and return the rest: head, sessions and feature level.
 
-    A machine that the stream lacks becomes empty.
+    A machine that the stream lacks becomes empty. `own` gets the editions in force, and raises `ConfigError` if it lacks any.
     """
     records = _Records(chunks)
+    own.replace({})
     level = 0
     try:
         head = _decode_head(records.next())
@@ -663,7 +697,8 @@ def read_snapshot(
         while name := records.next().decode():
             section = records.section()
             if name == featurelevel.MACHINE:
-                (level,) = map(featurelevel.read, section)
+                level, editions = featurelevel.read_all(section)
+                own.replace(editions)
                 continue
             if name not in machines:
                 raise StorageError(f"the snapshot holds the machine {name!r}, which is not mounted; mount it")
@@ -674,7 +709,10 @@ def read_snapshot(
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise StorageError(f"the snapshot is damaged: {error}; restore it from another node") from error
     records.expect_end()
-    for name in sorted(set(machines) - restored):
+    unused = own.offered.keys() - own.in_force.keys() if level >= featurelevel.OWN_MACHINES else set()
+    if unused:
+        own.forget_observations()
+    for name in sorted(set(machines) - restored - unused):
         _restore(name, machines[name], (), watch)
     return head, sessions, level
 

@@ -140,8 +140,10 @@ class Follower:
         lost_from = state.log.last_index + 1 if state.lacks_entries else 0
         standing = (state.priority, lost_from, state.is_busy)
         software = (settings.version, settings.python, FEATURE_LEVEL)
-        answer = HeartbeatResponse(state.term, message.round, settings.disk_id, *standing, *software, compares=True)
-        state.send(source, answer)
+        sender = (settings.disk_id, *standing, *software)
+        state.send(
+            source, HeartbeatResponse(state.term, message.round, *sender, compares=True, machines=state.machines)
+        )
 
     def _take_piece(self, source: NodeId, message: InstallSnapshot) -> None:
         """Accept a piece of a snapshot, or ask for the right one (paper figure 13)."""

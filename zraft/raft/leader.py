@@ -120,7 +120,7 @@ class Leader:
                 progress.heard(min(message.round, self.rounds.sent))
                 progress.priority, progress.is_busy = message.priority, message.busy
                 progress.python, progress.feature_level = message.python, message.feature_level
-                progress.compares = message.compares
+                progress.compares, progress.machines = message.compares, message.machines
                 self._confirm_rounds()
                 self._probe_if_behind(source, progress)
             case AppendEntriesResponse(success=True):
@@ -236,7 +236,8 @@ class Leader:
         self.next_heartbeat_at = state.now + state.settings.heartbeat_interval_ms
         for peer, progress in self.progress.items():
             known = min(progress.match_index, state.log.commit_index)
-            state.send(peer, Heartbeat(state.term, known, number))
+            required = state.required_machines if progress.lacks_any(state.required_machines) else None
+            state.send(peer, Heartbeat(state.term, known, number, required))
         self._confirm_rounds()
 
     def _confirm_rounds(self) -> None:
@@ -256,6 +257,8 @@ class Leader:
     def _send_entries(self, peer: NodeId, progress: Progress) -> None:
         """Send `peer` the entries that it lacks, as far as its window allows."""
         if not self.reconfiguration.counts(peer) or progress.is_too_old(self.state.required_level):
+            return
+        if self.state.required_machines and progress.lacks_any(self.state.required_machines):
             return
         snapshot = self.state.snapshots.newest
         waits = progress.state is ProgressState.SNAPSHOT or progress.probe_sent

@@ -11,7 +11,7 @@ from enum import StrEnum
 from math import inf
 
 from zraft.raft.messages import CHUNK_BYTES_MAX
-from zraft.raft.types import EntryId, Index, Snapshot
+from zraft.raft.types import Editions, EntryId, Index, Snapshot
 
 SLOW_BYTES_PER_MS = 50
 """The speed of a slow network, 0.4 Mbit/s. Heartbeats overtake a long message there, so their answers do not show it lost."""
@@ -68,6 +68,8 @@ class Progress:
         """Its version of Python, from its heartbeat answers; empty while it is unknown."""
         self.feature_level: int | None = None
         """The newest feature level that it knows, from its heartbeat answers; None until it has answered."""
+        self.machines: Editions | None = None
+        """The users' machines that it has, from its heartbeat answers; None while that is unknown."""
         self.compares = False
         """Whether it can compare its state with that of others, from its heartbeat answers."""
         self.caught_up = False
@@ -76,6 +78,11 @@ class Progress:
     def is_too_old(self, level: int) -> bool:
         """Return whether it is known not to know a feature level. It could not process all entries then."""
         return self.feature_level is not None and self.feature_level < level
+
+    def lacks_any(self, required: Editions) -> bool:
+        """Return whether it is known to lack something of these users' machines. It would stop at their entries."""
+        has = self.machines
+        return has is not None and any(name not in has or has[name].lacks(each) for name, each in required.items())
 
     def is_paused(self, inflight_max: int) -> bool:
         """Return whether nothing may be sent to it now."""

@@ -15,7 +15,7 @@ from zraft.raft.membership import Memberships
 from zraft.raft.messages import InstallSnapshot, Message
 from zraft.raft.ready import Note, ReadReady
 from zraft.raft.snapshots import Snapshots
-from zraft.raft.types import Ballot, Cause, Entry, EntryId, HardState, Index, NodeId, Role, Snapshot, Term
+from zraft.raft.types import Ballot, Cause, Editions, Entry, EntryId, HardState, Index, NodeId, Role, Snapshot, Term
 
 RELUCTANCE_TIMEOUTS = 4
 """How many additional election timeouts a node of priority 0 waits before it stands for election."""
@@ -137,6 +137,10 @@ class State(ABC):
         """Set by the caller: leadership must not be transferred to this node now. It may still win elections."""
         self.required_level = 0
         """Set by the caller: nodes that know only older feature levels get no entries."""
+        self.required_machines: Editions = {}
+        """Set by the caller: nor do nodes that lack something of these users' machines."""
+        self.machines: Editions = {}
+        """Set by the caller: the users' machines of this node, which it tells its leader."""
         self.gone = EndedLeader(0, b"")
         """The newest leader that is known to have ended."""
         self.failed_transfers: dict[NodeId, int] = {}

@@ -15,7 +15,7 @@ NodeId = str
 """A node's name: 1 to 64 of ``A-Z a-z 0-9 . _ -``."""
 
 
-FEATURE_LEVEL = 4
+FEATURE_LEVEL = 5
 """Rises with each change of the replicated state that older versions do not understand; see `machines.featurelevel`."""
 
 
@@ -35,6 +35,10 @@ class Edition(msgspec.Struct, frozen=True, array_like=True):
         missing = [name for name in other.names if name not in names]
         version = [f"version {other.version}"] if self.version < other.version else []
         return version + [name for name in missing if "." not in name or name.partition(".")[0] in records]
+
+
+Editions = dict[str, Edition]
+"""By the name of the machine."""
 
 
 class EntryId(NamedTuple):

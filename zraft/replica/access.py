@@ -26,6 +26,7 @@ from zraft.wire.requests import (
     FOREIGN_SESSION,
     REVOKED,
     Answer,
+    BatchHead,
     CloseSession,
     Commands,
     Outcome,
@@ -46,15 +47,7 @@ _HEAD_BYTES = 1 + 9 + 9 + len(_NAMED)
 _DENIED = bytes([Answer.DENIED])
 
 
-class _Head(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A `Batch` without its commands."""
-
-    session: int
-    sequence: int
-    machine: str
-
-
-_decode_head = msgspec.msgpack.Decoder(_Head).decode
+_decode_head = msgspec.msgpack.Decoder(BatchHead).decode
 
 
 class Access:
@@ -172,8 +165,9 @@ class Access:
 
     def note(self, result: Result) -> None:
         """Log what the replicated state has refused to a key."""
-        if isinstance(result.value, list) and max(result.value, default=b"") >= _DENIED:
-            self.on_refusal(max(result.value)[1:].decode(errors="replace"))
+        answers = result.value if isinstance(result.value, list) else []
+        if max(answers, default=b"") >= _DENIED and (denials := [each for each in answers if each[:1] == _DENIED]):
+            self.on_refusal(max(denials)[1:].decode(errors="replace"))
 
     def _deny(self, client: bytes, request: int, reason: str, prefix: bytes = b"") -> None:
         self.on_refusal(reason)

@@ -1,4 +1,4 @@
-"""Raises the feature level of the cluster once all members know a newer one; see `zraft.machines.featurelevel`."""
+"""Raises the feature level, and brings users' machines into force, once all members have them; see `zraft.machines.featurelevel`."""
 
 from math import inf
 
@@ -6,11 +6,16 @@ import msgspec
 
 from zraft.machines import featurelevel
 from zraft.machines.catalog.commands import NOT_A_SIMPLE_NAME
-from zraft.machines.kv.commands import UNKNOWN_COMMAND, UNKNOWN_QUERY
+from zraft.machines.editions import THE_MACHINE, merged
+from zraft.machines.kv import commands as kv
+from zraft.machines.machine import NOT_IN_FORCE
+from zraft.machines.registry import DESCRIBERS
 from zraft.machines.state import OWN_SESSION, Machines, Result
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
-from zraft.raft.types import FEATURE_LEVEL, EntryKind, Index, Term
+from zraft.raft.types import FEATURE_LEVEL, Editions, EntryId, EntryKind, Term
+from zraft.replica.rollout import Rollout
+from zraft.text import one_line
 from zraft.wire.requests import Answer, Batch, Outcome
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -18,12 +23,17 @@ AGREEING = "the nodes have not agreed yet on what they all know"
 _NEEDS = {
     bytes([Answer.INVALID]) + refusal.encode(): (level, words)
     for refusal, level, words in (
-        (UNKNOWN_COMMAND, 1, ", or one that needs zraft 0.2"),
-        (UNKNOWN_QUERY, 1, ", or one that needs zraft 0.2"),
+        (kv.UNKNOWN_COMMAND, 1, ", or one that needs zraft 0.2"),
+        (kv.UNKNOWN_QUERY, 1, ", or one that needs zraft 0.2"),
         (NOT_A_SIMPLE_NAME, featurelevel.TOPIC_TEXTS, "; other names need zraft 0.3"),
     )
 }
 """The answers that a higher level may change: that level, and the words that say so."""
+_INVALID, _NOT_IN_FORCE = bytes([Answer.INVALID]), NOT_IN_FORCE.encode()
+START_MS = 5_000
+"""How long the first commands of a user's machine wait for members that have not answered: these may be starting."""
+HEARTBEATS_AWAITED = 3
+"""How long those of a machine in force wait for that, if this leader has a newer class."""
 
 
 class LevelRaiser:
@@ -40,18 +50,20 @@ class LevelRaiser:
     def __init__(self, raft: Raft, machines: Machines) -> None:
         self._raft = raft
         self._machines = machines
-        self._proposed: Index = 0
-        """The entry that raises the level, in this node's log; 0 if it has proposed none."""
+        self._proposed: EntryId | None = None
+        """The newest entry that this node has proposed to that end."""
+        self._coming: Editions = {}
+        """What that entry brings into force."""
         self._term: Term = 0
         """The newest term in which this node led."""
         self._led_from = 0.0
         """Since when."""
-        raft.required_level = machines.feature_level
-
-    @property
-    def is_done(self) -> bool:
-        """Whether the newest level is in force, so that there is nothing to do."""
-        return self._machines.feature_level >= FEATURE_LEVEL
+        self._ahead: set[str] = set()
+        """The users' machines of which this node has more than is in force."""
+        self.is_done = False
+        """Whether all that this node has is in force, so that there is nothing to propose."""
+        raft.machines = machines.own.offered
+        self.applied()
 
     def is_open(self, now: float) -> bool:
         """Return whether the level may rise above 0 in a moment: the members have not all said yet what they know.
@@ -63,36 +75,120 @@ class LevelRaiser:
         return not self._machines.feature_level and isinstance(role, Leader) and self._awaits_answers(role, 1, now)
 
     def _awaits_answers(self, role: Leader, level: int, now: float) -> bool:
-        if self._term != self._raft.term:
-            self._term, self._led_from = self._raft.term, now
         is_old = any(role.progress[peer].is_too_old(level) for peer in self._raft.peers)
-        return not is_old and now < self._led_from + self._raft.settings.election_timeout_upper_ms
+        return self._led_for(now) < self._raft.settings.election_timeout_upper_ms and not is_old
+
+    def _led_for(self, now: float) -> float:
+        if self._term != self._raft.term and now < inf:
+            self._term, self._led_from = self._raft.term, now
+        return now - self._led_from
 
     def propose(self, now: float) -> None:
-        """Propose the newest level that all members know, if this node leads."""
-        raft = self._raft
-        if not raft.is_established or self._proposed > raft.log.last_applied:
+        """Propose the newest level that all members know, and what they all have of users' machines, if this node leads."""
+        raft, rollout = self._raft, self._rollout()
+        if rollout is None or not raft.is_established or self._is_under_way:
             return
-        higher = range(FEATURE_LEVEL, self._machines.feature_level, -1)
-        level = next((each for each in higher if not self._lagging(each)), None)
-        if level is None:
-            return
-        data = _encode(Batch(OWN_SESSION, 0, featurelevel.MACHINE, [featurelevel.encode(level)]))
-        id = raft.propose(EntryKind.COMMAND, data, now)
-        self._proposed = 0 if id is None else id.index
+        in_force, ripe = self._machines.feature_level, rollout.ripe()
+        # A machine that may have data must come into force with the level, or the next snapshot would leave it out.
+        is_whole = self._machines.own.ungated <= ripe.keys() or in_force >= featurelevel.OWN_MACHINES
+        higher = range(FEATURE_LEVEL if is_whole else featurelevel.OWN_MACHINES - 1, in_force, -1)
+        level = next((each for each in higher if not self._lagging(each)), in_force)
+        self._coming = ripe if level >= featurelevel.OWN_MACHINES else {}
+        if level > in_force or self._coming:
+            data = _encode(Batch(OWN_SESSION, 0, featurelevel.MACHINE, featurelevel.commands(level, self._coming)))
+            self._proposed = raft.propose(EntryKind.COMMAND, data, now)
+
+    @property
+    def _is_under_way(self) -> bool:
+        """Whether an entry of this term waits to be applied. One of an earlier term may have been overwritten."""
+        id = self._proposed
+        return id is not None and id.term == self._raft.term and id.index > self._raft.log.last_applied
 
     def applied(self) -> None:
-        """Note that the level may have been raised, or come with a snapshot. From then on older nodes get no entries."""
-        self._raft.required_level = self._machines.feature_level
+        """Note that more may be in force, by an entry or a snapshot. From then on nodes that lack it get no entries."""
+        level, own = self._machines.feature_level, self._machines.own
+        self._raft.required_level, self._raft.required_machines = level, own.in_force
+        self._ahead = {
+            name for name, each in merged(own.in_force, own.offered).items() if each != own.in_force.get(name)
+        }
+        self.is_done = level >= FEATURE_LEVEL and not self._ahead
 
-    def explained(self, result: Result, now: float = inf) -> Result:
+    def _rollout(self) -> Rollout | None:
+        role = self._raft.role
+        return Rollout(role, self._machines.own) if isinstance(role, Leader) else None
+
+    # -- refusals ------------------------------------------------------------------------------------------------------
+
+    def refusal(self, machine: str, now: float) -> Result | None:
+        """Return why commands for a machine must not enter the log now; None if they may."""
+        if self.is_done and self._machines.has(machine):
+            return None
+        if machine == kv.MACHINE and self.is_open(now):
+            return Result(Outcome.REFUSED, message=AGREEING)
+        if machine in self._ahead or not self._machines.has(machine):
+            return self._own_refusal(machine, now)
+        return None if self._machines.has_begun(machine) else self._too_early(machine, now)
+
+    def _own_refusal(self, machine: str, now: float) -> Result | None:
+        rollout = self._rollout()
+        if rollout is None:
+            return Result(Outcome.REFUSED, message="this node does not lead")
+        if not rollout.is_known(machine):
+            return Result(Outcome.INVALID, message=f"no machine {machine!r} is mounted")
+        self.propose(now)
+        if machine in self._coming and self._is_under_way:
+            return None  # They follow that entry.
+        if self._may_come(rollout, machine, now):
+            return Result(Outcome.REFUSED, message=f"{AGREEING}: {rollout.reason(machine, THE_MACHINE)}")
+        if self._machines.has_begun(machine) and (
+            machine in self._machines.own.in_force or not rollout.without(machine)
+        ):
+            return None
+        return Result(Outcome.INVALID, message=self._not_in_force(machine, THE_MACHINE))
+
+    def _may_come(self, rollout: Rollout, machine: str, now: float) -> bool:
+        """Return whether more of a machine may be in force in a moment, so that its calls should wait."""
+        if machine not in self._ahead:
+            return False
+        if not self._raft.is_established or self._is_under_way:
+            return True
+        has_begun, interval_ms = self._machines.has_begun(machine), self._raft.settings.heartbeat_interval_ms
+        is_early = self._led_for(now) < (HEARTBEATS_AWAITED * interval_ms if has_begun else START_MS)
+        return is_early and bool(rollout.silent) and not rollout.without(machine)
+
+    def _not_in_force(self, machine: str, name: str) -> str:
+        rollout = self._rollout()
+        reason = (
+            "not all members have it; zraft status shows which" if rollout is None else rollout.reason(machine, name)
+        )
+        what = f"the machine {machine}" if name == THE_MACHINE else f"{name} of the machine {machine}"
+        return f"{what}{NOT_IN_FORCE}: {reason}"
+
+    def warnings(self, now: float) -> list[str]:
+        """Return what waits of the users' machines, and for which members; only a leader knows."""
+        rollout = self._rollout()
+        if rollout is None:
+            return []
+        waiting = [(machine, name) for machine, name in rollout.waiting() if not self._may_come(rollout, machine, now)]
+        is_used = self._machines.has_begun
+        return [
+            one_line(self._not_in_force(machine, name))
+            for machine, name in waiting
+            if name != THE_MACHINE or rollout.without(machine) or not is_used(machine)
+        ]
+
+    def explained(self, result: Result, machine: str, now: float = inf) -> Result:
         """Return the result for a client, with a reason for what the cluster does not know yet.
 
         If it may know it in a moment, a query is refused, so that the client asks again.
 
         The replicated state cannot have it in its answers: an older node gives another one.
         """
-        if not isinstance(result.value, list) or not any(answer in _NEEDS for answer in result.value):
+        if not isinstance(result.value, list):
+            return result
+        if machine not in DESCRIBERS:
+            return self._own_explained(result, result.value, machine, now)
+        if self.is_done or not any(answer in _NEEDS for answer in result.value):
             return result
         if self.is_open(now):
             return Result(Outcome.REFUSED, message=AGREEING)
@@ -101,7 +197,17 @@ class LevelRaiser:
         ]
         return Result(result.outcome, answers, result.message)
 
-    def too_early(self, machine: str, now: float) -> Result:
+    def _own_explained(self, result: Result, answers: list[bytes], machine: str, now: float) -> Result:
+        refusals = {each for each in answers if each.endswith(_NOT_IN_FORCE) and each.startswith(_INVALID)}
+        if not refusals:
+            return result
+        if now < inf and (rollout := self._rollout()) is not None and self._may_come(rollout, machine, now):
+            return Result(Outcome.REFUSED, message=AGREEING)
+        names = {each: each[1 : -len(_NOT_IN_FORCE)].decode(errors="replace") for each in refusals}
+        texts = {each: _INVALID + self._not_in_force(machine, name).encode() for each, name in names.items()}
+        return Result(result.outcome, [texts.get(each, each) for each in answers], result.message)
+
+    def _too_early(self, machine: str, now: float) -> Result:
         """Return the refusal of commands for a machine that has not begun: an older node would stop at their entry."""
         level, role = featurelevel.MACHINES_FROM[machine], self._raft.role
         if not isinstance(role, Leader):

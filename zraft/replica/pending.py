@@ -18,7 +18,7 @@ import msgspec
 from zraft.machines.failures import refusal_answer
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys.commands import Key
-from zraft.machines.kv.commands import CHANGES, LEASE_TIMES, MACHINE
+from zraft.machines.kv.commands import CHANGES, LEASE_TIMES
 from zraft.machines.state import Machines, Result, answer_all
 from zraft.machines.work import Work
 from zraft.raft.candidate import Candidate
@@ -31,7 +31,7 @@ from zraft.replica.backup import Backups
 from zraft.replica.budget import Budget, IsLate
 from zraft.replica.environment import Network
 from zraft.replica.expiry import Expiry
-from zraft.replica.featurelevel import AGREEING, LevelRaiser
+from zraft.replica.featurelevel import LevelRaiser
 from zraft.replica.loglimit import LogLimit
 from zraft.replica.members import Addresses, MembershipRequests
 from zraft.replica.watches import Watches
@@ -240,8 +240,7 @@ class PendingRequests:
             for client, request in proposal.requests:
                 self._refuse(client, request, Outcome.UNKNOWN, "overwritten by an entry of another leader")
             return
-        if not self.levels.is_done:
-            result = self.levels.explained(result)
+        result = self.levels.explained(result, self._machines.last_machine)
         if self._machines.last_key is not None:
             self.access.note(result)
         for client, request in proposal.requests:
@@ -288,8 +287,7 @@ class PendingRequests:
             except GeneratorExit:
                 self._refuse(read.client, read.request.id, Outcome.REFUSED, "this node is catching up")
                 raise
-            if not self.levels.is_done:
-                result = self.levels.explained(result, now_ms())
+            result = self.levels.explained(result, read.request.machine, now_ms())
             self._answer_read(read, result)
             if is_late():
                 return
@@ -366,14 +364,7 @@ class PendingRequests:
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             self._refuse(client, request.id, Outcome.INVALID, f"not a batch of commands: {error}")
             return
-        if batch.machine == MACHINE and not self.levels.is_done and self.levels.is_open(now):
-            self._refuse(client, request.id, Outcome.REFUSED, AGREEING)
-            return
-        if not self._machines.has(batch.machine):
-            self._refuse(client, request.id, Outcome.INVALID, f"no machine {batch.machine!r} is mounted")
-            return
-        if not self.levels.is_done and not self._machines.has_begun(batch.machine):
-            refusal = self.levels.too_early(batch.machine, now)
+        if (refusal := self.levels.refusal(batch.machine, now)) is not None:
             self._refuse(client, request.id, Outcome(refusal.outcome), refusal.message)
             return
         if self.log_limit.is_reached and (full := self._refusal_by_log(batch, len(data))) is not None:

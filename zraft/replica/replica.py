@@ -22,7 +22,7 @@ from zraft.raft.leader import Leader
 from zraft.raft.messages import AppendEntries, Heartbeat, InstallSnapshot, Message, PreVote, RequestVote
 from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.state import Settings
-from zraft.raft.types import Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
+from zraft.raft.types import Editions, Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
 from zraft.replica import logtext
 from zraft.replica.access import shown_to
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
@@ -128,6 +128,9 @@ class Replica:
         differences: Iterable[Difference] = (),
         discovery: Discovery | None = None,
     ) -> None:
+        machines.own.check_log(
+            (each for each in recovered.entries if each.index > machines.index), machines.feature_level
+        )
         self._environment = environment
         now = environment.clock.now_ms()
         self.raft = Raft(settings, recovered, bootstrap, environment.random, now)
@@ -213,6 +216,8 @@ class Replica:
             self.lease_holder.notices.handle_attached(source, message.notice)
         if isinstance(message, Heartbeat):
             self._heartbeat("received", source, message.round)
+            if message.required:
+                self._machines.own.require(message.required)
         if isinstance(message, AppendEntries) and self._compaction.is_overrun and _has_commands(message):
             return  # As if it were lost: the leader sends it again.
         self.raft.step(source, message, self._now)
@@ -377,16 +382,24 @@ class Replica:
     def _apply_committed(self, is_late: IsLate) -> Work[None]:
         """Apply entries; a `Job`."""
         while self._committed:
-            entry, level = self._committed[0], self._machines.feature_level
+            entry, level, editions = self._committed[0], self._machines.feature_level, self._machines.own.in_force
             result = yield from self._machines.applying(entry, batch=self.pending.batch_of(entry))
-            if self._machines.feature_level != level:
-                self._levels.applied()
-                self._log("INFO", f"the cluster has feature level {self._machines.feature_level} now")
+            if self._machines.own.in_force is not editions:
+                self._report_in_force(level, editions)
             self._committed.popleft()
             self._report_applied(entry, result)
             self.raft.applied(entry.index)
             if is_late():
                 return
+
+    def _report_in_force(self, level: int, editions: Editions) -> None:
+        """Note what an entry has brought into force; the arguments are what was in force before it."""
+        self._levels.applied()
+        if self._machines.feature_level != level:
+            self._log("INFO", f"the cluster has feature level {self._machines.feature_level} now")
+        for name, edition in self._machines.own.in_force.items():
+            if edition != editions.get(name):
+                self._log("INFO", f"version {edition.version} of the machine {name} is in force now")
 
     def _report_applied(self, entry: Entry, result: Result) -> None:
         self.pending.applied(entry, result)
@@ -484,6 +497,7 @@ class Replica:
             lost_data=sorted(role.reconfiguration.lost) if isinstance(role, Leader) else [],
             store_bytes=self._machines.quota.used_bytes,
             store_bytes_max=self._machines.quota.bytes_max or None,
+            machines=self._machines.own.views(),
             **self._host.health(),
         )
 
@@ -498,7 +512,8 @@ class Replica:
             return own
         lost = [logtext.line(Note("data_lost", {"node": node}))[1] for node in sorted(role.reconfiguration.lost)]
         pythons = {node: each.python for node, each in role.progress.items() if each.python}
-        return own + lost + logtext.different_pythons(self.raft.id, self.raft.settings.python, pythons)
+        waiting = self._levels.warnings(self._now)
+        return own + lost + waiting + logtext.different_pythons(self.raft.id, self.raft.settings.python, pythons)
 
     def publish_status(self) -> None:
         """Publish `status` as an event, without log entries. It is made only when a subscriber wants it."""

@@ -306,6 +306,14 @@ class Outcome(IntEnum):
     prefix, if it may read under one."""
 
 
+class BatchHead(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A `Batch` without its commands."""
+
+    session: int
+    sequence: int
+    machine: str
+
+
 class Answer(IntEnum):
     """The first byte of each single answer in the result of `Commands` and `Queries`."""
 
@@ -331,7 +339,9 @@ class Answer(IntEnum):
     ANSWER_TOO_LONG = 13
     """It was applied."""
     DENIED = 14
-    """The client's key does not allow it; from feature level 4 on. It must stay the highest code."""
+    """The client's key does not allow it; from feature level 4 on."""
+    FAILED = 15
+    """A method of the machine has raised an exception; from feature level 5 on."""
 
 
 REFUSALS: dict[int, type[errors.ZraftError]] = {
@@ -347,6 +357,7 @@ REFUSALS: dict[int, type[errors.ZraftError]] = {
     Answer.STORE_FULL: errors.StoreFull,
     Answer.ANSWER_TOO_LONG: errors.AnswerTooLong,
     Answer.DENIED: errors.AccessDenied,
+    Answer.FAILED: errors.MachineFailed,
 }
 """The error for which each code stands."""
 
@@ -386,6 +397,15 @@ class EntryView(msgspec.Struct, frozen=True):
     """Whether it is committed and applied at this node."""
     time_ms: int = 0
     """Cluster time of its creation."""
+
+
+class MachineView(msgspec.Struct, frozen=True):
+    """A user's state machine on one node."""
+
+    version: int
+    """That of its class on this node."""
+    in_force: int | None
+    """The version in force; None while the machine waits for other members."""
 
 
 class Status(msgspec.Struct, frozen=True):
@@ -447,6 +467,8 @@ class Status(msgspec.Struct, frozen=True):
     """The quota in force; None until all nodes run 0.6.0 or later."""
     secrets: list[str] = []
     """The fingerprints of the secrets that it accepts, first the one with which it listens; empty in plain text."""
+    machines: dict[str, MachineView] = {}
+    """The users' machines that it has, by name."""
 
 
 class Member(msgspec.Struct, frozen=True):

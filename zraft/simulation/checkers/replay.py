@@ -23,10 +23,12 @@ import msgspec
 
 from zraft.errors import InvalidRequest, StoreFull
 from zraft.machines import failures, featurelevel
+from zraft.machines.editions import WAITS, OwnMachines
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
-from zraft.machines.machine import Applied, Observer, StateMachine
-from zraft.raft.types import Ballot, Entry, EntryKind, Membership, decode_membership
+from zraft.machines.machine import NOT_IN_FORCE, Applied, Observer, StateMachine
+from zraft.machines.replicated.adapter import Adapter
+from zraft.raft.types import FEATURE_LEVEL, Ballot, Entry, EntryKind, Membership, decode_membership
 from zraft.simulation.checkers.watches import Changes
 from zraft.simulation.history import Ending, Kind, Operation
 from zraft.simulation.violation import Violation
@@ -184,6 +186,8 @@ class LogChecker:
 
 def _is_same(answer: bytes, wanted: bytes) -> bool:
     """Return whether a client got the right answer. A leader adds the reason if the cluster does not know a command yet."""
+    if answer[0] == wanted[0] == Answer.INVALID and wanted.endswith(NOT_IN_FORCE.encode()):
+        return NOT_IN_FORCE.encode() in answer
     return answer == wanted or (wanted in _UNKNOWN and answer.startswith(wanted))
 
 
@@ -252,7 +256,7 @@ class Replay:
     def __init__(self, log: Sequence[Entry], machines: Mapping[str, StateMachine]) -> None:
         self._log = log
         self.machines = machines
-        self._observers = [machine for _, machine in sorted(machines.items()) if isinstance(machine, Observer)]
+        self._observers = {name: each for name, each in sorted(machines.items()) if isinstance(each, Observer)}
         store = machines[kv.MACHINE]
         assert isinstance(store, KeyValueStore), "the key-value store is another machine"
         self.store = store
@@ -260,11 +264,14 @@ class Replay:
         self._leader: str | None = None
         self._membership: Membership | None = None
         self._level = 0
+        self._own = OwnMachines(machines)
+        self._last: Entry | None = None
 
     def outcomes(self) -> Iterator[Outcome]:
         """Apply the entries, and yield the outcome of each."""
         for entry in self._log:
             self._sessions.expire(entry.time_ms)
+            self._last = entry
             yield self._apply(entry)
 
     def _apply(self, entry: Entry) -> Outcome:
@@ -284,44 +291,54 @@ class Replay:
         return Outcome(entry)
 
     def _notify(self, call: Callable[[Any, Applied], None], entry: Entry) -> None:
-        for observer in self._observers:
-            call(observer, self._applied(entry, OWN_SESSION))
+        for name, observer in self._observers.items():
+            if not self._own.waits(name, self._level):
+                call(observer, self._applied(entry, OWN_SESSION, name))
 
-    def _applied(self, entry: Entry, session: int) -> Applied:
-        return Applied(entry.index, entry.term, entry.time_ms, session, self._leader, self._membership, self._level)
+    def _applied(self, entry: Entry, session: int, machine: str) -> Applied:
+        place = (entry.index, entry.term, entry.time_ms, session, self._leader, self._membership)
+        return Applied(*place, self._level, version=self._own.version(machine))
 
     def _carry_out(self, batch: Batch, entry: Entry) -> list[bytes] | None:
         own = batch.session == OWN_SESSION
         if not own and not self._sessions.admit(batch.session, batch.sequence, entry.time_ms):
             return None
-        at = self._applied(entry, batch.session)
+        at = self._applied(entry, batch.session, batch.machine)
         if batch.machine == featurelevel.MACHINE:
-            self._level = max(self._level, featurelevel.read(batch.commands[0]))
+            level, editions = featurelevel.read_all(batch.commands)
+            self._own.add(editions, self._level, level)
+            self._level = max(self._level, level)
             self.store.raise_level(self._level, at)
             return []
+        if self._own.waits(batch.machine, self._level):
+            return [WAITS] * len(batch.commands)
         machine = self.machines[batch.machine]
-        with_code = self._level >= featurelevel.CODES
         return [
-            answer_to(batch.machine, partial(machine.apply, command, at), with_code=with_code)
+            answer_to(batch.machine, partial(machine.apply, command, at), self._level, is_command=True)
             for command in batch.commands
         ]
 
     def query(self, machine: str, query: bytes) -> bytes:
         """Return the answer to a query in the current state."""
         target = self.machines[machine]
-        return answer_to(machine, lambda: target.query(query))
+        if self._own.waits(machine, self._level):
+            return WAITS
+        if isinstance(target, Adapter) and self._last is not None:
+            target.stand_at(self._applied(self._last, OWN_SESSION, machine))
+        return answer_to(machine, lambda: target.query(query), self._level)
 
 
-def answer_to(name: str, call: Callable[[], bytes], *, with_code: bool = True) -> bytes:
-    """Return what a client is told after a call of the machine `name`: its result, or why it failed."""
+def answer_to(name: str, call: Callable[[], bytes], level: int = FEATURE_LEVEL, *, is_command: bool = False) -> bytes:
+    """Return what a client is told after a call of the machine `name` at a feature level: its result, or why it failed."""
+    is_strict = is_command and level < featurelevel.OWN_MACHINES
     try:
-        return bytes([Answer.DONE]) + call()
+        return bytes([Answer.DONE]) + (call() if is_strict else failures.as_bytes(call()))
     except (InvalidRequest, StoreFull) as error:
-        return failures.refusal_answer(error, with_code=with_code)
+        return failures.refusal_answer(error, with_code=not is_command or level >= featurelevel.CODES)
     except (KeyboardInterrupt, MemoryError):
         raise
     except BaseException as error:  # noqa: BLE001 - any exception of a machine becomes the answer
-        return bytes([Answer.INVALID]) + f"the machine {name} failed: {type(error).__name__}".encode()
+        return failures.failure_answer(name, error, level, is_command=is_command)
 
 
 class Session(msgspec.Struct):

@@ -1,0 +1,77 @@
+"""What the members have of the users' machines, as their leader has heard: what can come into force, and who holds up the rest."""
+
+from zraft.machines.editions import THE_MACHINE, OwnMachines, common, merged
+from zraft.raft.leader import Leader
+from zraft.raft.types import Edition, Editions, NodeId
+
+
+class Rollout:
+    """The editions of all members at one moment.
+
+    Parameters
+    ----------
+    leader
+        The role of the node that leads.
+    own
+        Its machines.
+    """
+
+    def __init__(self, leader: Leader, own: OwnMachines) -> None:
+        self._own = own
+        state = leader.state
+        peers = {peer: leader.progress[peer] for peer in state.peers}
+        self._offers = {state.id: own.offered} | {peer: each.machines or {} for peer, each in peers.items()}
+        self.silent = [peer for peer, each in peers.items() if each.feature_level is None]
+        """The members that have not answered this leader yet."""
+        self._old = [peer for peer, each in peers.items() if each.feature_level is not None and each.machines is None]
+
+    def ripe(self) -> Editions:
+        """Return what all members have, of the machines in which that is more than is in force."""
+        offers, in_force = self._offers.values(), self._own.in_force
+        names = [name for name in self._own.offered if all(name in each for each in offers)]
+        shared = {name: common(each[name] for each in offers) for name in names}
+        return {name: shared[name] for name, each in merged(in_force, shared).items() if each != in_force.get(name)}
+
+    def is_known(self, machine: str) -> bool:
+        """Return whether any member has a machine."""
+        return any(machine in each for each in self._offers.values())
+
+    def without(self, machine: str) -> list[NodeId]:
+        """Return the members that have said that they lack a machine."""
+        unknown = {*self.silent, *self._old}
+        return sorted(node for node, each in self._offers.items() if machine not in each and node not in unknown)
+
+    def lagging(self, machine: str, name: str) -> list[NodeId]:
+        """Return the members that are not known to have a machine, or a version or name of it."""
+        return sorted(node for node, each in self._offers.items() if not _has(each.get(machine), name))
+
+    def reason(self, machine: str, name: str) -> str:
+        """Return which members hold something up, and the cure."""
+        lagging = self.lagging(machine, name)
+        silent, old = ([node for node in lagging if node in group] for group in (self.silent, self._old))
+        groups = {
+            "it is missing on {}; restart with the new class there": [n for n in lagging if n not in silent + old],
+            "it needs zraft 0.9 or later on {}": old,
+            "there is no answer from {}; all members must have it": silent,
+        }
+        reasons = [words.format(", ".join(nodes)) for words, nodes in groups.items() if nodes]
+        return "; ".join(reasons) or "all members have it by now; try again"
+
+    def waiting(self) -> list[tuple[str, str]]:
+        """Return, for each machine of which some member has more than is in force, the first thing that waits."""
+        found: dict[str, str] = {}
+        for machine, edition in (item for each in self._offers.values() for item in each.items()):
+            in_force = self._own.in_force.get(machine)
+            names = [THE_MACHINE] if in_force is None else in_force.lacks(edition)
+            if names and self.lagging(machine, names[0]):
+                found.setdefault(machine, names[0])
+        return sorted(found.items())
+
+
+def _has(edition: Edition | None, name: str) -> bool:
+    if edition is None:
+        return False
+    word, _, number = name.partition(" ")
+    if word == "version" and number.isdecimal():
+        return edition.version >= int(number[:20])
+    return name == THE_MACHINE or name in edition.names
