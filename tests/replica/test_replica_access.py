@@ -13,6 +13,7 @@ from zraft.machines.keys import commands as keys
 from zraft.machines.keys.commands import JOIN, Create, Revoke
 from zraft.machines.keys.store import Keys
 from zraft.machines.kv.commands import LEASE_TIMES, Get, Grant, KeepAlive, Put, Watch, encode
+from zraft.raft.types import FEATURE_LEVEL
 from zraft.wire.requests import (
     Answer,
     BackupRequest,
@@ -39,7 +40,7 @@ class Keyed(VirtualCluster):
 
     def __init__(self, **options: Any) -> None:
         super().__init__(mount=lambda: {keys.MACHINE: Keys()}, **options)
-        self.start().until(lambda: levels(self) == [4, 4, 4], "all nodes have level 4")
+        self.start().until(lambda: levels(self) == [FEATURE_LEVEL] * 3, "all nodes have the newest level")
         self.leader = self.settled()
         self.follower = next(node for node in self.running if node is not self.leader)
         self.session = self.open_session(self.leader)
@@ -257,7 +258,7 @@ def test_no_entry_for_keys_is_written_while_a_member_is_missing() -> None:
     assert reply.outcome == Outcome.INVALID and reply.message.endswith("or do not answer: n3")
     assert not leader.machines.keys.by_public
     cluster["n3"].start()
-    cluster.until(lambda: levels(cluster) == [4, 4, 4])
+    cluster.until(lambda: levels(cluster) == [FEATURE_LEVEL] * 3)
     assert cluster.call(leader, Commands(0), batch).outcome == Outcome.DONE
 
 

@@ -11,6 +11,7 @@ from tests.replica.virtual_watches import ALL, cluster, news, watch
 from zraft.machines.kv import changes
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.commands import LEASE_TIMES, Grant, KeepAlive, Put, Range, Revoke, Transaction, Watch, Write
+from zraft.raft.types import FEATURE_LEVEL
 from zraft.replica import compaction
 from zraft.replica.budget import Worker
 from zraft.wire.requests import Commands, From, Header, Outcome, Queries
@@ -151,7 +152,7 @@ def test_watch_that_keeps_asking_gets_a_long_revision(cluster: VirtualCluster, m
 
 def test_snapshot_of_the_leader_ends_a_paused_entry() -> None:
     cluster = VirtualCluster(snapshot_bytes=4_000).start()
-    cluster.until(lambda: levels(cluster) == [4, 4, 4], "all nodes have level 4")
+    cluster.until(lambda: levels(cluster) == [FEATURE_LEVEL] * 3, "all nodes have the newest level")
     leader = cluster.settled()
     slow = next(node for node in cluster.running if node is not leader)
     slow_down(slow, 50)

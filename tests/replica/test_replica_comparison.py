@@ -17,7 +17,7 @@ from zraft.machines.kv.commands import CHANGES, LEASE_TIMES, Get, KeepAlive, Put
 from zraft.machines.machine import Applied
 from zraft.machines.state import Result
 from zraft.raft.messages import HeartbeatResponse
-from zraft.raft.types import Endpoints, EntryKind
+from zraft.raft.types import FEATURE_LEVEL, Endpoints, EntryKind
 from zraft.replica import checksums
 from zraft.replica.checksums import Checksums
 from zraft.wire.comparison import ANSWERS, STATE, Difference, Inquiry, Report, Verification
@@ -67,7 +67,7 @@ class Quirky:
 
 def started(count: int = 3, **options: object) -> VirtualCluster:
     made = VirtualCluster(count, mount=lambda: {"own": Quirky()}, **options).start()
-    made.until(lambda: levels(made)[:count] == [4] * count, "all nodes have level 4")
+    made.until(lambda: levels(made)[:count] == [FEATURE_LEVEL] * count, "all nodes have the newest level")
     made.settled()
     return made
 

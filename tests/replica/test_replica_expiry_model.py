@@ -9,6 +9,7 @@ from tests.replica.virtual_cluster import ELECTION_MS, HEARTBEAT_MS, VirtualClus
 from tests.replica.virtual_expiry import LEASE, cluster, grant, keys, left_ms
 from tests.replica.virtual_state import levels, standing
 from zraft.machines.kv.commands import LEASE_TIMES, Grant, KeepAlive, Revoke, Transaction, Write, decode_times
+from zraft.raft.types import FEATURE_LEVEL
 from zraft.replica import expiry
 from zraft.wire.requests import Answer, Commands, Outcome, TransferRequest
 
@@ -41,7 +42,7 @@ class Model:
 
     def __init__(self, seed: int) -> None:
         self.random, self.cluster = Random(seed), VirtualCluster(seed=seed).start()
-        self.cluster.until(lambda: levels(self.cluster) == [4, 4, 4], "all nodes have level 4")
+        self.cluster.until(lambda: levels(self.cluster) == [FEATURE_LEVEL] * 3, "all nodes have the newest level")
         self.leader = self.cluster.settled()
         self.session = self.cluster.open_session(self.leader)
         self.deadlines: dict[int, Deadline] = {}

@@ -21,7 +21,7 @@ from zraft.machines.kv.commands import (
 )
 from zraft.machines.state import Machines
 from zraft.raft.messages import HeartbeatResponse
-from zraft.raft.types import Entry, EntryKind
+from zraft.raft.types import FEATURE_LEVEL, Entry, EntryKind
 from zraft.wire.requests import Batch, Commands, Joining, MembershipChange, Outcome
 
 PUT = Transaction([], [Write(b"a", b"1")], [])
@@ -59,7 +59,7 @@ def test_level_rises_once_all_members_know_it() -> None:
         cluster.run(3_000)
         cluster[id].start()
         cluster.settled()
-    cluster.until(lambda: levels(cluster) == [4, 4, 4], "all nodes have level 4")
+    cluster.until(lambda: levels(cluster) == [FEATURE_LEVEL] * 3, "all nodes have the newest level")
     leader = cluster.settled()
     (answer,) = cluster.call(leader, Commands(0), cluster.batch(session, PUT)).result
     assert (decode_transaction(answer[1:]).succeeded, decode_transaction(answer[1:]).revision) == (True, 2)
@@ -68,7 +68,7 @@ def test_level_rises_once_all_members_know_it() -> None:
 def test_new_cluster_begins_at_revision_1() -> None:
     """So its first change has revision 2, as in etcd."""
     cluster = VirtualCluster().start()
-    cluster.until(lambda: levels(cluster) == [4, 4, 4], "all nodes have level 4")
+    cluster.until(lambda: levels(cluster) == [FEATURE_LEVEL] * 3, "all nodes have the newest level")
     leader = cluster.settled()
     (answer,) = cluster.answered(cluster.read(leader, Range(b"a"))).result
     assert decode_found(answer[1:]).revision == 1
@@ -77,7 +77,7 @@ def test_new_cluster_begins_at_revision_1() -> None:
 
 def test_older_node_that_joins_gets_no_entries() -> None:
     cluster = VirtualCluster(spares=1).start()
-    cluster.until(lambda: levels(cluster)[:3] == [4, 4, 4], "all members have level 4")
+    cluster.until(lambda: levels(cluster)[:3] == [FEATURE_LEVEL] * 3, "all members have the newest level")
     pretend_older(cluster["n4"])
     leader = cluster.settled()
     cluster.ask(leader, MembershipChange(0, add=(Joining("n4", at("n4")),)))
@@ -86,13 +86,13 @@ def test_older_node_that_joins_gets_no_entries() -> None:
     assert found(listed(cluster), "n4").too_old
     cluster["n4"].kill()
     cluster["n4"].start()
-    cluster.until(lambda: levels(cluster) == [4] * 4, "n4 has caught up")
+    cluster.until(lambda: levels(cluster) == [FEATURE_LEVEL] * 4, "n4 has caught up")
     assert not found(listed(cluster), "n4").too_old
 
 
 def test_level_is_in_snapshots_only_once_it_was_raised() -> None:
     cluster = VirtualCluster().start()
-    cluster.until(lambda: levels(cluster) == [4, 4, 4], "all nodes have level 4")
+    cluster.until(lambda: levels(cluster) == [FEATURE_LEVEL] * 3, "all nodes have the newest level")
     node = cluster.settled()
     before = Machines({"kv": type(node.machines.store)()})
     assert b"requires-zraft" not in b"".join(before.snapshot())

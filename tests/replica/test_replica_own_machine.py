@@ -77,7 +77,8 @@ def test_exception_in_apply_is_equal_on_all_nodes(cluster: VirtualCluster, leade
     batch = cluster.batch(session, b"1", *FAILURES, b"2", machine="ledger")
     first = cluster.call(leader, Commands(0), batch)
     assert first.outcome == Outcome.DONE
-    assert first.result[1:-1] == [bytes([Answer.INVALID]) + text for text in FAILURES.values()]
+    more = b"; part of the command's change may stay; the log of the node has the traceback"
+    assert first.result[1:-1] == [bytes([Answer.FAILED]) + text + more for text in FAILURES.values()]
     assert [first.result[0][0], first.result[-1][0]] == [Answer.DONE] * 2, "the others of the batch are applied"
     assert len(states(cluster)) == 1
     leader.kill()
@@ -97,7 +98,7 @@ def test_exception_in_query_is_returned(cluster: VirtualCluster, leader: Virtual
     queries = [*FAILURES, b"no memory"]
     answers = [*FAILURES.values(), b"the machine ledger failed: MemoryError"]
     reply = cluster.call(leader, Queries(0, "ledger", queries))
-    assert reply.result == [bytes([Answer.INVALID]) + text for text in answers]
+    assert reply.result == [bytes([Answer.FAILED]) + text + b"; the log of the node has the traceback" for text in answers]
     assert cluster.call(leader, Queries(0, "ledger", [b""])).outcome == Outcome.DONE
 
 
@@ -106,12 +107,9 @@ def test_node_without_machine_stops_and_others_continue(
 ) -> None:
     follower.kill()
     cluster.mount = dict
-    follower.start()
+    with pytest.raises(ConfigError, match="uses the machine 'ledger', which this node does not have; mount it here"):
+        follower.start()
     asked = cluster.ask(leader, Commands(0), cluster.batch(session, b"1", machine="ledger"))
-    with pytest.raises(ConfigError, match="is for the machine 'ledger', which this node does not have; mount it here"):
-        cluster.answered(asked)
-        cluster.settled()
-    follower.kill()
     assert cluster.answered(asked).result == [bytes([Answer.DONE]) + b"%d" % (session + 2)]
     cluster.mount = lambda: {"ledger": Ledger()}
     follower.start()

@@ -13,6 +13,7 @@ from zraft.machines.kv.commands import (
     decode_done,
     decode_times,
 )
+from zraft.raft.types import FEATURE_LEVEL
 from zraft.wire.requests import Commands
 
 LEASE = 0x1234
@@ -21,7 +22,7 @@ LEASE = 0x1234
 @pytest.fixture
 def cluster() -> VirtualCluster:
     made = VirtualCluster().start()
-    made.until(lambda: levels(made) == [4, 4, 4], "all nodes have level 4")
+    made.until(lambda: levels(made) == [FEATURE_LEVEL] * 3, "all nodes have the newest level")
     return made
 
 

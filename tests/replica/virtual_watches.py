@@ -11,6 +11,7 @@ from zraft.machines.kv.commands import (
     decode_news,
     encode,
 )
+from zraft.raft.types import FEATURE_LEVEL
 from zraft.wire.requests import From, Outcome, Queries
 
 ALL = [(b"", b"")]
@@ -19,7 +20,7 @@ ALL = [(b"", b"")]
 @pytest.fixture
 def cluster() -> VirtualCluster:
     made = VirtualCluster().start()
-    made.until(lambda: levels(made) == [4, 4, 4], "all nodes have level 4")
+    made.until(lambda: levels(made) == [FEATURE_LEVEL] * 3, "all nodes have the newest level")
     made.settled()
     return made
 
