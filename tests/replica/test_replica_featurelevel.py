@@ -98,7 +98,7 @@ def test_level_is_in_snapshots_only_once_it_was_raised() -> None:
     assert b"requires-zraft" not in b"".join(before.snapshot())
     chunks = list(node.machines.snapshot())
     before.restore(chunks)
-    assert (before.feature_level, list(before.snapshot())) == (4, chunks)
+    assert (before.feature_level, list(before.snapshot())) == (FEATURE_LEVEL, chunks)
 
 
 def test_newer_level_stops_a_node_with_its_cure(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -26,8 +26,8 @@ class Ledger:
         self.numbers.append(at.index)
         if command == b"raise":
             raise KeyError(object())
-        if command == b"nothing":
-            return None  # type: ignore[return-value]
+        if command == b"a number":
+            return 7  # type: ignore[return-value]
         if command == b"exit":
             raise SystemExit(0)
         if command == b"disk":
@@ -58,7 +58,7 @@ def cluster() -> VirtualCluster:
 
 FAILURES = {
     b"raise": b"the machine ledger failed: KeyError",
-    b"nothing": b"the machine ledger failed: TypeError",
+    b"a number": b"the machine ledger failed: TypeError",
     b"no number": b"the machine ledger failed: ValueError",
     b"refuse": rb"not text: \udcff",
     b"exit": b"the machine ledger failed: SystemExit",
@@ -98,7 +98,9 @@ def test_exception_in_query_is_returned(cluster: VirtualCluster, leader: Virtual
     queries = [*FAILURES, b"no memory"]
     answers = [*FAILURES.values(), b"the machine ledger failed: MemoryError"]
     reply = cluster.call(leader, Queries(0, "ledger", queries))
-    assert reply.result == [bytes([Answer.FAILED]) + text + b"; the log of the node has the traceback" for text in answers]
+    assert reply.result == [
+        bytes([Answer.FAILED]) + text + b"; the log of the node has the traceback" for text in answers
+    ]
     assert cluster.call(leader, Queries(0, "ledger", [b""])).outcome == Outcome.DONE
 
 

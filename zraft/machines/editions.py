@@ -10,6 +10,7 @@ import msgspec
 
 from zraft.errors import ConfigError
 from zraft.machines import featurelevel
+from zraft.machines.chunks import restore
 from zraft.machines.failures import refusal_answer
 from zraft.machines.machine import Observer, StateMachine, not_in_force
 from zraft.machines.registry import DESCRIBERS
@@ -116,7 +117,7 @@ class OwnMachines:
         """Empty the machines that are not in force. One that was mounted later has observed the log on its own."""
         for name, machine in self._machines.items():
             if name not in self.in_force and isinstance(machine, Observer):
-                machine.restore(())
+                restore(name, machine, ())
 
     def require(self, editions: Editions) -> None:
         """Raise `ConfigError`, with the cure, unless this node can run these editions."""
