@@ -91,7 +91,7 @@ MAY_IMPORT = {
     "discovery": "raft.types config wire",
     "replica": "raft config.endpoints wire storage.writequeue machines hooks discovery.survey",
     "node": "raft config wire storage machines hooks discovery replica",
-    "simulation": "raft wire storage machines hooks discovery replica"
+    "simulation": "raft config.machinelist wire storage machines hooks discovery replica"
     " client.operations client.session client.transactions client.leases client.locks client.watches",
     "client": "raft.types config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex"
     " machines.replicated",
@@ -363,6 +363,7 @@ FORKS = {
     "cli.screen": "which only waits, and then restores the terminal",
     "hooks.guard.command": "which execs a command",
     "cli.commandkeeper": "which is a program of its own",
+    "simulation.own.twin": "which is a program of its own",
 }
 """Who may fork: a copy of the node that goes on holds its ports, locks and pipes."""
 

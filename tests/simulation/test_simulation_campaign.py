@@ -151,7 +151,7 @@ def test_simulate_prints_json(capsys: pytest.CaptureFixture[str]) -> None:
         (["--faults", ""], "unknown kind ''"),
         (["--replay", "3", "--seeds", "0..9"], "give one of them"),
         (["--machine", "nowhere:At"], "there is no module nowhere"),
-        (["--machine", "nocolon"], "'nocolon' names no class; write pkg.mod:Class"),
+        (["--machine", "nocolon"], "--machine nocolon: must be MODULE:CLASS"),
         (["--nodes", "0"], "--nodes"),
     ],
 )

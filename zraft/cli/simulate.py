@@ -18,10 +18,13 @@ import typer
 from zraft.cli.options import AsJson
 from zraft.cli.recording import Recorder
 from zraft.errors import ConfigError
+from zraft.machines.machine import StateMachine
 from zraft.monitor.feed import Arrival
 from zraft.simulation.campaign import Finished, Shrinker, Summary, campaign
-from zraft.simulation.machines import create_machines
+from zraft.simulation.machines import USER_MACHINE, create_machines
 from zraft.simulation.observer import CLUSTER
+from zraft.simulation.own.calls import calls_of
+from zraft.simulation.own.steps import Ending, Tally
 from zraft.simulation.plan import KINDS, NO_FAULTS, Recipe
 from zraft.simulation.run import run
 from zraft.simulation.violation import INVARIANTS
@@ -39,7 +42,7 @@ _SEEDS = re.compile(r"([0-9]{1,18})\.\.([0-9]{1,18})")
 @app.command()
 def simulate(
     *,
-    machine: Annotated[str, typer.Option(metavar="PKG.MOD:CLASS", help="Also test this state machine.")] = "",
+    machine: Annotated[str, typer.Option(metavar="MODULE:CLASS", help="Also test this class, such as jobs:Jobs.")] = "",
     nodes: Annotated[
         int | None,
         typer.Option(min=1, max=NODES_MAX, metavar="N", help="Number of nodes; default: chosen by the seed."),
@@ -75,13 +78,13 @@ def simulate(
     The clusters run in virtual time, and their guarantees are checked. The same seed gives the same run on every
     machine. Ctrl-C stops the simulation and prints the results so far.
 
-    Exit code 1: a run has failed. The output has the command that replays it.
+    Exit code 1: a run has failed, and the output has the command that replays it; or the machine has accepted no command.
     """
     if replay is not None and seeds is not None:
         raise ConfigError("--replay runs one seed and --seeds many; give one of them")
     if record is not None and replay is None:
         raise ConfigError("--record: records one run; name its seed: --replay SEED --record FILE")
-    create_machines(machine)
+    own = create_machines(machine).get(USER_MACHINE)
     chosen = Recipe(0, nodes, _kinds(faults), clients, events, machine)
     numbers = range(replay, replay + 1) if replay is not None else _seeds(seeds or SEEDS)
     recipes = (msgspec.structs.replace(chosen, seed=seed) for seed in numbers)
@@ -98,11 +101,15 @@ def simulate(
         cut_short = True
     took_s = time.monotonic() - began
     small = _smaller(summary.failures[0]) if summary.failures and shrink and replay is None and not cut_short else None
+    untested = "" if own is None or cut_short else _untested(own, summary)
     if as_json:
-        print(json.dumps(_as_data(summary, took_s, small)))
+        counts = None if own is None else _tally_as_data(summary.machine, untested)
+        print(json.dumps(_as_data(summary, took_s, small) | {"machine": counts}))
     else:
         _print(summary, took_s, small)
-    if summary.failures:
+        if own is not None:
+            _print_tally(machine, summary.machine, untested)
+    if summary.failures or untested:
         raise typer.Exit(1)
     if cut_short:
         raise KeyboardInterrupt
@@ -135,7 +142,7 @@ def _seeds(text: str) -> range:
 
 
 def _run(finished: Iterable[Finished], count: int, summary: Summary, *, as_json: bool) -> None:
-    """Add each finished run to the summary, and print failures at once."""
+    """Add each finished run to the summary, and print failures at once. The first mistake in a user's machine ends all."""
     shows = sys.stderr.isatty() and not as_json
     bar: Any = typer.progressbar(length=count, label="simulating", file=sys.stderr) if shows else nullcontext()
     with bar as progress:
@@ -146,10 +153,14 @@ def _run(finished: Iterable[Finished], count: int, summary: Summary, *, as_json:
                 print(f"seed {recipe.seed} fails: {report.violation}{where}\n  {recipe.line}", flush=True)
             if progress is not None:
                 progress.update(1)
+            if report.blames_machine:
+                return
 
 
-def _smaller(failure: Finished) -> Recipe:
+def _smaller(failure: Finished) -> Recipe | None:
     recipe, report = failure
+    if report.blames_machine:
+        return None  # Its command is named already.
     until = time.monotonic() + SHRINK_S
     return Shrinker(recipe, report, run, lambda: time.monotonic() < until).run()
 
@@ -181,6 +192,30 @@ def _print(summary: Summary, took_s: float, small: Recipe | None) -> None:
     print(f"{summary.operations:,} operations, {summary.judged:,} judged by both checkers{undecided}")
     _print_counts("faults", dict(sorted(summary.hits.items())))
     _print_counts("checked", _in_order(summary.checked))
+
+
+def _untested(own: StateMachine, summary: Summary) -> str:
+    """Return why runs without a failure say nothing of the user's machine; empty if they do."""
+    if summary.failures or summary.machine.total(Ending.ACCEPTED):
+        return ""
+    return f"no command was accepted, so the machine was not tested; {calls_of(own).cure}"
+
+
+def _tally_as_data(tally: Tally, untested: str) -> dict[str, Any]:
+    totals = {each.value: tally.total(each) for each in Ending}
+    return {**totals, "commands": tally.commands, "exceptions": list(tally.exceptions.values()), "error": untested}
+
+
+def _print_tally(path: str, tally: Tally, untested: str) -> None:
+    accepted, refused, raised = map(tally.total, Ending)
+    print(f"{path}: {accepted:,} commands accepted, {refused:,} refused, {raised:,} raised an exception")
+    width = max(map(len, tally.commands), default=0)
+    for name, counts in tally.commands.items():
+        print(f"  {name:{width}}  " + ", ".join(f"{count:,} {ending}" for ending, count in counts.items()))
+    for example in tally.exceptions.values():
+        print(f"warning: {example}")
+    if untested:
+        print(f"failed: {untested}")
 
 
 def _in_order(checked: Counter[str]) -> dict[str, int]:

@@ -21,6 +21,7 @@ Reading order
 9. `sessionclient`, `lockclient` and `watchclient` run the decisions of the product's client, each in a `clientprocess`.
    `keeper` and `watcher` stand in for the threads that keep its leases alive and ask for its watches.
 10. `foundings` is a simulation of its own: empty nodes that found a cluster by a name.
+11. `own` tests a user's state machine.
 
 What is simulated
 =================

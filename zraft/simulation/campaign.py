@@ -14,6 +14,7 @@ from multiprocessing import get_context
 import msgspec
 
 from zraft.errors import ZraftError
+from zraft.simulation.own.steps import Tally
 from zraft.simulation.plan import Plan, Recipe
 from zraft.simulation.run import Report, run
 
@@ -36,6 +37,7 @@ class Summary:
         self.virtual_ms = 0.0
         self.hits: Counter[str] = Counter()
         self.checked: Counter[str] = Counter()
+        self.machine = Tally()
         self.failures: list[Finished] = []
 
     def add(self, recipe: Recipe, report: Report) -> None:
@@ -48,6 +50,8 @@ class Summary:
         self.virtual_ms += report.virtual_ms
         self.hits.update(report.hits)
         self.checked.update(report.checked)
+        if report.machine is not None:
+            self.machine.add(report.machine)
         if report.broken:
             self.failures.append((recipe, report))
 

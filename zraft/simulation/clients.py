@@ -18,14 +18,14 @@ import msgspec
 
 from zraft.errors import ProtocolError
 from zraft.machines.kv import commands as kv
-from zraft.machines.registry import create_machine
 from zraft.raft.types import NodeId
 from zraft.simulation.clientprocess import ClientProcess
 from zraft.simulation.context import Context
 from zraft.simulation.history import History, Kind, Operation
 from zraft.simulation.lockclient import LockClient
-from zraft.simulation.machines import LISTS_MACHINE, USER_MACHINE, Append, Measure, encode, request_methods
+from zraft.simulation.machines import LISTS_MACHINE, USER_MACHINE, Append, Measure, create_own_machine, encode
 from zraft.simulation.newerrequests import NewerRequests
+from zraft.simulation.own.calls import calls_of
 from zraft.simulation.plan import Plan
 from zraft.simulation.sessionclient import SessionClient
 from zraft.simulation.timeline import STALE, chance
@@ -489,7 +489,7 @@ class RequestGenerator:
         self._query_share = random.uniform(0.1, 0.8)
         self._lists_share = random.uniform(0.1, 0.6)
         """Share of requests for the append-only lists; the others use the key-value store."""
-        self._for_user_machine = request_methods(create_machine(plan.machine)) if plan.machine else None
+        self._own_calls = calls_of(create_own_machine(plan.machine)) if plan.machine else None
         self._seen: dict[bytes, kv.KeyValue | None] = {}
         """What any client saw last, by key."""
         self._tokens = 0
@@ -498,11 +498,10 @@ class RequestGenerator:
     def next(self) -> tuple[Kind, Requests]:
         """Return the next request: READ for queries, or WRITE for commands."""
         reads = chance(self._random, self._query_share)
-        if self._for_user_machine is not None and chance(self._random, 0.5):
-            commands, queries = self._for_user_machine
-            if reads and queries is not None:
-                return Kind.READ, (USER_MACHINE, queries(self._random))
-            return Kind.WRITE, (USER_MACHINE, commands(self._random))
+        if self._own_calls is not None and chance(self._random, 0.5):
+            if reads and (queries := self._own_calls.queries(self._random)):
+                return Kind.READ, (USER_MACHINE, queries)
+            return Kind.WRITE, (USER_MACHINE, self._own_calls.commands(self._random))
         count = self._random.randint(1, COMMANDS_MAX) if chance(self._random, 0.3) else 1
         if chance(self._random, self._lists_share):
             create, machine = self._measure if reads else self._append, LISTS_MACHINE
@@ -513,7 +512,9 @@ class RequestGenerator:
         return Kind.READ if reads else Kind.WRITE, (machine, [create() for _ in range(count)])
 
     def learn(self, operation: Operation) -> None:
-        """Remember the value of a key from the answer to an operation."""
+        """Remember the value of a key, or the values that a user's machine has given, from the answer to an operation."""
+        if self._own_calls is not None and operation.machine == USER_MACHINE and operation.answer[0] == Answer.DONE:
+            self._own_calls.learn(operation.request, operation.answer[1:])
         if operation.machine == kv.MACHINE and operation.answer[0] == Answer.DONE:
             with suppress(msgspec.MsgspecError):  # The checkers will report an invalid answer.
                 self._learn(operation)

@@ -7,7 +7,7 @@ when it moves. Logs are not compared in pairs, but each with one table of all en
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Any, NamedTuple, Protocol
@@ -543,6 +543,12 @@ class StateDigests:
         States are compared every so many entries.
     empty_state
         Returns the replicated state before the first entry.
+
+    Attributes
+    ----------
+    by_value : bool
+        Whether to compare only the digests of the machines, as real nodes do. A user's machine may write a pickle or gzip,
+        whose bytes differ for equal states.
     """
 
     def __init__(
@@ -558,24 +564,29 @@ class StateDigests:
         self._empty_state = empty_state
         self._states: dict[Index, bytes] = {}
         self._snapshots: dict[Index, bytes] = {}
+        self.by_value = False
+
+    def comparable(self, machines: Machines) -> bytes:
+        """Return bytes that are equal for equal states."""
+        return msgspec.msgpack.encode(machines.digests()) if self.by_value else b"".join(machines.snapshot())
 
     def check_applied(self, process: Observed, index: Index) -> None:
         """Compare the state of a node after it has applied `index`, if a comparison is due there."""
         if index % self._digest_entries:
             return
-        chunks = list(process.machines.snapshot())
-        self._compare(process, index, chunks)
+        state = self.comparable(process.machines)
+        self._compare(process, index, state)
         if len(self._states) % RESTORE_EVERY == 1:
             self._checked["I16"] += 1
             restored = self._empty_state()
-            restored.restore(chunks)
-            if b"".join(restored.snapshot()) != b"".join(chunks):
+            restored.restore(process.machines.snapshot())
+            if self.comparable(restored) != state:
                 raise Violation("I16", f"the snapshot of {process.id} at {index} restores another state")
 
     def check_restored(self, process: Observed) -> None:
         """Compare the state that a node has restored from a snapshot."""
         self._checked["I4"] += 1
-        self._compare(process, process.machines.index, process.machines.snapshot())
+        self._compare(process, process.machines.index, self.comparable(process.machines))
 
     def check_saved(self, process: Observed, snapshot: Snapshot) -> None:
         """Compare a stored snapshot with those of other nodes at the same index."""
@@ -583,16 +594,14 @@ class StateDigests:
         index = snapshot.last.index
         if index > len(self._committed) or self._committed[index - 1].id != snapshot.last:
             raise Violation("I16", f"{process.id} has a snapshot up to {snapshot.last}, which is not committed")
-        if self._snapshots.setdefault(index, snapshot.sha256) != snapshot.sha256:
+        if not self.by_value and self._snapshots.setdefault(index, snapshot.sha256) != snapshot.sha256:
             raise Violation(
                 "I16", f"the snapshot of {process.id} up to {snapshot.last} differs from that of another node"
             )
 
-    def _compare(self, process: Observed, index: Index, chunks: Iterable[bytes]) -> None:
-        digest = blake2b(digest_size=16)
-        for chunk in chunks:
-            digest.update(chunk)
-        if self._states.setdefault(index, digest.digest()) != digest.digest():
+    def _compare(self, process: Observed, index: Index, state: bytes) -> None:
+        digest = blake2b(state, digest_size=16).digest()
+        if self._states.setdefault(index, digest) != digest:
             raise Violation("I4", f"the state of {process.id} at {index} differs from that of another node")
 
 

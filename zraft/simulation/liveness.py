@@ -245,7 +245,7 @@ class Liveness:
         """Compare the replicated states of members that have applied the same entries."""
         states = {process.machines.index: [] for process in self._members()}  # type: dict[int, list[bytes]]
         for process in self._members():
-            states[process.machines.index].append(b"".join(process.machines.snapshot()))
+            states[process.machines.index].append(process.checker.states.comparable(process.machines))
         if any(len({*equal}) > 1 for equal in states.values()):
             raise Violation("L1", f"{', '.join(process.id for process in self._members())} have different states")
 

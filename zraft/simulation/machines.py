@@ -1,7 +1,8 @@
 """The state machines of a simulated cluster: the key-value store, append-only lists, and optionally a user's own.
 
-A user's machine is named by its class, as in a configuration. Clients use it through two optional methods. Each takes a
-seeded random generator, and must not use any other randomness:
+A user's machine is named by its class, as with ``zraft cluster up --machine``. The calls of a `Replicated` class are drawn
+from its hints, see `own.calls`. Clients use any other class through two optional methods. Each takes a seeded random
+generator, and must not use any other randomness:
 
 ``simulated_commands(random) -> list[bytes]``
     Return the commands of one batch.
@@ -13,12 +14,15 @@ Without the second, clients send no queries.
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import cache
 from hashlib import blake2b
 from random import Random
 
 import msgspec
 
+from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError, InvalidRequest
+from zraft.machines.importpath import look_in
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied, StateMachine
@@ -55,8 +59,21 @@ def create_machines(path: str = "") -> dict[str, StateMachine]:
         LISTS_MACHINE: AppendOnlyLists(),
     }
     if path:
-        machines[USER_MACHINE] = create_machine(path)
+        machines[USER_MACHINE] = create_own_machine(path)
     return machines
+
+
+def create_own_machine(path: str) -> StateMachine:
+    """Return a new machine of the class that ``--machine`` names; raises as `create_machines` does."""
+    return create_machine(_find_class(path))
+
+
+@cache
+def _find_class(path: str) -> str:
+    """Make a class importable that may be in the current directory, and return it as ``pkg.mod:Class``."""
+    choice = Choice.of([path])
+    look_in(choice.directories, choice.machines.values())
+    return next(iter(choice.machines.values()))
 
 
 def request_methods(machine: StateMachine) -> tuple[Requests, Requests | None]:

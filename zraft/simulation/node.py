@@ -14,6 +14,7 @@ from typing import Any
 
 from zraft.errors import ProtocolError, StorageError
 from zraft.hooks.scheduler import HookScheduler
+from zraft.machines.machine import Applied
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.state import OWN_SESSION, Machines, Result
 from zraft.machines.work import Work
@@ -671,6 +672,11 @@ class CheckedMachines(Machines):
         if batch.session != OWN_SESSION:
             self._carried_out = (batch.session, batch.sequence)
         return super()._apply_batch(batch, entry)
+
+    def _apply_one(self, batch: Batch, command: bytes, at: Applied, number: int) -> Work[bytes]:
+        if batch.machine == USER_MACHINE:
+            self.process.context.own_commands.setdefault((at.index, number), (command, at))
+        return super()._apply_one(batch, command, at, number)
 
 
 def _machine_failed(name: str, error: BaseException) -> None:

@@ -3,6 +3,8 @@
 In the safety phase faults happen. No invariant may be violated, but the cluster need not make progress. In the liveness
 phase the faults have ended, and the cluster must make progress in time. Then the checkers compare what clients were
 told with the log.
+
+A user's machine has its `Trial` first. If the cluster fails after that, a second one looks for the cause in its commands.
 """
 
 import os
@@ -20,6 +22,8 @@ from zraft.simulation.cluster import Simulation
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.liveness import Liveness
 from zraft.simulation.observer import Record
+from zraft.simulation.own.steps import Step, Tally
+from zraft.simulation.own.trial import Trial
 from zraft.simulation.plan import Plan
 from zraft.simulation.violation import INVARIANTS, Violation
 
@@ -53,6 +57,10 @@ class Report(msgspec.Struct, frozen=True):
     """Number of the violated invariant, or type of the exception."""
     where: str = ""
     """File and line where the exception was raised, if there was one."""
+    machine: Tally | None = None
+    """How the commands of the user's machine have ended; None without one."""
+    blames_machine: bool = False
+    """Whether the violation is a mistake in the user's machine."""
 
 
 def run(plan: Plan, record: Record | None = None) -> Report:
@@ -61,8 +69,29 @@ def run(plan: Plan, record: Record | None = None) -> Report:
     `record` is called with the virtual time and an event of a node.
     """
     simulation = Simulation(plan, record)
+    if not plan.machine:
+        return _run_cluster(simulation)
+    trial = Trial(plan.machine, plan.seed)
+    finding = trial.run()
+    report = _run_cluster(simulation) if finding is None or record is not None else Report(plan.seed)
+    if finding is None:
+        steps = [Step(*each) for each in simulation.context.own_commands.values()]
+        if report.broken:
+            finding = trial.run(steps)
+        else:
+            trial.count(steps)
+    report = msgspec.structs.replace(report, machine=trial.tally)
+    if finding is None:
+        return report
+    return msgspec.structs.replace(
+        report, violation=finding.text, broken=finding.invariant, where=finding.where, blames_machine=True
+    )
+
+
+def _run_cluster(simulation: Simulation) -> Report:
     context = simulation.context
-    count = 1 + context.plan.clients // SESSION_CLIENTS_EVERY
+    plan = context.plan
+    count = 1 + plan.clients // SESSION_CLIENTS_EVERY
     workload = Workload(context, session_clients=count, coordinates=True)
     judgement: Judgement | None = None
     violation = broken = where = ""

@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
+from zraft.machines.digest import digest_of
 from zraft.machines.kv.commands import Change
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
@@ -95,10 +96,10 @@ def judge(
 
 def _check_final_states(operations: Sequence[Operation], checker: LogChecker, states: States) -> int:
     """Compare the final states of nodes with the replayed log. Return how many tokens were checked."""
-    expected = {name: b"".join(machine.snapshot()) for name, machine in checker.machines.items()}
+    expected = {name: digest_of(machine.snapshot()) for name, machine in checker.machines.items()}
     for node, machines in states.items():
-        for name, snapshot in expected.items():
-            if b"".join(machines[name].snapshot()) != snapshot:
+        for name, digest in expected.items():
+            if digest_of(machines[name].snapshot()) != digest:
                 raise Violation("C1", f"the state of machine {name} on {node} differs from that of the replayed log")
     lists = [machines[LISTS_MACHINE] for machines in states.values()] or [checker.machines[LISTS_MACHINE]]
     count = 0

@@ -1,0 +1,224 @@
+#!/usr/bin/env python3
+"""Measures calls of a replicated class: the same class in zraft and in PySyncObj, on three nodes each, in turn.
+
+    pip install pysyncobj
+    scripts/bench_class.py                  # one blocking caller; 256 and 5,000 calls in flight
+    scripts/bench_class.py --rounds 5 256
+
+zraft has its default settings: it syncs each call to the disks of a majority, and the caller is a process of its own.
+PySyncObj ticks and sends every 2 ms (by default every 50 and 100 ms), keeps its log in memory only, and is called inside
+its leader. Its cluster is started for each measurement, so that its ticks take no time from zraft.
+
+Figures are medians of all rounds. After each measurement the class must have counted exactly the calls that were made.
+"""
+
+import argparse
+import logging
+import multiprocessing
+import os
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import ExitStack, contextmanager
+from multiprocessing.connection import Connection, wait
+from pathlib import Path
+
+from bench import free_ports, run
+
+import zraft
+from zraft.client.load import Speed, median
+
+NODES = 3
+KEYS = [f"key{number}" for number in range(1_000)]
+VALUE = "v" * 100
+TICK_S = 0.002
+BUFFER_BYTES = 1 << 20
+"""For PySyncObj's sockets; a little faster than its default of 64 KiB."""
+PATIENCE_S = 60
+Answered = Callable[[object], None]
+"""Called when a call has ended, with its error or with nothing."""
+
+
+class Table(zraft.Replicated):
+    """The class for zraft."""
+
+    values: dict[str, str] = {}  # noqa: RUF012 - a Struct copies it
+    calls: int = 0
+
+    @zraft.command
+    def put(self, key: str, value: str) -> int:
+        """Store a value, and return the number of calls so far."""
+        self.values[key] = value
+        self.calls += 1
+        return self.calls
+
+
+def their_table(address: str, others: list[str], in_flight: int):
+    """Return a node of PySyncObj with the same class."""
+    from pysyncobj import SyncObj, SyncObjConf, replicated  # noqa: PLC0415 - our nodes import this file too
+
+    class TheirTable(SyncObj):
+        def __init__(self, settings: SyncObjConf) -> None:
+            super().__init__(address, others, settings)
+            self.values: dict[str, str] = {}
+            self.calls = 0
+
+        @replicated
+        def put(self, key: str, value: str) -> int:
+            self.values[key] = value
+            self.calls += 1
+            return self.calls
+
+    return TheirTable(
+        SyncObjConf(
+            autoTickPeriod=TICK_S,
+            appendEntriesPeriod=TICK_S,
+            appendEntriesUseBatch=in_flight > 1,  # Whichever is faster.
+            sendBufferSize=BUFFER_BYTES,
+            recvBufferSize=BUFFER_BYTES,
+            connectionRetryTime=0.2,
+        )
+    )
+
+
+def main() -> None:
+    """Measure both in turn, several times, and print the medians."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=5.0, help="how long each load lasts in a round")
+    parser.add_argument("loads", nargs="*", type=int, default=[1, 256, 5_000], metavar="IN_FLIGHT")
+    args = parser.parse_args()
+    with our_table() as table:
+        for in_flight in args.loads:
+            rounds = [
+                (ours(table, in_flight, args.seconds), theirs(in_flight, args.seconds)) for _ in range(args.rounds)
+            ]
+            print("\n".join(report(in_flight, rounds)), flush=True)
+
+
+def report(in_flight: int, rounds: list[tuple[Speed, Speed]]) -> Iterator[str]:
+    """Yield the figures of one load, and how zraft compares."""
+    yield "one blocking caller" if in_flight == 1 else f"{in_flight:,} calls in flight"
+    speeds = [median(each) for each in zip(*rounds, strict=True)]
+    for name, speed in zip(("zraft", "PySyncObj"), speeds, strict=True):
+        yield f"  {name:10}{speed.per_second:>9,.0f}/s  median {speed.median_ms:7.2f} ms  99 % {speed.slow_ms:7.2f} ms"
+    ratios = ", ".join(f"{our.per_second / their.per_second:.2f}" for our, their in rounds)
+    yield f"  zraft answers {speeds[0].per_second / speeds[1].per_second:.2f} times as many (by round: {ratios})"
+
+
+# -- the load, the same for both -----------------------------------------------------------------------------------------
+
+
+def measure(
+    put: Callable[[str], int], submit: Callable[[str, Answered], None], in_flight: int, seconds: float
+) -> Speed:
+    """Make calls for so long, and check that each was applied once. `put` waits for its answer, `submit` does not."""
+    before, began = put(KEYS[0]), time.perf_counter()
+    took_s = one_by_one(put, began + seconds) if in_flight == 1 else many(submit, in_flight, began + seconds)
+    elapsed = time.perf_counter() - began
+    applied = put(KEYS[0]) - before - 1
+    if applied != len(took_s):
+        raise RuntimeError(f"{len(took_s):,} calls were answered, but {applied:,} were applied")
+    took_s.sort()
+    return Speed(applied / elapsed, took_s[applied // 2] * 1e3, took_s[applied * 99 // 100] * 1e3)
+
+
+def one_by_one(put: Callable[[str], int], until: float) -> list[float]:
+    """Return how long each call took."""
+    took_s: list[float] = []
+    while (began := time.perf_counter()) < until:
+        put(KEYS[len(took_s) % len(KEYS)])
+        took_s.append(time.perf_counter() - began)
+    return took_s
+
+
+def many(submit: Callable[[str, Answered], None], in_flight: int, until: float) -> list[float]:
+    """Start a new call with each answer, and return how long each call took."""
+    took_s: list[float] = []
+    errors: list[object] = []
+    ended = threading.Semaphore(0)
+
+    def ask() -> None:
+        began = time.perf_counter()
+        submit(KEYS[len(took_s) % len(KEYS)], lambda error: answered(began, error))
+
+    def answered(began: float, error: object) -> None:
+        now = time.perf_counter()
+        took_s.append(now - began)
+        if error:
+            errors.append(error)
+        if now < until and not errors:
+            ask()
+        else:
+            ended.release()
+
+    for _ in range(in_flight):
+        ask()
+    if not all(ended.acquire(timeout=until - time.perf_counter() + PATIENCE_S) for _ in range(in_flight)) or errors:
+        raise RuntimeError(f"a call has failed: {errors[0] if errors else 'no answer'}")
+    return took_s
+
+
+# -- zraft ---------------------------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def our_table() -> Iterator[Table]:
+    """Run a cluster in a temporary directory, and give its table."""
+    os.environ["PYTHONPATH"] = str(Path(__file__).parent.resolve())
+    with tempfile.TemporaryDirectory(prefix="zb-") as place, ExitStack() as stack:
+        run(place, "cluster", "up", "--nodes", str(NODES), "--detach", "--machine", "bench_class:Table")
+        stack.callback(run, place, "cluster", "down")
+        client = stack.enter_context(zraft.Client(f"{place}/.zraft/cluster.yaml", timeout_s=PATIENCE_S))
+        yield client.machine(Table)
+
+
+def ours(table: Table, in_flight: int, seconds: float) -> Speed:
+    """Measure zraft."""
+
+    def submit(key: str, answered: Answered) -> None:
+        future: Future[int] = table.put.submit(key, VALUE)
+        future.add_done_callback(lambda future: answered(future.exception()))
+
+    return measure(lambda key: table.put(key, VALUE), submit, in_flight, seconds)
+
+
+# -- PySyncObj -----------------------------------------------------------------------------------------------------------
+
+
+def theirs(in_flight: int, seconds: float) -> Speed:
+    """Measure a new cluster of PySyncObj."""
+    context = multiprocessing.get_context("spawn")
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(NODES)]
+    results, result = context.Pipe(duplex=False)
+    with ExitStack() as stack:
+        ends = []
+        for address in addresses:
+            node = context.Process(target=their_node, args=(address, addresses, in_flight, seconds, result))
+            node.start()
+            stack.callback(node.join)
+            stack.callback(node.kill)
+            ends.append(node.sentinel)
+        if results not in wait([results, *ends], seconds + 2 * PATIENCE_S):
+            raise RuntimeError("PySyncObj has not finished its measurement")
+        return Speed(*results.recv())
+
+
+def their_node(address: str, addresses: list[str], in_flight: int, seconds: float, result: Connection) -> None:
+    """Run one node until it is killed. The node that leads, once it reaches all others, makes the calls."""
+    logging.disable(logging.CRITICAL)  # Writing a line for each repeated message would slow it.
+    table = their_table(address, [each for each in addresses if each != address], in_flight)
+    while not (table._isLeader() and all(map(table.isNodeConnected, table.otherNodes))):
+        time.sleep(0.5)
+
+    def submit(key: str, answered: Answered) -> None:
+        table.put(key, VALUE, callback=lambda _, error: answered(error))
+
+    speed = measure(lambda key: table.put(key, VALUE, sync=True, timeout=PATIENCE_S), submit, in_flight, seconds)
+    result.send(tuple(speed))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,155 @@
+"""The calls of a user's machine: draws them, and puts them and their answers into words.
+
+A class with four methods supplies its own, see `zraft.simulation.machines`. For a `Replicated` class they are drawn from
+the hints. If it has a method ``simulated_calls(random) -> list[tuple[str, dict]]``, half of them come from there: each is the
+name of a command or query, and its arguments.
+"""
+
+from random import Random
+from typing import Any
+
+from msgspec.inspect import type_info
+
+from zraft.errors import ConfigError, WrongArgument
+from zraft.machines.machine import StateMachine
+from zraft.machines.registry import describer
+from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.replicated.interface import Method, decode_request
+from zraft.simulation.machines import request_methods
+from zraft.simulation.own.values import TRIES_MAX, Values
+from zraft.simulation.timeline import chance
+
+BATCH_MAX = 3
+WEIGHTS = (1, 3, 9)
+"""Each simulation gives each method one of these, so a queue grows in some and is empty in others."""
+
+
+def calls_of(machine: StateMachine) -> "Calls":
+    """Return the calls for a machine of either kind."""
+    return HintedCalls(machine) if isinstance(machine, Adapter) else Calls(machine)
+
+
+class Calls:
+    """The calls of a class with four methods."""
+
+    cure = (
+        "give the class a method simulated_commands(self, random) that returns a list of commands, as bytes, "
+        "which it accepts"
+    )
+    """What to do if no command is accepted."""
+
+    def __init__(self, machine: StateMachine) -> None:
+        self._commands, self._queries = request_methods(machine)
+        self._describe = describer(machine)
+        self.names = ["apply"]
+        """The names of all commands."""
+
+    def commands(self, random: Random) -> list[bytes]:
+        """Return the commands of one batch."""
+        return self._commands(random)
+
+    def queries(self, random: Random) -> list[bytes]:
+        """Return the queries of one request; none if none are known."""
+        return [] if self._queries is None else self._queries(random)
+
+    def learn(self, request: bytes, answer: bytes) -> None:
+        """Note an answer, for later calls."""
+
+    def name(self, request: bytes, *, is_command: bool) -> str:
+        """Return the name of the method that is called."""
+        return "apply" if is_command else "query"
+
+    def text(self, request: bytes, *, is_command: bool) -> str:
+        """Return a call as it would be written."""
+        if is_command and self._describe is not None:
+            return self._describe(request)
+        return f"{self.name(request, is_command=is_command)}({request!r:.80})"
+
+    def result(self, request: bytes, answer: bytes) -> Any:
+        """Return what the caller gets for an answer: a value, or an exception that the class declares."""
+        return answer
+
+
+class HintedCalls(Calls):
+    """The calls of a `Replicated` class."""
+
+    cure = (
+        "give the class a method simulated_calls(self, random) that returns calls which it accepts, "
+        'such as [("add", {"job": "a"})]'
+    )
+
+    def __init__(self, machine: Adapter) -> None:
+        super().__init__(machine)
+        self._methods = machine.interface.methods
+        self._supply = getattr(machine.state, "simulated_calls", None)
+        self._values = Values()
+        self._types = {
+            name: {argument: type_info(hint) for argument, hint in method.hints.items()}
+            for name, method in self._methods.items()
+        }
+        self._weights: dict[str, int] = {}
+        self.names = [name for name, method in self._methods.items() if method.is_command]
+
+    def commands(self, random: Random) -> list[bytes]:
+        """Return the commands of one batch; if none can be drawn, one that is refused."""
+        return self._requests(random, is_command=True) or [b""]
+
+    def queries(self, random: Random) -> list[bytes]:
+        """Return the queries of one request; none if none can be drawn."""
+        return self._requests(random, is_command=False)
+
+    def _requests(self, random: Random, *, is_command: bool) -> list[bytes]:
+        self._weights = self._weights or {name: random.choice(WEIGHTS) for name in self._methods}
+        methods = [each for each in self._methods.values() if each.is_command == is_command]
+        if not methods:
+            return []
+        supplied = self._supplied(random) if self._supply is not None and chance(random, 0.5) else []
+        if requests := [request for method, request in supplied if method in methods]:
+            return requests
+        chosen = random.choices(methods, [self._weights[each.name] for each in methods], k=random.randint(1, BATCH_MAX))
+        return [request for each in chosen if (request := self._draw(each, random))]
+
+    def _supplied(self, random: Random) -> list[tuple[Method, bytes]]:
+        assert self._supply is not None, "the class supplies calls"
+        given = self._supply(random)
+        try:
+            return [(self._methods[name], self._methods[name].encode((), arguments)) for name, arguments in given]
+        except WrongArgument as error:
+            raise ConfigError(f"simulated_calls() returned a {error}") from error
+        except (KeyError, TypeError, ValueError) as error:
+            raise ConfigError(
+                f"simulated_calls() returned {given!r:.80}; it must return a list of pairs: "
+                f"one of {', '.join(self._methods)}, and a dict of arguments"
+            ) from error
+
+    def _draw(self, method: Method, random: Random) -> bytes:
+        """Return a request that the hints allow; nothing if none is found."""
+        for _ in range(TRIES_MAX):
+            given = [name for name in method.hints if name in method.required or chance(random, 0.5)]
+            try:
+                arguments = {name: self._values.draw(self._types[method.name][name], name, random) for name in given}
+                request = method.encode((), arguments)
+            except Exception:  # noqa: BLE001, S112 - a record may refuse its fields with any exception
+                continue
+            self._values.learn(list(arguments.values()))
+            return request
+        return b""
+
+    def learn(self, request: bytes, answer: bytes) -> None:
+        """Note the values in an answer, for later calls."""
+        self._values.learn(self.result(request, answer))
+
+    def name(self, request: bytes, *, is_command: bool) -> str:
+        """Return the name of the method that is called; empty if the request is none."""
+        return decode_request(request).method if request else ""
+
+    def text(self, request: bytes, *, is_command: bool) -> str:
+        """Return a call as it would be written."""
+        return super().text(request, is_command=True)
+
+    def result(self, request: bytes, answer: bytes) -> Any:
+        """Return what the caller gets for an answer: a value, or an exception that the class declares."""
+        try:
+            return self._methods[decode_request(request).method].read(answer)
+        except Exception as error:  # noqa: BLE001 - it is the result
+            return error

@@ -1,0 +1,118 @@
+"""One call of a user's machine at its place in the log, how it has ended, and the counts of many."""
+
+from collections.abc import Iterable
+from enum import StrEnum
+
+import msgspec
+
+from zraft.errors import InvalidRequest, StoreFull
+from zraft.machines.failures import describe_error
+from zraft.machines.machine import Applied, StateMachine
+from zraft.machines.places import place_of, with_place
+from zraft.machines.replicated.adapter import Adapter
+from zraft.simulation.checkers.replay import answer_to
+from zraft.simulation.machines import USER_MACHINE
+from zraft.simulation.own.calls import Calls
+from zraft.text import one_line
+from zraft.wire.requests import Answer
+
+
+class Step(msgspec.Struct, frozen=True, array_like=True):
+    """A command or a query."""
+
+    request: bytes
+    at: Applied
+    is_command: bool = True
+
+
+class Ending(StrEnum):
+    """How a call has ended."""
+
+    ACCEPTED = "accepted"
+    REFUSED = "refused"
+    """With `InvalidRequest`, or an exception that the class declares."""
+    RAISED = "raised"
+    """With any other exception."""
+
+
+class Outcome(msgspec.Struct, frozen=True, array_like=True):
+    """What the machine has made of a step."""
+
+    ending: Ending
+    """An exception that the class declares is an answer, and so counts as accepted here."""
+    answer: bytes
+    """What the client is told, which must be equal on all nodes."""
+    error: str = ""
+    """The exception with its text."""
+    where: str = ""
+    """File and line where it was raised."""
+
+
+def perform(machine: StateMachine, step: Step) -> Outcome:
+    """Carry out one step."""
+    if isinstance(machine, Adapter):
+        machine.stand_at(step.at)
+    raised: list[BaseException] = []
+
+    def call() -> bytes:
+        try:
+            return machine.apply(step.request, step.at) if step.is_command else machine.query(step.request)
+        except BaseException as error:
+            raised.append(error)
+            raise
+
+    answer = answer_to(USER_MACHINE, call, is_command=step.is_command)
+    if answer[0] == Answer.DONE:
+        return Outcome(Ending.ACCEPTED, answer[1:])
+    if not raised or isinstance(raised[0], InvalidRequest | StoreFull):
+        return Outcome(Ending.REFUSED, answer[1:])
+    return Outcome(Ending.RAISED, answer[1:], describe_error(raised[0]), place_of(raised[0]))
+
+
+class Tally(msgspec.Struct):
+    """How the commands of a user's machine have ended."""
+
+    commands: dict[str, dict[str, int]] = {}
+    """For each command, the count of each `Ending`."""
+    exceptions: dict[str, str] = {}
+    """One example of each exception that the class does not declare, by its method, type and place."""
+
+    def _count(self, calls: Calls, step: Step, outcome: Outcome) -> None:
+        """Count a command, and keep the exception of a command or query."""
+        name, ending = calls.name(step.request, is_command=step.is_command), outcome.ending
+        if ending is Ending.RAISED:
+            call = calls.text(step.request, is_command=step.is_command)
+            example = with_place(f"{call} raises {outcome.error}", outcome.where)
+            self.exceptions.setdefault(f"{name} {outcome.error.partition(':')[0]} {outcome.where}", one_line(example))
+        if step.is_command and name:
+            is_declared = ending is Ending.ACCEPTED and isinstance(
+                calls.result(step.request, outcome.answer), Exception
+            )
+            self._add(name, Ending.REFUSED.value if is_declared else ending.value, 1)
+
+    @classmethod
+    def of(cls, calls: Calls, ended: Iterable[tuple[Step, Outcome]]) -> "Tally":
+        """Return the counts of some steps. Commands that are not among them have zeros."""
+        tally = cls({name: _zeros() for name in calls.names})
+        for step, outcome in ended:
+            tally._count(calls, step, outcome)
+        return tally
+
+    def _add(self, name: str, ending: str, times: int) -> None:
+        self.commands.setdefault(name, _zeros())[ending] += times
+
+    def add(self, other: "Tally") -> None:
+        """Add the counts of another simulation."""
+        for name, counts in other.commands.items():
+            for ending, times in counts.items():
+                self._add(name, ending, times)
+        for key, example in other.exceptions.items():
+            self.exceptions.setdefault(key, example)
+
+    def total(self, ending: str) -> int:
+        """Return how many commands have ended so."""
+        return sum(counts[ending] for counts in self.commands.values())
+
+
+def _zeros() -> dict[str, int]:
+    return {each.value: 0 for each in Ending}
