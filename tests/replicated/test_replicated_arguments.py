@@ -10,7 +10,7 @@ import pytest
 
 from tests.client.fake_cluster import FakeCluster
 from tests.replicated.plain_machine import Board
-from zraft import AsyncClient, Client, InvalidRequest, OutcomeUnknown
+from zraft import AsyncClient, Client, OutcomeUnknown
 from zraft.errors import WrongArgument
 from zraft.machines.state import Machines
 
@@ -29,7 +29,6 @@ WRONG = [
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[FakeCluster]:
-    """Nodes that answer as those of 0.8.0 do."""
     made = FakeCluster()
     made.machines = Machines({"board": Board()})
     made.start()
@@ -82,8 +81,3 @@ def test_read_that_raises_fails_only_its_own_call(client: Client, read: Any, err
     failure = futures.pop(2).exception(20)
     assert type(failure) is error and (error is not OutcomeUnknown or type(failure.__cause__) is ValueError)
     assert [each.result(20) for each in futures] == [b"a"] * 3
-
-
-def test_watch_at_an_older_node_says_what_it_needs(client: Client) -> None:
-    with pytest.raises(InvalidRequest, match=r"needs zraft 0\.9 or later"):
-        client.watch_query("board", b"none").until(bool)

@@ -16,7 +16,17 @@ from zraft.machines.kv.commands import Put
 from zraft.replica import querywatches
 from zraft.replica.budget import BUDGET_MS
 from zraft.wire.querywatch import Watched, answer_digest
-from zraft.wire.requests import QUERY_WATCHES, REVOKED, Answer, Commands, Outcome, Queries, Reply, TransferRequest
+from zraft.wire.requests import (
+    QUERY_WATCHES,
+    REVOKED,
+    Answer,
+    Commands,
+    MembershipChange,
+    Outcome,
+    Queries,
+    Reply,
+    TransferRequest,
+)
 
 DIFFERS, SAME = bytes([Answer.DONE]), bytes([Answer.DEFERRED])
 SOON_MS = 50
@@ -80,6 +90,15 @@ def test_answer_that_is_outdated_already_gets_its_reply_at_once(cluster: Watchin
     current = cluster.watch("x=2")
     assert cluster.soon(cluster.watch("x=1", client="b")).result == [DIFFERS]
     assert cluster.answer(current) is None
+
+
+def test_entry_that_any_machine_may_follow_is_a_change(cluster: Watching) -> None:
+    waiting = cluster.watch("x=")
+    cluster.board.texts["x"] = "as an observer of the membership would"
+    assert cluster.soon(waiting) is None
+    follower = next(node for node in cluster.running if node is not cluster.leader)
+    cluster.call(cluster.leader, MembershipChange(0, remove=(follower.id,)))
+    assert cluster.soon(waiting).result == [DIFFERS]
 
 
 def test_query_that_begins_to_fail_wakes_its_client(cluster: Watching) -> None:

@@ -76,7 +76,7 @@ class QueryWatches:
         """The machines whose questions are not in `_due` yet."""
         self._due: OrderedDict[_Question, None] = OrderedDict()
         """The questions to answer again, in order."""
-        self._woken: dict[_Client, None] = {}
+        self._woken: OrderedDict[_Client, None] = OrderedDict()
         """The clients that have an outdated answer, and no reply yet."""
         self._count = self._size = 0
 
