@@ -4,15 +4,16 @@ import asyncio
 import enum
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 import pytest
 
 from tests.client.fake_cluster import FakeCluster
+from tests.replicated.fake_board import started
 from tests.replicated.plain_machine import Board
 from zraft import AsyncClient, Client, OutcomeUnknown
 from zraft.errors import WrongArgument
-from zraft.machines.state import Machines
 
 WRONG = [
     (("board", "x=1"), r"must be bytes, not str; .*text\.encode\(\)"),
@@ -29,11 +30,8 @@ WRONG = [
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[FakeCluster]:
-    made = FakeCluster()
-    made.machines = Machines({"board": Board()})
-    made.start()
-    yield made
-    made.close()
+    with closing(started()) as made:
+        yield made
 
 
 @pytest.fixture(scope="module")

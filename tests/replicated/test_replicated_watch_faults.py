@@ -2,27 +2,23 @@
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from typing import Any
 
 import pytest
 
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster, Masked
-from tests.replicated.plain_machine import Board
+from tests.replicated.fake_board import started
 from zraft import Client, InvalidRequest
 from zraft.errors import ClusterReplaced
-from zraft.machines.state import Machines
 from zraft.wire.codec import Codec
 from zraft.wire.requests import QUERY_WATCHES, Answer, Outcome, Queries, Reply
 
 
 @pytest.fixture
 def cluster() -> Iterator[FakeCluster]:
-    """Give nodes that answer as those of 0.8.0 do."""
-    made = FakeCluster()
-    made.machines = Machines({"board": Board()})
-    made.start()
-    yield made
-    made.close()
+    with closing(started()) as made:
+        yield made
 
 
 def answer_watches(cluster: FakeCluster, how: str | Reply) -> None:
