@@ -19,8 +19,8 @@ THIRD = "235df60"
 """Version 0.3.0; its data format is number 3."""
 FOURTH = "232baa3"
 """Version 0.6.0; its data format is number 4."""
-LATEST = "d8e243b"
-"""Version 0.7.0, the last with that format."""
+LATEST = "8664eba"
+"""Version 0.8.0; its data format is number 5."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 
@@ -48,6 +48,14 @@ def _has(commit: str) -> bool:
     if not (ROOT / ".git").exists() or shutil.which("git") is None:
         return False
     return not subprocess.run(["git", "cat-file", "-e", commit], cwd=ROOT, capture_output=True, check=False).returncode
+
+
+def mount_tally(cluster: Clusters) -> None:
+    """Have the next nodes mount `tally.Tally`, and take snapshots often. Old nodes find it in their code, new ones beside their configuration."""
+    for directory in (cluster.place / "code", cluster.directory):
+        shutil.copy(Path(__file__).with_name("tally.py"), directory)
+    cluster.environment["ZRAFT_MACHINES"] = '{tally: "tally:Tally"}'
+    cluster.environment["ZRAFT_STORAGE_SNAPSHOT_BYTES"] = str(1 << 20)
 
 
 @contextmanager

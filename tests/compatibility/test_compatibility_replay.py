@@ -26,7 +26,7 @@ def replayed(code: Path, level: int) -> list[str]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("commit", "level"), [(FIRST, 0), (THIRD, 1), (THIRD, 2), (FOURTH, 3), (LATEST, 3)])
+@pytest.mark.parametrize(("commit", "level"), [(FIRST, 0), (THIRD, 1), (THIRD, 2), (FOURTH, 3), (LATEST, 4)])
 def test_log_gives_the_same_answers_and_snapshots(commit: str, level: int, tmp_path: Path) -> None:
     wanted = replayed(unpack(commit, tmp_path), level)
     assert len({word for line in wanted[4:120] for word in line.split()}) > 60, "the commands do something"

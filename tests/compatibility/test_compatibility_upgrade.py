@@ -13,7 +13,7 @@ import yaml
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters
-from tests.compatibility.released_versions import FIRST, LATEST, NEW, ROOT, SECOND, THIRD, old_cluster
+from tests.compatibility.released_versions import FIRST, LATEST, NEW, ROOT, SECOND, THIRD, mount_tally, old_cluster
 from zraft import Client, config, errors
 from zraft.gateway import metrics
 from zraft.gateway.backend import Backend
@@ -23,9 +23,10 @@ NODES = ("n1", "n2", "n3")
 
 
 class Writer:
-    """Writes numbered keys without a pause, and remembers those that were acknowledged."""
+    """Writes numbered keys without a pause, and remembers those that were acknowledged; it also `tallies` them in a user's machine."""
 
-    def __init__(self, config: Path) -> None:
+    def __init__(self, config: Path, *, tallies: bool = False) -> None:
+        self._tallies = tallies
         self.acknowledged = 0
         self._config = config
         self._ends = threading.Event()
@@ -38,8 +39,10 @@ class Writer:
             with Client(self._config, timeout_s=30) as client:
                 while not self._ends.is_set():
                     client.kv.put(f"written/{self.acknowledged}", b"%d" % self.acknowledged)
+                    if self._tallies:
+                        assert client.command("tally", b"written") == b"%d" % (self.acknowledged + 1)
                     self.acknowledged += 1
-        except errors.ZraftError as error:
+        except (errors.ZraftError, AssertionError) as error:
             self._failure = error
 
     def goes_on(self) -> None:
@@ -136,7 +139,7 @@ def await_healthy(cluster: Clusters, node: str) -> None:
 def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
     with old_cluster("zu", commit) as (cluster, _):
         cluster.run("cluster", "down")
-        cluster.environment["ZRAFT_STORAGE_SNAPSHOT_BYTES"] = str(1 << 20)
+        mount_tally(cluster)
         config = cluster.directory / "cluster.yaml"
         processes: dict[str, subprocess.Popen[bytes]] = {}
 
@@ -151,7 +154,7 @@ def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
         for node in NODES:
             start(node, cluster.place / "code")
             await_healthy(cluster, node)
-        writer = Writer(config)
+        writer = Writer(config, tallies=True)
         writer.goes_on()
         for upgraded, node in enumerate((*NODES, *NODES)):  # To the new version, and once more, as a later restart.
             fill(config, upgraded)
@@ -194,11 +197,11 @@ def check_no_alarm(cluster: Clusters) -> None:
 
 def check_last_node_is_named(cluster: Clusters, config: Path, commit: str) -> None:
     eventually("n1 leads", lambda: cluster.run("leader", "--transfer", "n1", code=None, **NEW).returncode == 0)
-    with Client(config, timeout_s=30) as client, pytest.raises(errors.InvalidRequest, match="needs zraft 0.8 .*n3$"):
-        client.keys.add("early", new_pair().public, "read")
     if commit == LATEST:
         assert cluster.run("verify", **NEW).stdout.startswith("all 3 nodes agree")
         return
+    with Client(config, timeout_s=30) as client, pytest.raises(errors.InvalidRequest, match="needs zraft 0.8 .*n3$"):
+        client.keys.add("early", new_pair().public, "read")
     assert "n3 runs a version of zraft before 0.4" in cluster.run("verify", code=3, **NEW).stderr
     if commit == THIRD:
         return
@@ -213,6 +216,7 @@ def check_new_features(cluster: Clusters, config: Path) -> None:
         names = [topic.name for topic in client.catalog.topic.list() if not topic.name.startswith("topic-")]
         assert names == ["Topic Name -1"], "refused, also in a replay"
         assert {status.store_bytes_max for status in client.status().values()} == {1 << 30}
+        assert {status.machines["tally"].in_force for status in client.status().values()} == {1}
         assert [client.keys.add("late", new_pair().public, "read")] == client.keys.list()
         before = client.kv.list("written/0")
         with client.lock("job") as lock:

@@ -73,12 +73,19 @@ def states(cluster: VirtualCluster) -> set[bytes]:
     return {b"".join(node.machines.snapshot()) for node in cluster.running}
 
 
+def answer(text: bytes, more: bytes = b"") -> bytes:
+    """Return the answer for a refusal or a failure."""
+    if b" failed: " not in text:
+        return bytes([Answer.INVALID]) + text
+    return bytes([Answer.FAILED]) + text + more + b"; the log of the node has the traceback"
+
+
 def test_exception_in_apply_is_equal_on_all_nodes(cluster: VirtualCluster, leader: VirtualNode, session: int) -> None:
     batch = cluster.batch(session, b"1", *FAILURES, b"2", machine="ledger")
     first = cluster.call(leader, Commands(0), batch)
     assert first.outcome == Outcome.DONE
-    more = b"; part of the command's change may stay; the log of the node has the traceback"
-    assert first.result[1:-1] == [bytes([Answer.FAILED]) + text + more for text in FAILURES.values()]
+    more = b"; part of the command's change may stay"
+    assert first.result[1:-1] == [answer(text, more) for text in FAILURES.values()]
     assert [first.result[0][0], first.result[-1][0]] == [Answer.DONE] * 2, "the others of the batch are applied"
     assert len(states(cluster)) == 1
     leader.kill()
@@ -98,9 +105,7 @@ def test_exception_in_query_is_returned(cluster: VirtualCluster, leader: Virtual
     queries = [*FAILURES, b"no memory"]
     answers = [*FAILURES.values(), b"the machine ledger failed: MemoryError"]
     reply = cluster.call(leader, Queries(0, "ledger", queries))
-    assert reply.result == [
-        bytes([Answer.FAILED]) + text + b"; the log of the node has the traceback" for text in answers
-    ]
+    assert reply.result == [answer(text) for text in answers]
     assert cluster.call(leader, Queries(0, "ledger", [b""])).outcome == Outcome.DONE
 
 

@@ -15,7 +15,7 @@ from tests.cluster.cluster_rig import Clusters, lent
 from tests.manual import PAGES, ROOT, environment
 
 PAGE = (ROOT / "zraft" / "docs" / "state-machines.md").read_text()
-BLOCKS = re.findall(r"^```(python|sh)\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+BLOCKS = re.findall(r"^```(python|sh|diff)\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 EXAMPLE = ROOT / "scripts" / "examples" / "jobs"
 
 
@@ -60,11 +60,23 @@ def work(reader: Clusters, producer: str, worker: str) -> str:
     return printed
 
 
+def edited(text: str, changes: str) -> str:
+    """Return a text with the lines that a diff adds, each part after its line of context."""
+    for part in changes.split("@@\n"):
+        context, *added = [line[1:] for line in part.splitlines(keepends=True)]
+        assert text.count(context) == 1
+        text = text.replace(context, context + "".join(added))
+    return text
+
+
 def follow(reader: Clusters, language: str, block: str) -> str:
     if language == "sh" and "worker.py" in block:
         return work(reader, *block.splitlines())
     if language == "sh":
         return run(reader, "sh", "-e", "-c", re.sub(r"--seeds 0\.\.\d+", "--seeds 0..1", block))
+    if language == "diff":
+        (reader.place / "jobs.py").write_text(edited((reader.place / "jobs.py").read_text(), block))
+        return ""
     if named := re.match(r"# (\w+\.py)\b", block):
         (reader.place / named[1]).write_text(block)
         return ""
@@ -76,6 +88,7 @@ def test_the_page_from_top_to_bottom(reader: Clusters) -> None:
     printed = "".join(follow(reader, *each) for each in BLOCKS)
     assert "added job 1\nadded jobs [2, 3, 4]\nworking on resize\nworking on mail 0\n" in printed
     assert {*re.findall(r"(n\d) restarted", printed)} == {"n1", "n2", "n3"}
+    assert "version 2 of the machine jobs is not in force: it is missing on n2, n3" in printed
     assert "\n1\n2\n" in printed, "the program with its own cluster keeps its state"
     assert """b'1' b'2' b'1'\nb'{"Ada": 1, "Bob": 2}'\n""" in printed
 
@@ -83,6 +96,11 @@ def test_the_page_from_top_to_bottom(reader: Clusters) -> None:
 @pytest.mark.parametrize("name", ["jobs.py", "producer.py", "worker.py"])
 def test_the_page_has_the_files_of_the_example(name: str) -> None:
     assert ("python", (EXAMPLE / name).read_text()) in BLOCKS
+
+
+def test_the_changes_on_the_page_give_version_2_of_the_example() -> None:
+    (changes,) = [block for language, block in BLOCKS if language == "diff"]
+    assert edited((EXAMPLE / "jobs.py").read_text(), changes) == (EXAMPLE / "version2" / "jobs.py").read_text()
 
 
 def test_the_job_of_a_worker_that_vanishes_goes_to_another(tmp_path) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from zraft.errors import ConfigError
+from zraft.errors import UnfitMachine
 from zraft.machines import featurelevel
 from zraft.machines.chunks import restore
 from zraft.machines.failures import refusal_answer
@@ -60,9 +60,9 @@ def listed(names: list[str]) -> str:
     return one_line(", ".join(names[:NAMES_SHOWN_MAX])) + more
 
 
-def not_mounted(name: str, holder: str) -> ConfigError:
+def not_mounted(name: str, holder: str) -> UnfitMachine:
     """Return the error of a node that lacks a machine; `holder` says what needs it."""
-    return ConfigError(
+    return UnfitMachine(
         f"{holder} the machine {name!r}, which this node does not have; mount it here as on the other nodes "
         f"(machines, in the configuration, or zraft cluster up --machine). {_AFRESH}"
     )
@@ -120,29 +120,29 @@ class OwnMachines:
                 restore(name, machine, ())
 
     def require(self, editions: Editions) -> None:
-        """Raise `ConfigError`, with the cure, unless this node can run these editions."""
+        """Raise `UnfitMachine`, with the cure, unless this node can run these editions."""
         for name, edition in editions.items():
             if name not in self._machines:
                 raise not_mounted(name, "the cluster uses")
             machine, own = self._machines[name], self.offered[name]
             if own.version < edition.version:
-                raise ConfigError(
+                raise UnfitMachine(
                     f"the class of the machine {name} is too old: it has version {own.version}, and version "
                     f"{edition.version} is in force; give this node the class that the others have"
                 )
             if lacking := own.lacks(edition):
-                raise ConfigError(
+                raise UnfitMachine(
                     f"the class of the machine {name} is too old, or has lost something: it lacks {listed(lacking)}, which "
                     f"the cluster's data may need; put that back, even if you use it no more. {_AFRESH}"
                 )
             if isinstance(machine, Adapter) and (required := machine.unfit_for(edition)):
-                raise ConfigError(
+                raise UnfitMachine(
                     f"the class of the machine {name} needs a default for what is new, since the cluster's data lacks "
                     f"it: {listed(required)}. {_AFRESH}"
                 )
 
     def check_log(self, entries: Iterable[Entry], level: int) -> None:
-        """Raise `ConfigError` now if it would be raised while entries are applied; they begin at a feature level."""
+        """Raise `UnfitMachine` now if it would be raised while entries are applied; they begin at a feature level."""
         known = self.in_force
         for entry in entries:
             name = _machine_of(entry)

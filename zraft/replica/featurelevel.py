@@ -79,13 +79,15 @@ class LevelRaiser:
         return self._led_for(now) < self._raft.settings.election_timeout_upper_ms and not is_old
 
     def _led_for(self, now: float) -> float:
-        if self._term != self._raft.term and now < inf:
+        """Return how long this node has led; it counts from the first call in a term."""
+        if self._term != self._raft.term:
             self._term, self._led_from = self._raft.term, now
         return now - self._led_from
 
     def propose(self, now: float) -> None:
         """Propose the newest level that all members know, and what they all have of users' machines, if this node leads."""
         raft, rollout = self._raft, self._rollout()
+        self._led_for(now)
         if rollout is None or not raft.is_established or self._is_under_way:
             return
         in_force, ripe = self._machines.feature_level, rollout.ripe()

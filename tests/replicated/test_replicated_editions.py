@@ -1,0 +1,432 @@
+"""Machines and their changes come into force by the log, once all members have them; in a virtual cluster."""
+
+import dataclasses
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+import msgspec
+import pytest
+
+import zraft
+from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from zraft.errors import InvalidRequest, UnfitMachine
+from zraft.machines import featurelevel
+from zraft.machines.machine import Applied
+from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.replicated.interface import interface_of
+from zraft.machines.state import Machines, contents
+from zraft.raft import follower
+from zraft.raft.types import FEATURE_LEVEL, Edition, Endpoints, Entry, EntryKind
+from zraft.wire.requests import Answer, Batch, Commands, Joining, MembershipChange, Outcome, Queries
+
+
+def first() -> type:
+    @dataclasses.dataclass(frozen=True)
+    class Item:
+        name: str
+
+    class Shelf(zraft.Replicated):
+        items: list[Item] = []
+
+        @zraft.command
+        def put(self, item: Item) -> Item:
+            self.items.append(item)
+            return item
+
+        @zraft.command
+        def step(self, by: int = 1) -> int:
+            if by < 0:
+                raise KeyError(by)
+            return len(self.items) + by
+
+        @zraft.query
+        def names(self) -> list[str]:
+            return [item.name for item in self.items]
+
+    return Shelf
+
+
+def second(number: int = 2) -> type:
+    @dataclasses.dataclass(frozen=True)
+    class Item:
+        name: str
+        weight: int = 0
+        order: int = 0
+
+    class Shelf(zraft.Replicated):
+        version = number
+        errors = (KeyError,)
+        items: list[Item] = []
+        puts: int = 0
+
+        @zraft.command
+        def put(self, item: Item, twice: bool = False) -> Item:
+            self.puts += 1  # Without a look at the version, as is natural.
+            item = dataclasses.replace(item, order=self.puts)
+            self.items += [item] * (1 + twice)
+            return item
+
+        @zraft.command
+        def step(self, by: int = 1) -> int:
+            if by < 0:
+                raise KeyError(by)
+            return len(self.items) + by * (100 if self.at.version >= 2 else 1)
+
+        @zraft.command(since=number)
+        def clear(self) -> None:
+            self.items = []
+
+        @zraft.query
+        def names(self) -> list[str]:
+            return [item.name for item in self.items]
+
+        @zraft.query(since=number)
+        def counted(self) -> tuple[int, list[int]]:
+            return self.puts, [item.order for item in self.items]
+
+    return Shelf
+
+
+FIRST, SECOND = first(), second()
+
+
+class Plain:
+    """A class with four methods, which also notes the elections that it sees."""
+
+    def __init__(self) -> None:
+        self.seen: list[int] = []
+
+    def apply(self, command: bytes, at: Applied) -> Any:
+        if command == b"new":
+            at.require(2)
+        self.seen.append(at.version)
+        return {b"text": "é", b"nothing": None}.get(command, b"%d" % at.version)
+
+    def query(self, query: bytes) -> str:
+        return str(self.seen)
+
+    def snapshot(self) -> Iterator[bytes]:
+        return iter([msgspec.json.encode(self.seen)])
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        self.seen = msgspec.json.decode(b"".join(chunks) or b"[]")
+
+
+class PlainTwo(Plain):
+    version = 2
+
+
+class Observing(Plain):
+    def leader_elected(self, ballot, at: Applied) -> None:
+        self.seen.append(at.term)
+
+    def membership_changed(self, membership, at: Applied) -> None:
+        self.seen.append(-at.index)
+
+
+class Changing(VirtualCluster):
+    """A cluster whose nodes each have their own class of the machine ``own``."""
+
+    def __init__(self, *kinds: type | None, **options: Any) -> None:
+        super().__init__(len(kinds), **options)
+        for node, kind in zip(self.ids, kinds, strict=False):
+            self.restart(node, kind)
+        self.session = self.open_session(self.led())
+
+    def restart(self, id: str, kind: type | None) -> VirtualNode:
+        is_replicated = kind is not None and issubclass(kind, zraft.Replicated)
+        self.mount = dict if kind is None else lambda: {"own": Adapter(kind) if is_replicated else kind()}
+        if self[id].up:
+            self[id].kill()
+        self[id].start()
+        return self[id]
+
+    def change(self, kind: type | None, *ids: str) -> None:
+        for id in ids:
+            self.restart(id, kind)
+            self.run(2_500)
+
+    def lead(self, id: str) -> None:
+        if self.led().id != id:
+            self.led().replica.raft.transfer(id, self.now, "test")
+            self.until(lambda: self.led().id == id)
+            self.run(500)
+
+    def raw(self, data: bytes, *, is_command: bool = True) -> bytes:
+        """Return the result of a call as a client would, which tries again while it is refused."""
+        batch = self.batch(self.session, data, machine="own") if is_command else None
+        for _ in range(100):
+            reply = self.call(self.led(), Commands(0) if is_command else Queries(0, "own", [data]), batch)
+            if reply.outcome != Outcome.REFUSED:
+                break
+            self.run(100)
+        if reply.outcome != Outcome.DONE or reply.result[0][0] != Answer.DONE:
+            raise InvalidRequest(reply.message or reply.result[0][1:].decode())
+        return reply.result[0][1:]
+
+    def do(self, kind: type, name: str, *arguments: Any, **options: Any) -> Any:
+        method = interface_of(kind).methods[name]
+        return method.read(self.raw(method.encode(arguments, options), is_command=method.is_command))
+
+    def agree(self) -> None:
+        self.run(3_000)  # The answers are compared each second.
+        self.settled()
+        assert len({b"".join(node.machines.snapshot()) for node in self.running}) == 1
+        assert not any(node.replica.comparison.differences for node in self.running)
+
+    def warnings(self) -> list[str]:
+        return self.status(self.led()).warnings
+
+
+@pytest.mark.parametrize("leader", ["n1", "n3"])
+@pytest.mark.parametrize("number", [2, 1], ids=["version raised", "version forgotten"])
+def test_what_is_new_is_refused_alike_until_all_have_it(leader: str, number: int) -> None:
+    cluster, new = Changing(FIRST, FIRST, FIRST), second(number)
+    cluster.change(new, "n1")
+    cluster.lead(leader)
+    refused = {
+        "the command clear": ("clear",),
+        "the argument twice of put": ("put", {"name": "a"}, True),
+        "Item.weight": ("put", {"name": "a", "weight": 1}),
+    }
+    for name, call in refused.items():
+        with pytest.raises(
+            InvalidRequest, match=f"^{name} of the machine own is not in force: it is missing on n2, n3;"
+        ):
+            cluster.do(new, *call)
+    with pytest.raises(InvalidRequest, match="failed: KeyError"):
+        cluster.do(new, "step", -1)
+    assert cluster.do(new, "put", {"name": "a"}).order == 0, "an old call works with the new class too"
+    assert cluster.do(FIRST, "step") == 2
+    (warning,) = cluster.warnings()
+    assert "of the machine own is not in force: it is missing on n2, n3;" in warning
+    cluster.agree()
+
+    cluster.change(new, "n2", "n3")
+    assert cluster.do(new, "put", {"name": "b", "weight": 1}, twice=True).weight == 1
+    assert cluster.do(FIRST, "step") == (103 if number == 2 else 4)
+    with pytest.raises(KeyError):
+        cluster.do(new, "step", -1)
+    assert cluster.do(new, "counted") == (1, [0, 1, 1]), "new fields have begun with their defaults"
+    assert not cluster.warnings()
+    cluster.agree()
+
+
+def test_replay_and_snapshots_give_the_same_state() -> None:
+    """The nodes get the new class at different entries, with different snapshots, one of them from a newer leader."""
+    cluster = Changing(FIRST, FIRST, FIRST, snapshot_bytes=1_500)
+
+    def puts() -> None:
+        for number in range(60):
+            cluster.do(FIRST, "put", {"name": str(number)})
+
+    puts()
+    cluster.change(SECOND, "n1")
+    cluster.lead("n1")
+    cluster["n3"].kill()
+    puts()
+    cluster.change(FIRST, "n3")
+    assert cluster["n3"].replica.raft.log.first_index > 70, "it has got a snapshot"
+    cluster.agree()
+    cluster.change(SECOND, "n2")
+    puts()
+    cluster.change(SECOND, "n3")
+    cluster.do(SECOND, "put", {"name": "last"})
+    cluster.change(SECOND, "n1", "n2", "n3")
+    assert cluster.do(SECOND, "counted") == (1, [0] * 180 + [1])
+    puts()
+    cluster.change(SECOND, "n1", "n2", "n3")
+    assert cluster.do(SECOND, "step") == 341
+    cluster.agree()
+
+
+def test_new_query_waits_for_its_version() -> None:
+    cluster = Changing(SECOND, SECOND, FIRST)
+    cluster.lead("n1")
+    with pytest.raises(InvalidRequest, match="version 2 of the machine own is not in force: it is missing on n3;"):
+        cluster.do(SECOND, "counted")
+
+
+@pytest.mark.parametrize("kind", [FIRST, Plain, Observing])
+@pytest.mark.parametrize("leader", ["n1", "n2"])
+def test_new_machine_waits_for_all_members(kind: type, leader: str) -> None:
+    cluster = Changing(None, None, None, snapshot_bytes=1_000)
+    cluster.run(1_000)
+    cluster.change(kind, "n1")
+    cluster.lead(leader)
+    last = cluster.led().replica.raft.log.last_index
+    with pytest.raises(InvalidRequest, match="^the machine own is not in force: it is missing on n2, n3;"):
+        cluster.raw(b"early")
+    assert cluster.led().replica.raft.log.last_index == last
+    assert "own" not in contents(cluster["n1"].machines.snapshot(), {}).machines
+    assert cluster.status(cluster["n1"]).machines["own"].in_force is None
+    cluster.agree()
+    cluster.change(kind, "n2")
+    for _ in range(40):
+        cluster.answered(cluster.put(cluster.led(), cluster.session, b"key"))
+    cluster.change(kind, "n3")
+    assert cluster.do(FIRST, "step") == 1 if kind is FIRST else cluster.raw(b"") == b"1"
+    cluster.agree()
+
+
+def test_query_of_a_machine_that_waits_is_refused_with_the_nodes() -> None:
+    cluster = Changing(FIRST, FIRST, None)
+    cluster.lead("n1")
+    with pytest.raises(InvalidRequest, match="^the machine own is not in force: it is missing on n3;"):
+        cluster.do(FIRST, "names")
+
+
+def test_member_that_is_down_holds_up_a_change_but_no_old_call() -> None:
+    cluster = Changing(FIRST, FIRST, FIRST)
+    cluster.do(FIRST, "step")
+    cluster["n3"].kill()
+    cluster.change(SECOND, "n1", "n2")
+    assert cluster.do(FIRST, "step") == 1
+    with pytest.raises(InvalidRequest, match="there is no answer from n3"):
+        cluster.do(SECOND, "clear")
+
+
+def test_first_call_waits_for_a_member_that_starts_late() -> None:
+    cluster = Changing(FIRST, FIRST, FIRST)
+    for node in cluster.running:
+        node.kill()
+        node.wipe()
+    cluster._applied.clear(), cluster._leaders.clear()
+    cluster.restart("n1", FIRST), cluster.restart("n2", FIRST)
+    leader = cluster.led()
+    batch = cluster.batch(
+        cluster.open_session(leader), interface_of(FIRST).methods["step"].encode((), {}), machine="own"
+    )
+    cluster.run(3_000)
+    assert cluster.call(leader, Commands(0), batch).outcome == Outcome.REFUSED
+    cluster.run(3_000)
+    reply = cluster.call(leader, Commands(0), batch)
+    assert reply.outcome == Outcome.INVALID and "there is no answer from n3" in reply.message
+    cluster.change(FIRST, "n3")
+    assert cluster.call(leader, Commands(0), batch).result[0][0] == Answer.DONE
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_new_command_works_at_once_after_all_were_restarted(count: int) -> None:
+    cluster = Changing(*[FIRST] * count)
+    cluster.do(FIRST, "step")
+    for id in cluster.ids:
+        cluster.restart(id, SECOND)
+    leader = cluster.until(lambda: next((node for node in cluster.running if node.role == "leader"), None))
+    batch = cluster.batch(cluster.session, interface_of(SECOND).methods["clear"].encode((), {}), machine="own")
+    reply = cluster.call(leader, Commands(0), batch)
+    assert reply.outcome == Outcome.REFUSED or reply.result[0][0] == Answer.DONE
+    assert cluster.do(SECOND, "clear") is None
+
+
+def test_class_with_four_methods_has_versions() -> None:
+    cluster = Changing(PlainTwo, PlainTwo, Plain)
+    assert cluster.raw(b"") == b"1"
+    with pytest.raises(InvalidRequest, match="version 2 of the machine own is not in force: it is missing on n3;"):
+        cluster.raw(b"new")
+    cluster.change(PlainTwo, "n3")
+    assert cluster.raw(b"new") == b"2"
+    cluster.change(PlainTwo, "n1", "n2", "n3")
+    assert cluster.raw(b"", is_command=False) == b"[1, 2]", "a replay sees the versions of its entries"
+    assert [cluster.raw(b"text"), cluster.raw(b"nothing")] == ["é".encode(), b""]
+    cluster.agree()
+
+
+def without_default() -> type:
+    class Shelf(SECOND):
+        @zraft.command
+        def step(self, factor: int, by: int = 1) -> int:
+            return factor * by
+
+    return Shelf
+
+
+def without_clear() -> type:
+    class Shelf(SECOND):
+        version = 3
+
+        def clear(self) -> None:
+            """Be no command any more."""
+
+    return Shelf
+
+
+@pytest.mark.parametrize("snapshot_bytes", [300, 1 << 30])
+@pytest.mark.parametrize(
+    ("kind", "words"),
+    [
+        (None, "uses the machine 'own', which this node does not have"),
+        (FIRST, "is too old: it has version 1, and version 2 is in force"),
+        (without_clear(), "it lacks the command clear, which the cluster's data may need"),
+        (without_default(), "needs a default for what is new.*the argument factor of step"),
+    ],
+)
+def test_node_with_an_unfit_class_does_not_start(kind: type | None, words: str, snapshot_bytes: int) -> None:
+    cluster = Changing(SECOND, SECOND, SECOND, snapshot_bytes=snapshot_bytes)
+    for _ in range(20):
+        cluster.do(SECOND, "put", {"name": "a"})
+    cluster.agree()
+    with pytest.raises(UnfitMachine, match=words):
+        cluster.restart("n2", kind)
+    cluster.change(SECOND, "n2")
+    cluster.agree()
+
+
+def test_node_that_joins_with_an_old_class_says_so_and_never_votes() -> None:
+    cluster = Changing(SECOND, spares=1)
+    cluster.do(SECOND, "clear")
+    spare = cluster.restart("n2", FIRST)
+    told: list[dict[str, Edition]] = []
+    spare.machines.own.require = told.append
+    cluster.ask(cluster.led(), MembershipChange(0, add=[Joining("n2", Endpoints("ipc:///p", "ipc:///c", "ipc:///e"))]))
+    cluster.run(5_000)
+    assert cluster.led().replica.raft.memberships.current.learners == ("n2",)
+    assert told and not spare.replica.raft.log.last_index
+    del spare.machines.own.require
+    with pytest.raises(UnfitMachine, match="is too old"):
+        cluster.run(1_000)
+    cluster.change(SECOND, "n2")
+    cluster.until(lambda: cluster.led().replica.raft.memberships.current.voters == ("n1", "n2"))
+
+
+def test_machine_with_data_of_an_older_zraft_is_not_left_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The level must not rise while a member lacks it: the next snapshot would be without it."""
+    monkeypatch.setattr(follower, "FEATURE_LEVEL", featurelevel.OWN_MACHINES - 1)
+    cluster = Changing(Plain, Plain, Plain)
+    cluster.lead("n1")
+    cluster["n3"].kill()
+    assert cluster.raw(b"") == b"1"
+    monkeypatch.undo()
+    cluster.cut.add(("n1", "n3"))
+    cluster.restart("n3", None)
+    progress = cluster["n1"].replica.raft.role.progress["n3"]
+    progress.feature_level, progress.machines = FEATURE_LEVEL, {}  # As it says before it comes to that entry.
+    cluster.run(400)
+    assert cluster["n1"].machines.feature_level == featurelevel.OWN_MACHINES - 1
+    with pytest.raises(InvalidRequest, match="it is missing on n3"):
+        cluster.raw(b"")
+    cluster.heal()
+    cluster.change(Plain, "n3")
+    assert cluster["n1"].machines.feature_level == FEATURE_LEVEL
+    assert cluster.raw(b"", is_command=False) == b"[1]"
+
+
+def test_entry_for_a_machine_that_is_not_in_force_stops_no_node() -> None:
+    batches = [
+        Batch(0, 0, featurelevel.MACHINE, featurelevel.commands(FEATURE_LEVEL, {})),
+        Batch(0, 0, "own", [b"", b""]),
+    ]
+    entries = [Entry(1, n, EntryKind.COMMAND, 0, msgspec.msgpack.encode(each)) for n, each in enumerate(batches, 1)]
+    nodes = [Machines({}), Machines({"own": Plain()})]
+    for node in nodes:
+        node.own.check_log(entries, 0)
+        assert [node.apply(each) for each in entries][1].value == [b"\x01the machine is not in force"] * 2
+    assert len({b"".join(node.snapshot()) for node in nodes}) == 1
+    with pytest.raises(UnfitMachine, match="entry 2 of the log is for the machine 'own'"):
+        Machines({}).own.check_log(entries[1:], 0)
+
+
+def test_record_may_get_another_name_but_not_lose_a_field() -> None:
+    in_force = Edition(1, ("Item.name", "Item.weight", "the field items"))
+    assert not Edition(1, ("Thing.name", "the field items")).lacks(in_force)
+    assert Edition(1, ("Item.name",)).lacks(in_force) == ["Item.weight", "the field items"]
