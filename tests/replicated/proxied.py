@@ -24,7 +24,7 @@ class Queue(zraft.Replicated):
     """Jobs that wait."""
 
     errors = (Taken,)
-    waiting: list[Job] = []  # noqa: RUF012 - msgspec copies it
+    waiting: list[Job] = []
     added: int = 0
 
     @zraft.command
