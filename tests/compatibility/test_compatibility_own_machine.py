@@ -47,8 +47,8 @@ def test_data_of_a_class_with_four_methods_opens(commit: str) -> None:
             cluster.run("cluster", "down")
 
         restored = ("--dir", "restored")
-        cluster.run("snapshot", "restore", backup, *restored, ZRAFT_MODULES_PATH=f"[{cluster.directory}]")
-        cluster.run("cluster", "up", *restored, "--detach", ZRAFT_MODULES_PATH=f"[{cluster.directory}]")
+        cluster.run("snapshot", "restore", backup, *restored, ZRAFT_MODULES_PATH=str(cluster.directory))
+        cluster.run("cluster", "up", *restored, "--detach", ZRAFT_MODULES_PATH=str(cluster.directory))
         try:
             with Client(cluster.place / "restored" / "cluster.yaml", timeout_s=30) as client:
                 assert json.loads(client.query("tally", b"")) == wanted | {"raise": 1}

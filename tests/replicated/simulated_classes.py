@@ -1,6 +1,5 @@
 """Classes for the simulator: sound ones, and one for each mistake that it must find."""
 
-
 import dataclasses
 import enum
 import gzip
