@@ -8,9 +8,10 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from zraft.errors import StorageError
-from zraft.machines.failures import reraise_ctrl_c
+from zraft.machines.failures import describe_error, reraise_ctrl_c
 from zraft.machines.machine import StateMachine
-from zraft.machines.places import definition_of, locate_error, with_place
+from zraft.machines.places import definition_of, locate_error, place_of, with_place
+from zraft.machines.replicated.adapter import Adapter
 
 _BYTES = bytes | bytearray | memoryview
 
@@ -41,7 +42,7 @@ def chunks_of(name: str, machine: StateMachine) -> Iterator[bytes]:
     SnapshotFailed
         Now, or while the chunks are read.
     """
-    with _failure_of(name):
+    with _failure_of(name, machine):
         given: object = machine.snapshot()
     if given is None or isinstance(given, str):
         raise _not_bytes(name, machine, "None" if given is None else "a str")
@@ -54,7 +55,7 @@ def _checked(name: str, machine: StateMachine, given: object) -> Iterator[bytes]
     except TypeError as error:
         raise _not_bytes(name, machine, f"an object of the type {type(given).__name__}") from error
     while True:
-        with _failure_of(name):
+        with _failure_of(name, machine):
             chunk = next(filter(None, chunks), None)
         if chunk is None:
             return
@@ -66,14 +67,21 @@ def _checked(name: str, machine: StateMachine, given: object) -> Iterator[bytes]
 
 
 @contextmanager
-def _failure_of(name: str) -> Iterator[None]:
+def _failure_of(name: str, machine: StateMachine) -> Iterator[None]:
     try:
         yield
     except MemoryError:
         raise
     except BaseException as error:
         reraise_ctrl_c(error)
-        raise SnapshotFailed(name, locate_error(error)) from error
+        raise SnapshotFailed(name, _located(error, machine)) from error
+
+
+def _located(error: BaseException, machine: StateMachine) -> str:
+    """Return an exception with its place. For a `Replicated` class no line of the user may have run: then that of the class."""
+    if isinstance(machine, Adapter) and not place_of(error):
+        return with_place(describe_error(error), definition_of(type(machine.state)))
+    return locate_error(error)
 
 
 def _not_bytes(name: str, machine: StateMachine, what: str) -> SnapshotFailed:
@@ -98,7 +106,7 @@ def restore(name: str, machine: StateMachine, chunks: Iterable[bytes]) -> None:
         reraise_ctrl_c(error)
         source.raise_failure()
         empty = "" if source.count or next(source, None) else "; it got no chunks, which mean the empty state"
-        raise RestoreFailed(name, f"{locate_error(error)}{empty}") from error
+        raise RestoreFailed(name, f"{_located(error, machine)}{empty}") from error
     source.raise_failure()
     if next(source, None) is not None:
         method = with_place("restore()", definition_of(machine.restore))

@@ -1,11 +1,13 @@
 """Where in the code of a user something has happened: file and line, and tracebacks without the frames of zraft."""
 
+import inspect
 import linecache
 import os
 from collections.abc import Iterable
 from itertools import groupby
 from traceback import walk_tb
 from types import FrameType
+from typing import Any
 
 from zraft.machines.failures import SHOWN_MAX, describe_error
 from zraft.text import one_line
@@ -36,10 +38,13 @@ def place_of(error: BaseException) -> str:
     return place_in(walk_tb(error.__traceback__))
 
 
-def definition_of(function: object) -> str:
-    """Return where a function or method of the user begins; empty if that is not known."""
-    code = getattr(function, "__code__", None)
-    return "" if code is None or code.co_filename.startswith(_ZRAFT) else _place(code.co_filename, code.co_firstlineno)
+def definition_of(defined: Any) -> str:
+    """Return where a function or class of the user begins; empty if that is not known."""
+    try:
+        file, (_, line) = inspect.getfile(inspect.unwrap(defined)), inspect.getsourcelines(defined)
+    except (TypeError, OSError, SyntaxError, ValueError):  # There is no source, or it has changed since.
+        return ""
+    return "" if file.startswith(_ZRAFT) else _place(file, line)
 
 
 def with_place(text: str, place: str) -> str:

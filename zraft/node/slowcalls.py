@@ -37,6 +37,8 @@ QUERY_MS_MIN = 10_000
 LOOK_EVERY_S, REMINDED_MS_MAX = 0.5, 60_000
 """How often the thread looks, and the longest time between two of its lines about one call."""
 _BYTES_SHOWN = 40
+_INTERRUPTING = signal.SIGURG
+"""Unlike SIGALRM, a user's code has no use for it."""
 
 Call = tuple[str, str, bytes]
 """Machine, kind and data."""
@@ -82,7 +84,7 @@ class SlowCalls:
         self.spent_ms = 0.0
         """The time of all long calls since this was set to 0."""
         if self._names:
-            signal.signal(signal.SIGALRM, self._interrupt)
+            signal.signal(_INTERRUPTING, self._interrupt)
             signal.signal(signal.SIGCONT, self._continued)
             threading.Thread(target=self._look_on, name="calls", daemon=True).start()
 
@@ -176,7 +178,7 @@ class SlowCalls:
                 where = with_place(f"a {call[1]}", _place_within_call(sys._current_frames().get(main)))
                 logger.warning("the machine {} has been in {} for {:.0f} s", call[0], where, took_ms / 1_000)
             if self._is_overdue():
-                signal.pthread_kill(main, signal.SIGALRM)
+                signal.pthread_kill(main, _INTERRUPTING)
 
 
 def _place_within_call(frame: FrameType | None) -> str:

@@ -40,7 +40,7 @@ EFFORT_MIN, BYTES_PER_EFFORT = 3_000_000, 16
 """A snapshot is due after so much `Machines.effort`, some seconds of work; for a large state, after more."""
 RETRY_MS = 5_000
 """Delay after a failed snapshot, if the node has no snapshot of the entries that its log no longer holds."""
-PAUSE_LOWER_MS, PAUSE_UPPER_MS, PAUSE_FACTOR = 1_000, 30_000, 10
+PAUSE_LOWER_MS, PAUSE_UPPER_MS, PAUSE_FACTOR = 1_000, 30_000, 2
 """The pause after a machine has failed doubles between these bounds. It is also so many times as long as the attempt, at least."""
 
 
@@ -90,8 +90,8 @@ class Compaction:
         """`Machines.log_bytes` at which the next snapshot is due."""
         self._saving = False
         """Whether a snapshot is being written."""
-        self._started_ms = self._rested_ms = 0.0
-        """When it was started; and before when no attempt should follow one in which a machine has failed."""
+        self._started_ms = 0.0
+        """When it was started."""
         self._pause_ms = PAUSE_LOWER_MS
         self.limit = LogLimit(machines)
         """What follows if a machine fails to write its snapshot."""
@@ -105,7 +105,7 @@ class Compaction:
         after_heartbeat, self.after_heartbeat = self.after_heartbeat, False
         if self.limit.may_be_cured and not self._saving:
             self.limit.may_be_cured = False
-            self.deadline = min(self.deadline, max(self._rested_ms, self._clock.now_ms() + PAUSE_LOWER_MS))
+            self.deadline = min(self.deadline, self._clock.now_ms() + PAUSE_LOWER_MS)
         return not self._saving and (self._is_due(after_heartbeat) or self._has_waited_enough())
 
     def take(self, is_late: IsLate) -> Work[None]:
@@ -187,8 +187,7 @@ class Compaction:
     def _machine_failed(self, failure: Unsaved) -> None:
         """Warn of a machine that has not written its snapshot, and try again after a pause."""
         now = self._clock.now_ms()
-        self._rested_ms = now + PAUSE_FACTOR * (now - self._started_ms)
-        self.deadline = max(now + self._pause_ms, self._rested_ms)
+        self.deadline = now + max(self._pause_ms, PAUSE_FACTOR * (now - self._started_ms))
         self._pause_ms = min(2 * self._pause_ms, PAUSE_UPPER_MS)
         self.limit.failed(failure, self._period())
         self._log("WARNING", f"{self.limit.warning()}; trying again in {(self.deadline - now) / 1_000:.0f} s")

@@ -5,6 +5,7 @@ A message could not tell that: the method may hold the interpreter, so that no t
 
 import mmap
 import os
+from contextlib import suppress
 from struct import Struct
 from typing import NamedTuple
 
@@ -50,13 +51,13 @@ def read(fd: int) -> CallState:
 
 def inherited() -> mmap.mmap:
     """Return the record that the supervisor has given to this process; without one, a record that is never read."""
-    number = os.environ.pop(VARIABLE, None)
-    if number is None:
-        return mmap.mmap(-1, _RECORD.size)
-    try:
-        return mmap.mmap(int(number), _RECORD.size)
-    finally:
-        os.close(int(number))
+    with suppress(KeyError, ValueError, OSError):  # A program in between may have closed the descriptor.
+        fd = int(os.environ.pop(VARIABLE))
+        if (found := os.fstat(fd)).st_size == _RECORD.size and not found.st_nlink:
+            record = mmap.mmap(fd, _RECORD.size)
+            os.close(fd)
+            return record
+    return mmap.mmap(-1, _RECORD.size)
 
 
 write = _RECORD.pack_into

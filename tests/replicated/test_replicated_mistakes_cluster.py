@@ -1,0 +1,68 @@
+"""Real clusters whose machine raises, is slow, or cannot restore its snapshot."""
+
+import pytest
+
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import lent
+from tests.replicated.mistaken import place
+from zraft import Client, InvalidRequest
+
+pytestmark = pytest.mark.processes
+
+
+@pytest.fixture
+def clusters():
+    with lent("zm") as made:
+        made.environment |= {"ZRAFT_MACHINES": '{tags: "tests.replicated.mistaken:Tags"}'}
+        yield made
+
+
+def connect(clusters):
+    return Client(clusters.directory / "cluster.yaml", timeout_s=45)
+
+
+def test_node_gets_through_commands_that_take_longer_than_a_hung_one_may(clusters):
+    clusters.environment["ZRAFT_SUPERVISOR_HUNG_AFTER_MS"] = "1500"
+    clusters.ready("--nodes", "1")
+    with connect(clusters) as client:
+        with pytest.raises(InvalidRequest):
+            client.command("tags", b"raise")
+        assert client.command("tags", b"2.5") == b"1"
+        # Between these it answers, and must not call itself unhealthy.
+        assert [each.result() for each in [client.submit_command("tags", b"1.1") for _ in range(2)]] == [b"2", b"3"]
+    clusters.printed(f"the machine tags failed: KeyError: 'a' ({place('raises')})")
+    clusters.printed(place("raises").replace(",", '",') + ", in query")
+    clusters.printed(f"the machine tags has been in a command ({place('sleeps')}) for ")
+    clusters.printed("n1 has been in a method of the machine tags for ")
+    assert " s for the command tag 2.5; " in clusters.printed("the machine tags took ")
+    assert " s for the command tag 1.1; " in clusters.run("status").stdout
+    assert clusters.status()["n1"]["restarts"] == 0
+    assert not any("a value of a variable" in line for line in clusters.lines)
+
+
+def test_many_short_calls_cause_no_election(clusters):
+    clusters.ready("--nodes", "3")
+    with connect(clusters) as client:
+        client.command("tags", b"")
+        terms = {row["term"] for row in clusters.status().values()}
+        for submit in (client.submit_command, client.submit_query):
+            assert [submit("tags", b"0.002") for _ in range(1_000)][-1].result() == b"1001"
+    assert {row["term"] for row in clusters.status().values()} == terms
+
+
+def test_start_that_fails_by_restore_ends_at_once_and_loses_nothing(clusters):
+    clusters.environment["ZRAFT_STORAGE_SNAPSHOT_BYTES"] = str(1 << 20)
+    clusters.ready("--nodes", "1")
+    with connect(clusters) as client:
+        client.command("tags", b"")
+        for _ in range(5):
+            client.kv.put("filler", bytes(1 << 18))
+        eventually("a snapshot", lambda: list(clusters.directory.rglob("*.snap")))
+    clusters.end()
+    before = {path: path.read_bytes() for path in clusters.directory.rglob("*.snap")}
+    said = clusters.run("cluster", "up", "--detach", code=5, MISTAKEN_RESTORE="1").stderr
+    assert "the machine tags cannot restore" in said and place("decodes") in said and "damaged" not in said
+    assert {path: path.read_bytes() for path in clusters.directory.rglob("*.snap")} == before
+    clusters.ready()
+    with connect(clusters) as client:
+        assert client.query("tags", b"") == b"1"

@@ -1,0 +1,144 @@
+"""Slow methods: how a node times them, and what its supervisor makes of them."""
+
+import os
+import signal
+from math import inf
+
+import pytest
+
+from tests.cluster.test_cluster_nodestate import Story
+from tests.replicated.mistaken import Counts, Tags, place
+from zraft.config import Config, Node
+from zraft.config.schema import Election, Supervisor
+from zraft.errors import InvalidRequest
+from zraft.machines.registry import describer
+from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.state import Machines
+from zraft.machines.watch import COMMAND, QUERY
+from zraft.node import slowcalls
+from zraft.node.slowqueries import PAUSE_MS_MIN, SlowQueries
+from zraft.system import callrecord
+from zraft.system.callrecord import CallState
+from zraft.wire.requests import Answer
+
+
+@pytest.fixture
+def record(monkeypatch):
+    fd = callrecord.create()
+    monkeypatch.setenv(callrecord.VARIABLE, str(os.dup(fd)))
+    yield fd
+    os.close(fd)
+
+
+@pytest.fixture
+def watched(monkeypatch, record):
+    """Yield the watch and the machines of a node for which 50 ms are long, and 500 ms too long for a query."""
+    monkeypatch.setattr(slowcalls, "QUERY_MS_MIN", 0)
+    monkeypatch.setattr(slowcalls, "LOOK_EVERY_S", 0.02)
+    mounted = {"tags": Tags(), "counts": Adapter(Counts)}
+    config = Config(
+        nodes=(Node("n1", "p", "c", "e"),),
+        machines=dict.fromkeys(mounted, ""),
+        election=Election(timeout_lower_ms=100, timeout_upper_ms=100),
+        supervisor=Supervisor(hung_after_ms=500),
+    )
+    handlers = {number: signal.getsignal(number) for number in (signal.SIGURG, signal.SIGCONT)}
+    watch = slowcalls.SlowCalls(config, mounted, {name: describer(each) for name, each in mounted.items()})
+    yield watch, Machines(mounted, watch=watch)
+    watch.close()
+    for number, handler in handlers.items():
+        signal.signal(number, handler)
+
+
+@pytest.fixture
+def now(monkeypatch):
+    clock = [1_000.0]
+    monkeypatch.setattr(slowcalls, "boot_ms", lambda: clock[0])
+    return clock
+
+
+def test_endless_query_is_interrupted_and_then_refused(watched):
+    watch, machines = watched
+    watch.has_peers = lambda: True
+    answer = machines.query("tags", b"100")
+    assert answer[0] == Answer.INVALID
+    assert f"interrupted after 0.5 s in the machine tags ({place('sleeps')})" in answer.decode()
+    assert b"this node refuses it for 30 s more" in machines.query("tags", b"100")
+    assert machines.query("tags", b"")[0] == Answer.DONE
+
+
+def test_only_node_goes_on_answering_a_slow_query(watched):
+    watch, machines = watched
+    query = Adapter(Counts).interface.methods["nap"].encode((0.11,), {})
+    assert [machines.query("counts", query)[0] for _ in range(2)] == [Answer.DONE] * 2
+    (warning,) = watch.warnings()
+    assert warning.startswith("the machine counts took ") and "for the query nap(seconds=0.11)" in warning
+
+
+def test_long_command_is_recorded_and_named_for_a_while(now, watched, record):
+    watch, _ = watched
+    watch.begin("tags", COMMAND, b"red")
+    assert callrecord.read(record) == CallState(1_000, inf, 0, "tags")
+    now[0] += 2_500
+    watch.end()
+    watch.begin("tags", QUERY, b"")
+    assert callrecord.read(record) == CallState(3_500, 4_500, 3_500, "tags")
+    now[0] += 49
+    watch.end()
+    watch.begin("catalog", COMMAND, b"")
+    assert callrecord.read(record) == CallState(ended_ms=3_500)
+    assert [each.partition(";")[0] for each in watch.warnings()] == [
+        "the machine tags took 2.5 s for the command tag red"
+    ]
+    now[0] += slowcalls.SHOWN_MS
+    assert not watch.warnings()
+
+
+def test_call_is_not_blamed_for_a_stop_of_the_process(now, watched):
+    watch, _ = watched
+    watch.begin("tags", COMMAND, b"")
+    now[0] += 5_000
+    signal.raise_signal(signal.SIGCONT)
+    watch.end()
+    assert not watch.warnings()
+
+
+def test_slow_queries_with_varying_arguments_are_refused_together():
+    queries = SlowQueries(1_000)
+
+    def refused(now_ms):
+        for query in (b"list 1", b"list 10", b"list 3", b"count"):
+            try:
+                queries.check("own", query, now_ms)
+            except InvalidRequest:
+                yield query
+
+    queries.note("own", b"count", 999, 1_000)
+    queries.note("own", b"list 1", 1_000, 2_000)
+    assert list(refused(2_000)) == [b"list 1"]
+    queries.note("own", b"list 2", 5_000, 8_000)
+    queries.check("other", b"list 1", 8_000)
+    assert list(refused(8_000 + PAUSE_MS_MIN)) == [b"list 1", b"list 10", b"list 3"]
+    assert not list(refused(58_000))
+    queries.note("own", b"count", 1_000, 60_000)
+    assert list(refused(60_000)) == [b"count"]
+
+
+def killed_at(call, *, is_stopped=False):
+    """Return when a silent node with that record is killed as hung; None if not within some minutes."""
+    story = Story(hung_after_ms=5_000)
+    story.answer()
+    story.process.call = call
+    story.process.signals += [signal.SIGSTOP] * is_stopped
+    while story.now < 300_000 and signal.SIGKILL not in story.process.signals:
+        story.come_back()
+    return story.now if signal.SIGKILL in story.process.signals else None
+
+
+def test_supervisor_waits_only_for_a_long_call():
+    assert killed_at(CallState()) == 5_000
+    assert killed_at(CallState(100, inf, 0, "own")) is None
+    assert killed_at(CallState(100, inf, 0, "own"), is_stopped=True) == 5_000
+    assert killed_at(CallState(4_990, inf, 0, "own")) == 5_000
+    assert killed_at(CallState(100, 12_000, 0, "own")) == 15_000
+    assert killed_at(CallState(ended_ms=4_990)) == 9_990
