@@ -246,7 +246,8 @@ supervisor:
   # Default: ipc://supervisor.sock
   control: ipc://../.data/run/supervisor.sock
   # The supervisor restarts a node that is unhealthy for this long. This is far above the election timeout, so another
-  # node leads by then.
+  # node leads by then. It waits for a node that is in a command of your own state machine. A query of such a machine
+  # is interrupted after this time, or after 10 s if that is more.
   hung_after_ms: 10000
   # Pause before a failed node is restarted. It doubles with each failure.
   backoff_lower_ms: 200

@@ -3,6 +3,7 @@
 import errno
 import itertools
 import signal
+from math import inf
 from random import Random
 
 from zraft.cluster.nodestate import Backoff, ManagedNode, State
@@ -325,3 +326,23 @@ def test_aborted_node_stays_stopped():
     assert story.process.signals[0] == signal.SIGKILL
     story.die(-signal.SIGKILL)
     assert story.node.state is State.STOPPED
+
+
+def killed_at(call, *, is_stopped=False):
+    """Return when a silent node with that record is killed as hung; None if not within some minutes."""
+    story = Story(hung_after_ms=5_000)
+    story.answer()
+    story.process.call = call
+    story.process.signals += [signal.SIGSTOP] * is_stopped
+    while story.now < 300_000 and signal.SIGKILL not in story.process.signals:
+        story.come_back()
+    return story.now if signal.SIGKILL in story.process.signals else None
+
+
+def test_supervisor_waits_only_for_a_long_call():
+    assert killed_at(CallState()) == 5_000
+    assert killed_at(CallState(100, inf, 0, "own")) is None
+    assert killed_at(CallState(100, inf, 0, "own"), is_stopped=True) == 5_000
+    assert killed_at(CallState(4_990, inf, 0, "own")) == 5_000
+    assert killed_at(CallState(100, 12_000, 0, "own")) == 15_000
+    assert killed_at(CallState(ended_ms=4_990)) == 9_990

@@ -20,7 +20,10 @@ LIMIT, ROOM = loglimit.PERIODS * PERIOD, 12_000
 
 class Story:
     def __init__(self):
-        self.cluster = VirtualCluster(mount=lambda: {"tags": Tags()}, snapshot_bytes=PERIOD, office=True).start()
+        self.cluster = VirtualCluster(mount=lambda: {"tags": Tags()}, snapshot_bytes=PERIOD, office=True)
+        options = {"sessions": {"ttl_ms": 600_000}, "limits": {"history_bytes_max": 1}}
+        self.cluster.options = dict.fromkeys(self.cluster.ids, options)
+        self.cluster.start()
         self.session = self.cluster.open_session(self.cluster.settled())
         self.cluster.run(2_000)
 
@@ -66,7 +69,7 @@ def test_node_warns_and_tries_again_with_growing_pauses(story):
         assert node.replica.raft.log.base.index == 0
     assert story.put()[0] == Answer.DONE
     status = story.cluster.status(story.cluster.led())
-    assert not shown_to(Key("public", "name", "read", prefix=b"a/"), status).warnings
+    assert not shown_to(Key("name", "public", "read", prefix=b"a/"), status).warnings
 
 
 def test_full_log_refuses_only_commands(story):

@@ -60,7 +60,7 @@ def test_start_that_fails_by_restore_ends_at_once_and_loses_nothing(clusters):
         eventually("a snapshot", lambda: list(clusters.directory.rglob("*.snap")))
     clusters.end()
     before = {path: path.read_bytes() for path in clusters.directory.rglob("*.snap")}
-    said = clusters.run("cluster", "up", "--detach", code=5, MISTAKEN_RESTORE="1").stderr
+    said = clusters.run("cluster", "up", "--detach", code=2, MISTAKEN_RESTORE="1").stderr
     assert "the machine tags cannot restore" in said and place("decodes") in said and "damaged" not in said
     assert {path: path.read_bytes() for path in clusters.directory.rglob("*.snap")} == before
     clusters.ready()

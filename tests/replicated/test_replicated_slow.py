@@ -1,4 +1,4 @@
-"""Slow methods: how a node times them, and what its supervisor makes of them."""
+"""Slow methods: how a node times them, and what it tells its supervisor."""
 
 import os
 import signal
@@ -6,7 +6,6 @@ from math import inf
 
 import pytest
 
-from tests.cluster.test_cluster_nodestate import Story
 from tests.replicated.mistaken import Counts, Tags, place
 from zraft.config import Config, Node
 from zraft.config.schema import Election, Supervisor
@@ -44,7 +43,9 @@ def watched(monkeypatch, record):
     )
     handlers = {number: signal.getsignal(number) for number in (signal.SIGURG, signal.SIGCONT)}
     watch = slowcalls.SlowCalls(config, mounted, {name: describer(each) for name, each in mounted.items()})
-    yield watch, Machines(mounted, watch=watch)
+    machines = Machines(mounted, watch=watch)
+    machines.own.replace(machines.own.offered)
+    yield watch, machines
     watch.close()
     for number, handler in handlers.items():
         signal.signal(number, handler)
@@ -122,23 +123,3 @@ def test_slow_queries_with_varying_arguments_are_refused_together():
     assert not list(refused(58_000))
     queries.note("own", b"count", 1_000, 60_000)
     assert list(refused(60_000)) == [b"count"]
-
-
-def killed_at(call, *, is_stopped=False):
-    """Return when a silent node with that record is killed as hung; None if not within some minutes."""
-    story = Story(hung_after_ms=5_000)
-    story.answer()
-    story.process.call = call
-    story.process.signals += [signal.SIGSTOP] * is_stopped
-    while story.now < 300_000 and signal.SIGKILL not in story.process.signals:
-        story.come_back()
-    return story.now if signal.SIGKILL in story.process.signals else None
-
-
-def test_supervisor_waits_only_for_a_long_call():
-    assert killed_at(CallState()) == 5_000
-    assert killed_at(CallState(100, inf, 0, "own")) is None
-    assert killed_at(CallState(100, inf, 0, "own"), is_stopped=True) == 5_000
-    assert killed_at(CallState(4_990, inf, 0, "own")) == 5_000
-    assert killed_at(CallState(100, 12_000, 0, "own")) == 15_000
-    assert killed_at(CallState(ended_ms=4_990)) == 9_990

@@ -19,12 +19,14 @@ Two exceptions never become answers:
 * KeyboardInterrupt passes through if Ctrl-C raises it. In a node it never does.
 
 An exception in `query`, `errand` or `describe` does not stop the node. It becomes the answer or a line in the log.
+After one in `snapshot` the node keeps its log and tries again; one in `restore` ends it (see `chunks`).
 
 **Sizes.** The answer to a command has at most 18 MiB, and that to a query 12 MiB (`zraft.wire.requests`). For a longer
 answer to a command the client gets `AnswerTooLong`: the command has been carried out all the same.
 
 **Time.** A node can pause between two commands or queries, but not inside `apply` or `query`. So each call must take much
-less time than there is between two heartbeats.
+less time than there is between two heartbeats. A node names a long call, and interrupts a query that does not end
+(`zraft.node.slowcalls`).
 
 **Observing.** A state machine that is also an `Observer` is told of elections and membership changes, in log order
 with the commands. No client waits for an answer there, so any exception counts as a failure of the node and stops it.
@@ -34,7 +36,8 @@ Index, term and `Applied.index` then skip far ahead, so values derived from them
 `Numbering` is told to skip ahead in its own numbers too.
 
 **Mounting.** The option `machines` of the configuration names classes to mount beside the built-in state machines. Each
-node creates one object of each class, without arguments. If the object has a method ``describe(command: bytes) ->
+node creates one object of each class, without arguments, and tries ``restore(snapshot())`` on a copy of it (`trial`).
+If the object has a method ``describe(command: bytes) ->
 str``, logs and the monitor use it to show commands.
 
 The current code replays the whole log. So if you change what a command means, mount the machine under a new name or
@@ -108,7 +111,7 @@ class StateMachine(Protocol):
         but no descriptors and no threads, and its changes are lost.
 
         Chunks of about 100 KiB are best: each one is held in memory as a whole. Equal histories must give equal chunks
-        on every node, however the node reached its state.
+        on every node, however the node reached its state. Plain bytes count as one chunk.
         """
 
     def restore(self, chunks: Iterable[bytes]) -> None:

@@ -4,7 +4,8 @@
 configuration. `transport` has all ZeroMQ sockets, and `heartbeats` lets heartbeats overtake long messages.
 `diskthread` makes writes durable without blocking the loop, and
 `snapshotchild` writes snapshots in a forked process. `eventfile` records the node's events, `counters` counts what it does,
-`logsinks` writes its log, and `debuglog` adds details to the log at level DEBUG.
+`logsinks` writes its log, and `debuglog` adds details to the log at level DEBUG. `failurelog`, `slowcalls` and `slowqueries` deal
+with users' machines that raise or are slow.
 
 With a secret, `callers` and `admission` tell who has sent a request, and `joins` lets in nodes that have a token.
 

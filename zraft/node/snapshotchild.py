@@ -16,8 +16,8 @@ in this order:
   child.
 - It uses no socket, log or lock of the node, and exits by `os._exit`, so that no other code of the node runs in it.
 
-`storage.snapshots` paces the writes. The exit code is 0, the `errno` of a failed system call, `MACHINE_FAILED`
-or `BROKEN`. The child writes the error message to a page of shared memory, since it has no descriptors.
+`storage.snapshots` paces the writes. The exit code is 0, the `errno` of a failed system call, `MACHINE_FAILED` or
+`BROKEN`. The child writes the error message to a page of shared memory, since it has no descriptors.
 """
 
 import errno

@@ -10,7 +10,7 @@ Read in this order:
 2. `replica`: one turn of a node, and the only function that carries out a `Ready` of the core; `budget`: how long it works.
 3. `pending`: client requests until they are answered. `members` answers those about the membership, `backup` those for
    backups.
-4. `compaction`: when to take a snapshot, and how snapshots move.
+4. `compaction`: when to take a snapshot, and how snapshots move; `loglimit`: what follows if a machine cannot write one.
 5. `leadertasks`: what a leader proposes without a client request; `pilot`: members that join and leave by themselves.
 6. `scriptlease`: which node may run the `leader` script.
 7. `addressee`: which messages are meant for this node.
