@@ -112,8 +112,8 @@ machines: {}
 
 modules:
   # Directories with the modules of `machines`, as in [../app]; in the variable, with colons between them. A module that
-  # is not there is looked for where Python looks (PYTHONPATH, installed packages), and then beside this file.
-  # Other files in these directories never take the place of a module that is installed.
+  # is not there is looked for where Python looks (PYTHONPATH, installed packages), then beside this file, and
+  # then in the current directory. Other files in these directories never replace a module that is installed.
   path: []
 
 # The options in `limits` and `sessions` take effect through the log: every node must apply a command in the same way,

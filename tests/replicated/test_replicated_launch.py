@@ -9,8 +9,11 @@ from pathlib import Path
 import pytest
 
 from tests import ports
+from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters, lent
 from zraft import Client, config
+from zraft.cluster.control import listens
+from zraft.cluster.launch import stop
 from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError
 
@@ -43,7 +46,8 @@ def here() -> Iterator[Clusters]:
             yield made
         finally:
             for file in made.place.glob("**/cluster.yaml"):
-                made.run("cluster", "down", "--config", str(file), code=None)
+                if listens((settings := config.load(file)).supervisor.control):
+                    stop(settings)
 
 
 def elsewhere(here: Clusters) -> Clusters:
@@ -143,8 +147,12 @@ def test_the_choice_is_kept_for_all_commands_in_any_directory(here: Clusters) ->
 @pytest.mark.parametrize(
     ("word", "text", "said"),
     [
-        ("talli:Tally", TALLY, "--machine talli:Tally: there is no module talli"),
-        ("tally:Tally", "print('loading')\n1 / 0", "ZeroDivisionError"),
+        ("talli:Tally", TALLY, "PYTHONPATH; or give this command where talli.py is"),
+        (
+            "tally:Tally",
+            "print('loading')\n1 / 0",
+            "--machine tally:Tally: the module tally cannot be imported: ZeroDivisionError",
+        ),
         ("tally:Tally", "import os; os._exit(3)", "tally:Tally: cannot be loaded: exit code 3"),
         ("queue:Tally", TALLY, "queue.py: zraft itself uses a module named queue; give yours another name"),
     ],
@@ -162,9 +170,10 @@ def test_a_configuration_finds_the_module_beside_it_and_is_not_changed(here: Clu
     (here.place / "test.py").write_text(TALLY)  # Python has a package of that name.
     file, text = here.place / "cluster.yaml", NODES + "machines: {tally: 'tally:Tally', test: 'test:Tally'}\n"
     file.write_text(text)
-    there = Clusters(here.place / "other")
-    (there.place / "extra.py").write_text(TALLY)
-    done = there.run("cluster", "up", "-d", "--config", str(file), "--machine", "extra=extra:Tally")
+    there = elsewhere(here)
+    (there.place / "lib").mkdir()
+    (there.place / "lib" / "extra.py").write_text(TALLY)
+    done = there.run("cluster", "up", "-d", "--config", str(file), "--machine", "extra=lib/extra.py:Tally")
     assert "machine extra: extra:Tally, for this start only" in done.stdout
     assert [count(here.place, name) for name in ("tally", "test", "extra")] == [b"1"] * 3
     assert file.read_text() == text
@@ -188,15 +197,36 @@ def test_a_restart_takes_an_edit_and_stops_at_a_class_that_fails(here: Clusters)
 
 
 @pytest.mark.processes
-def test_a_start_fails_if_one_node_cannot_have_its_machine(here: Clusters) -> None:
-    """Two nodes of three would be ready."""
-    (here.place / "tally.py").write_text(TALLY + "import sys\nassert 'n3' not in sys.argv, 'not on n3'\n")
-    for detach in (["--detach"], []):
-        done = here.run("cluster", "up", "--machine", "tally:Tally", *detach, code=2)
-        assert done.stderr.startswith("zraft: n3: ")
-        assert "not on n3" in done.stderr
+def test_a_start_fails_if_the_data_of_one_node_does_not_fit(here: Clusters) -> None:
+    """The other two have no data, and would be ready."""
+    here.environment["ZRAFT_STORAGE_SNAPSHOT_BYTES"] = "1024"
+    here.run("cluster", "up", "-d", "--machine", "tally:Tally")
+    with Client(here.directory / "cluster.yaml", timeout_s=30) as client:
+        client.command("tally", b"x")
+        newest = max(each.last_applied for each in client.status().values() if each)
+        files = here.directory / "data" / "n1" / "snapshots"
+        eventually(
+            "n1 has a snapshot with that command",
+            lambda: (
+                client.kv.put("a", bytes(4096)) and any(int(each.name[:16]) > newest for each in files.glob("*.snap"))
+            ),
+        )
+    here.run("cluster", "down")
+    file = here.directory / "cluster.yaml"
+    whole = file.read_text()
+    (here.place / "tally.py").write_text(TALLY.replace("or 0)", "or 0); assert self.n == 0"))
+    for text, words, said in (
+        (whole.partition("machines:")[0], ["--detach"], "'tally'"),
+        (whole, [], "tally.py, line"),
+    ):
+        file.write_text(text)
+        for name in ("n2", "n3"):
+            shutil.rmtree(here.directory / "data" / name, ignore_errors=True)
+        done = here.run("cluster", "up", *words, code=2)
+        assert done.stderr.startswith("zraft: n1: ")
+        assert said in done.stderr
         assert "cluster ready" not in done.stdout
-        here.run("cluster", "status", code=3)
+        assert not listens(config.load(file).supervisor.control)
 
 
 @pytest.mark.processes

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -113,6 +114,9 @@ def test_a_node_that_dies_is_reported_and_one_that_is_killed_is_not(here: Cluste
         node.start()
         os.kill(node.pid, signal.SIGKILL)
         eventually("the logger says so at once", lambda: "n1 has ended" in caplog.text)
+    with zraft.run_node(cluster("n1"), "n1") as node:
+        os.kill(node.pid, signal.SIGTERM)  # As systemd does to all processes of a service.
+        assert node.wait(60)
     with pytest.raises(StorageError, match=r"^n1: "), zraft.run_node(cluster("n1") | {"cluster": {"name": "b"}}, "n1"):
         pytest.fail("it runs with the data of another cluster")
 
@@ -180,5 +184,8 @@ def test_the_node_finds_modules_as_its_parent_does(here: Clusters, monkeypatch: 
     (library / "zr_helper.py").touch()
     (library / "queue.py").write_text("raise SystemExit('the user has a queue.py')")
     monkeypatch.setattr(sys, "path", ["lib", *sys.path])
-    with zraft.run_node(cluster("n1") | {"machines": {"counter": "zr_counter:Counter"}}, "n1") as node:
+    (here.place / "off-the-path.py").write_text(PROGRAM)  # As pytest loads a test with --import-mode=importlib.
+    monkeypatch.setitem(sys.modules, "zr_loaded", SimpleNamespace(__file__="off-the-path.py"))
+    machines = {"counter": "zr_counter:Counter", "other": "zr_loaded:Counter"}
+    with zraft.run_node(cluster("n1") | {"machines": machines}, "n1") as node:
         assert node.pid is not None

@@ -2,6 +2,7 @@
 
 import gc
 import os
+import re
 import sys
 from functools import partial
 from importlib.machinery import SourceFileLoader
@@ -56,33 +57,41 @@ def _run(order: Order) -> int:
         listening = config.listening(settings, order.node)
         return server.run(settings, order.node, listening=listening, on_ready=partial(_report, order, Report()))
     except Exception as error:
-        logsinks.say_end(out_of_memory() if lacks_memory(error) else error)
-        if lacks_memory(error):
-            raise out_of_memory() from error
-        raise
+        reason = out_of_memory() if lacks_memory(error) else error
+        logsinks.say_end(reason)
+        if reason is error:
+            raise
+        raise reason from error
 
 
 def _as_in_parent(order: Order) -> dict[str, str]:
     """Make the modules of the machines importable from where the parent has them; return the machines."""
-    machines = dict(order.config.machines)
+    machines = order.config.machines
     importpath.look_in(order.path, [each for each in machines.values() if not each.startswith(f"{MAIN}:")])
-    if order.main_file is None or not any(each.startswith(f"{MAIN}:") for each in machines.values()):
+    for name, file in order.files.items():
+        if name != MAIN:
+            _pin(name, file)
+    if MAIN not in order.files:
         return machines
-    name = order.main_module or _pin_main_file(order.main_file)
-    return {
-        key: name + each.removeprefix(MAIN) if each.startswith(f"{MAIN}:") else each for key, each in machines.items()
-    }
+    main = order.main_module or _pin_main_file(Path(order.files[MAIN]))
+    return {name: re.sub(f"^{MAIN}:", f"{main}:", each) for name, each in machines.items()}
 
 
-def _pin_main_file(file: str) -> str:
+def _pin_main_file(file: Path) -> str:
     """Give the program's main file a name under which it can be imported without running as the program."""
-    name = Path(file).stem
-    if not name.isidentifier() or name in sys.modules or name in sys.stdlib_module_names:
+    name = file.stem
+    if file.suffix != ".py" or not name.isidentifier() or name in (*sys.modules, *sys.stdlib_module_names):
         name = "__zraft_main__"
-    spec = spec_from_file_location(name, file, loader=SourceFileLoader(name, file))
+    _pin(name, str(file))
+    return name
+
+
+def _pin(name: str, file: str) -> None:
+    spec = spec_from_file_location(name, file) or spec_from_file_location(
+        name, file, loader=SourceFileLoader(name, file)
+    )
     assert spec is not None, "a spec with a loader always exists"
     importpath.pin(spec)
-    return name
 
 
 def _report(order: Order, report: Report) -> None:

@@ -3,6 +3,7 @@
 The child gets an `Order` on its standard input. On a pipe it reports, a line each, that it is up, and why it has failed.
 """
 
+import json
 import logging
 import os
 import signal
@@ -51,10 +52,10 @@ class Order(msgspec.Struct):
     first_path: list[str]
     """``sys.path`` while zraft is loaded: with the standard library first."""
     path: list[str]
-    main_file: str | None
-    """The main file of the program."""
+    files: dict[str, str]
+    """The files from which the program has loaded the modules or packages of the machines; also that of `MAIN`."""
     main_module: str | None
-    """Its name, if the program was started with ``python -m``."""
+    """The name of `MAIN`, if the program was started with ``python -m``."""
 
 
 class Report(msgspec.Struct):
@@ -222,7 +223,7 @@ class _Child:
         self._failure: ZraftError | None = None
         reading, writing = os.pipe()
         try:
-            order = msgspec.json.encode(_order(config, node, writing))
+            order = json.dumps(msgspec.to_builtins(_order(config, node, writing))).encode()
             self._popen = subprocess.Popen(  # noqa: S603
                 [sys.executable, "-P", "-u", "-c", _BOOT, "zraft", "node", node],
                 env={
@@ -289,24 +290,27 @@ class _Child:
         if report.error:
             kind: type[ZraftError] = getattr(errors, report.error, ZraftError)
             return kind(f"{self._node}: {report.message}")
-        if -code in self._sent or (self._sent and code == 0):
+        if code == 0 and self.is_up and not self._sent:  # As when systemd stops all processes of a service.
+            logging.getLogger("zraft").warning("%s was stopped by a signal from outside", self._node)
+        if -code in self._sent or (code == 0 and self.is_up):
             return None
-        how = describe_exit(code, "") if code or not self.is_up else "stopped by a signal"
-        return ZraftError(f"{self._node} has ended: {how}; see {self.log}")
+        return ZraftError(f"{self._node} has ended: {describe_exit(code, '')}; see {self.log}")
 
 
 def _order(config: Config, node: NodeId, reports: int) -> Order:
-    main = sys.modules[MAIN]
-    file, spec = getattr(main, "__file__", None), getattr(main, "__spec__", None)
-    if not (file and os.path.isfile(file)):
-        file = None
-        for class_path in config.machines.values():
-            if class_path.startswith(f"{MAIN}:"):
-                raise ConfigError(
-                    f"{class_path}: a node cannot import a class that is in no file; put it into one, and import it"
-                )
+    files: dict[str, str] = {}
+    for class_path in config.machines.values():
+        name = class_path.partition(":")[0].partition(".")[0]
+        file = getattr(sys.modules.get(name), "__file__", None)
+        if file and os.path.isfile(file):
+            files[name] = os.path.abspath(file)
+        elif name == MAIN:
+            raise ConfigError(
+                f"{class_path}: a node cannot import a class that is in no file; put it into one, and import it"
+            )
+    spec = getattr(sys.modules[MAIN], "__spec__", None)
     path = [os.path.abspath(each) for each in sys.path if isinstance(each, str)]
     standard = sysconfig.get_path("stdlib")
     first_path = sorted(path, key=lambda each: each not in (standard, os.path.join(standard, "lib-dynload")))
     module = spec.name if spec is not None and spec.name != MAIN else None
-    return Order(config, node, os.getpid(), reports, first_path, path, file and os.path.abspath(file), module)
+    return Order(config, node, os.getpid(), reports, first_path, path, files, module)

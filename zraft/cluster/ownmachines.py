@@ -1,5 +1,6 @@
 """The user's state machines at the start of a cluster: tries their classes, and keeps the choice of ``--machine``."""
 
+import json
 import subprocess
 import sys
 from collections.abc import Mapping
@@ -27,8 +28,8 @@ def check_machines(settings: Config, choice: Choice, environment: Mapping[str, s
     classes = ", ".join(settings.machines.values())
     try:
         done = subprocess.run(
-            [sys.executable, "-m", "zraft.node.trial"],
-            input=msgspec.json.encode(settings),
+            [sys.executable, "-m", "zraft.node.loadcheck"],
+            input=json.dumps(msgspec.to_builtins(settings)).encode(),
             env=with_own_code(environment),
             stdout=subprocess.PIPE,
             stderr=subprocess.DEVNULL,
@@ -51,7 +52,9 @@ def _by_option(line: str, settings: Config, choice: Choice) -> str:
     for name, class_path in choice.machines.items():
         place = f"{settings.origins.get('machines', settings.path)}: machines.{name}: "
         if line.startswith(place):
-            return f"--machine {class_path}: {line.removeprefix(place)}"
+            why, top = line.removeprefix(place), class_path.partition(":")[0].partition(".")[0]
+            here = f"; or give this command where {top}.py is" if why.startswith(f"there is no module {top};") else ""
+            return f"--machine {class_path}: {why}{here}"
     return line
 
 

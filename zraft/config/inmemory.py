@@ -46,4 +46,5 @@ def _plain(value: Any) -> Any:
 def _name_of(kind: type) -> str:
     if "<locals>" in kind.__qualname__:
         raise ConfigError(f"{kind.__qualname__}: a node cannot import this class; define it outside of any function")
-    return f"{kind.__module__}:{kind.__qualname__}"
+    module = "__main__" if kind.__module__ == "__mp_main__" else kind.__module__  # In a child of multiprocessing.
+    return f"{module}:{kind.__qualname__}"

@@ -3,6 +3,7 @@
 import json
 import os
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -83,13 +84,20 @@ def as_variables(config: Config) -> dict[str, str]:
     }
 
 
+def last_places(config: Config) -> list[str]:
+    """Return where a module is looked for if Python lacks it: beside the configuration, then in the working directory."""
+    places = [os.path.dirname(config.path)] if config.path else []
+    with suppress(FileNotFoundError):  # The directory was deleted.
+        places.append(os.getcwd())
+    return places
+
+
 def as_supervised(config: Config) -> Config:
-    """Return the configuration of a supervised node, which also finds modules in the working directory."""
-    try:
-        here = [os.getcwd()] if config.machines else []
-    except FileNotFoundError:  # The directory was deleted.
+    """Return the configuration of a supervised node. It prefers a module in the working directory to an installed one."""
+    places = last_places(config)
+    if not config.machines or any(found_in(Path(each), config.machines) for each in places[:-1]):
         return config
-    return msgspec.structs.replace(config, modules=Modules(_unique((*config.modules.path, *here))))
+    return msgspec.structs.replace(config, modules=Modules(_unique((*config.modules.path, *places[-1:]))))
 
 
 def found_in(directory: Path, machines: Mapping[str, str]) -> list[str]:

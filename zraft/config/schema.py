@@ -244,7 +244,7 @@ class Modules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Where the classes of `Config.machines` are looked for."""
 
     path: tuple[str, ...] = ()
-    """Directories that come before those of Python. The directory of the configuration file comes after them."""
+    """Directories that come before those of Python. That of the configuration file and the current one come after them."""
 
 
 class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from importlib.machinery import ModuleSpec, PathFinder
 
 from zraft.config import Config
+from zraft.config.machinelist import last_places
 from zraft.errors import UnfitMachine
 
 
@@ -29,11 +30,11 @@ _PINNED = _Pinned()
 def look_as_configured(config: Config) -> None:
     """Make the modules of `config.machines` importable; raises as `look_in` does."""
     look_in(config.modules.path, config.machines.values())
-    if config.path and config.machines:
-        beside = os.path.dirname(config.path)
-        unfound = [each for each in config.machines.values() if find(each, config.modules.path) is None]
-        look_in([beside], [each for each in unfound if _top_name(each) in (*sys.stdlib_module_names, "test")])
-        _append([beside])
+    for class_path in config.machines.values():
+        there = [each for each in last_places(config) if find(class_path, [each])][:1]
+        _append(there)
+        if _top_name(class_path) in (*sys.stdlib_module_names, "test"):  # No machine is in the standard library.
+            look_in([*config.modules.path, *there], [class_path])
 
 
 def look_in(directories: Sequence[str], classes: Iterable[str]) -> None:

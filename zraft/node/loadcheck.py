@@ -4,6 +4,7 @@ It reads the `Config` as JSON from standard input. `zraft cluster up` runs it, s
 supervisor, and needs the environment of the nodes.
 """
 
+import json
 import os
 import sys
 
@@ -16,7 +17,9 @@ from zraft.node import server
 
 def main() -> None:
     """Try the machines, and exit."""
-    config = msgspec.json.decode(sys.stdin.buffer.read(), type=Config)
+    config = msgspec.convert(
+        json.load(sys.stdin.buffer), Config
+    )  # Unlike msgspec, json takes paths that are not UTF-8.
     code = 0
     with open(os.dup(1), "w", encoding="utf-8", errors="backslashreplace") as report:
         os.dup2(2, 1)  # What a module prints is no part of the report.
