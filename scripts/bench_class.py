@@ -20,10 +20,11 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from multiprocessing.connection import Connection, wait
 from pathlib import Path
+from typing import NamedTuple
 
 from bench import free_ports, run
 
@@ -37,8 +38,17 @@ TICK_S = 0.002
 BUFFER_BYTES = 1 << 20
 """For PySyncObj's sockets; a little faster than its default of 64 KiB."""
 PATIENCE_S = 60
-Answered = Callable[[object], None]
-"""Called when a call has ended, with its error or with nothing."""
+
+
+class Methods(NamedTuple):
+    """How one of the two is called."""
+
+    put: Callable[[str, str], int]
+    """Waits for its answer."""
+    submit: Callable[[str, Callable[..., None]], object]
+    """Does not wait, and takes a callback."""
+    error_in: Callable[..., object]
+    """Returns the error in the arguments of that callback; something false if there is none."""
 
 
 class Table(zraft.Replicated):
@@ -111,51 +121,45 @@ def report(in_flight: int, rounds: list[tuple[Speed, Speed]]) -> Iterator[str]:
 # -- the load, the same for both -----------------------------------------------------------------------------------------
 
 
-def measure(
-    put: Callable[[str], int], submit: Callable[[str, Answered], None], in_flight: int, seconds: float
-) -> Speed:
-    """Make calls for so long, and check that each was applied once. `put` waits for its answer, `submit` does not."""
-    before, began = put(KEYS[0]), time.perf_counter()
-    took_s = one_by_one(put, began + seconds) if in_flight == 1 else many(submit, in_flight, began + seconds)
+def measure(methods: Methods, in_flight: int, seconds: float) -> Speed:
+    """Make calls for so long, and check that each was applied once."""
+    before, began = methods.put(KEYS[0], VALUE), time.perf_counter()
+    took_s = one_by_one(methods, began + seconds) if in_flight == 1 else many(methods, in_flight, began + seconds)
     elapsed = time.perf_counter() - began
-    applied = put(KEYS[0]) - before - 1
+    applied = methods.put(KEYS[0], VALUE) - before - 1
     if applied != len(took_s):
         raise RuntimeError(f"{len(took_s):,} calls were answered, but {applied:,} were applied")
     took_s.sort()
     return Speed(applied / elapsed, took_s[applied // 2] * 1e3, took_s[applied * 99 // 100] * 1e3)
 
 
-def one_by_one(put: Callable[[str], int], until: float) -> list[float]:
+def one_by_one(methods: Methods, until: float) -> list[float]:
     """Return how long each call took."""
     took_s: list[float] = []
     while (began := time.perf_counter()) < until:
-        put(KEYS[len(took_s) % len(KEYS)])
+        methods.put(KEYS[len(took_s) % len(KEYS)], VALUE)
         took_s.append(time.perf_counter() - began)
     return took_s
 
 
-def many(submit: Callable[[str, Answered], None], in_flight: int, until: float) -> list[float]:
+def many(methods: Methods, in_flight: int, until: float) -> list[float]:
     """Start a new call with each answer, and return how long each call took."""
     took_s: list[float] = []
     errors: list[object] = []
     ended = threading.Semaphore(0)
 
-    def ask() -> None:
-        began = time.perf_counter()
-        submit(KEYS[len(took_s) % len(KEYS)], lambda error: answered(began, error))
-
-    def answered(began: float, error: object) -> None:
+    def answered(began: float, *outcome: object) -> None:
         now = time.perf_counter()
         took_s.append(now - began)
-        if error:
+        if error := methods.error_in(*outcome):
             errors.append(error)
         if now < until and not errors:
-            ask()
+            methods.submit(KEYS[len(took_s) % len(KEYS)], partial(answered, now))
         else:
             ended.release()
 
     for _ in range(in_flight):
-        ask()
+        methods.submit(KEYS[0], partial(answered, time.perf_counter()))
     if not all(ended.acquire(timeout=until - time.perf_counter() + PATIENCE_S) for _ in range(in_flight)) or errors:
         raise RuntimeError(f"a call has failed: {errors[0] if errors else 'no answer'}")
     return took_s
@@ -177,12 +181,12 @@ def our_table() -> Iterator[Table]:
 
 def ours(table: Table, in_flight: int, seconds: float) -> Speed:
     """Measure zraft."""
-
-    def submit(key: str, answered: Answered) -> None:
-        future: Future[int] = table.put.submit(key, VALUE)
-        future.add_done_callback(lambda future: answered(future.exception()))
-
-    return measure(lambda key: table.put(key, VALUE), submit, in_flight, seconds)
+    methods = Methods(
+        table.put,
+        lambda key, callback: table.put.submit(key, VALUE).add_done_callback(callback),
+        lambda future: future.exception(),
+    )
+    return measure(methods, in_flight, seconds)
 
 
 # -- PySyncObj -----------------------------------------------------------------------------------------------------------
@@ -213,11 +217,12 @@ def their_node(address: str, addresses: list[str], in_flight: int, seconds: floa
     while not (table._isLeader() and all(map(table.isNodeConnected, table.otherNodes))):
         time.sleep(0.5)
 
-    def submit(key: str, answered: Answered) -> None:
-        table.put(key, VALUE, callback=lambda _, error: answered(error))
-
-    speed = measure(lambda key: table.put(key, VALUE, sync=True, timeout=PATIENCE_S), submit, in_flight, seconds)
-    result.send(tuple(speed))
+    methods = Methods(
+        partial(table.put, sync=True, timeout=PATIENCE_S),
+        lambda key, callback: table.put(key, VALUE, callback=callback),
+        lambda _, error: error,
+    )
+    result.send(tuple(measure(methods, in_flight, seconds)))
 
 
 if __name__ == "__main__":

@@ -95,6 +95,17 @@ def test_long_command_is_recorded_and_named_for_a_while(now, watched, record):
     assert not watch.warnings()
 
 
+def test_commands_follow_at_once_for_a_moment_and_the_long_one_is_named(now, watched):
+    watch, _ = watched
+    watch.begin("tags", COMMAND, b"short")
+    assert watch.goes_on(b"long")
+    now[0] += slowcalls.RUN_MS
+    assert not watch.goes_on(b"later")
+    now[0] += 1_000
+    watch.end()
+    assert "1.0 s for the command b'long'" in watch.warnings()[0]
+
+
 def test_call_is_not_blamed_for_a_stop_of_the_process(now, watched):
     watch, _ = watched
     watch.begin("tags", COMMAND, b"")

@@ -324,13 +324,13 @@ class Machines:
             is_fresh = store is not None and store.effort < spent_at and answers.size < ANSWERS_BYTES_MAX // 2
             if store is not None and is_fresh and self._apply_puts(store, commands, at, answers):
                 continue
-            for number, command in enumerate(commands):
-                if number:
+            while (number := len(answers.given)) < start + len(commands):
+                if number > start:
                     yield
                 is_spent = answers.size >= ANSWERS_BYTES_MAX or (store is not None and store.effort >= spent_at)
                 if is_spent and answers.may_defer:
                     return
-                answer = yield from self._apply_one(batch, command, at, len(answers.given))
+                answer = yield from self._apply_next(batch, at, answers)
                 answers.add(self._fitted(batch.machine, answer, answers))
 
     def _apply_puts(self, store: KeyValueStore, commands: list[bytes], at: Applied, answers: "_Answers") -> bool:
@@ -343,28 +343,28 @@ class Machines:
             answers.add(*[_DONE + result for result in results])
         return results is not None
 
-    def _apply_one(self, batch: Batch, command: bytes, at: Applied, number: int) -> Work[bytes]:
-        """Return the answer to a command; the same on every node, even if the machine raises."""
+    def _apply_next(self, batch: Batch, at: Applied, answers: "_Answers") -> Work[bytes]:
+        """Return the answer that follows `answers`, which may grow before; the same on every node, even if the machine raises."""
         store = self._pausing.get(batch.machine)
         try:
             try:
                 if store is None:
-                    return _DONE + self._apply_watched(batch.machine, command, at)
-                return _DONE + (yield from store.applying(command, at))
+                    return _DONE + self._apply_watched(batch, at, answers)
+                return _DONE + (yield from store.applying(batch.commands[len(answers.given)], at))
             except (InvalidRequest, StoreFull, AccessDenied) as refusal:
                 return failures.refusal_answer(refusal, with_code=at.feature_level >= featurelevel.CODES)
         except MemoryError as error:
-            raise _no_memory(at, batch.machine, f"command {number + 1} of {len(batch.commands)}") from error
+            raise _no_memory(at, batch.machine, f"command {len(answers.given) + 1} of {len(batch.commands)}") from error
         except BaseException as error:
             failures.reraise_ctrl_c(error)
             if store is not None and isinstance(error, GeneratorExit):
                 raise  # A snapshot replaces the state.
             return self._report_failure(batch.machine, error, is_command=True)
 
-    def _apply_watched(self, name: str, command: bytes, at: Applied) -> bytes:
-        self._watch.begin(name, COMMAND, command)
+    def _apply_watched(self, batch: Batch, at: Applied, answers: "_Answers") -> bytes:
+        self._watch.begin(batch.machine, COMMAND, batch.commands[len(answers.given)])
         try:
-            result = _apply_whole(self._machines[name], command, at)
+            result = _apply_whole(self._machines[batch.machine], batch.commands, at, answers, self._watch.goes_on)
             return failures.as_bytes(result) if at.feature_level >= featurelevel.OWN_MACHINES else result
         finally:
             self._watch.end()
@@ -601,12 +601,25 @@ def answer_all(
     return Result(Outcome.DONE, answers + [_DEFERRED] * (len(queries) - len(answers)))
 
 
-def _apply_whole(machine: StateMachine, command: bytes, at: Applied) -> bytes:
-    """Call a machine that cannot pause, with the same room for recursion on every node."""
-    limit = sys.getrecursionlimit()
-    sys.setrecursionlimit(failures.stack_depth() + failures.FRAMES_MAX - 1)
+def _apply_whole(
+    machine: StateMachine, commands: list[bytes], at: Applied, answers: _Answers, goes_on: Callable[[bytes], bool]
+) -> bytes:
+    """Call a machine that cannot pause, with the same room for recursion on every node, and return the result.
+
+    As long as `goes_on` allows it, a plain result is added to `answers` instead, and the next command follows at once. For a
+    short command, that saves more time than it takes itself.
+    """
+    given, last = answers.given, len(commands) - 1
+    limit, room = sys.getrecursionlimit(), failures.stack_depth() + failures.FRAMES_MAX - 1
     try:
-        return machine.apply(command, at)
+        while True:
+            sys.setrecursionlimit(room)
+            result = machine.apply(commands[number := len(given)], at)
+            is_plain = type(result) is bytes and (size := answers.size + len(result) + 1) < ANSWERS_BYTES_MAX // 2
+            if not is_plain or number == last or not goes_on(commands[number + 1]):
+                return result
+            given.append(_DONE + result)
+            answers.size = size
     finally:
         sys.setrecursionlimit(limit)
 

@@ -12,6 +12,9 @@ class Watch(Protocol):
     def begin(self, machine: str, kind: str, data: bytes) -> None:
         """Note that a call begins. Only for a query, this may raise `InvalidRequest`: then there is no call."""
 
+    def goes_on(self, command: bytes) -> bool:
+        """Note that another command follows the present one, without `end` and `begin`; or return False if a pause is due."""
+
     def end(self) -> None:
         """Note that the call has ended, in whatever way; may raise as `begin` does."""
 
@@ -21,6 +24,10 @@ class Unwatched:
 
     def begin(self, machine: str, kind: str, data: bytes) -> None:
         """Do nothing."""
+
+    def goes_on(self, command: bytes) -> bool:
+        """Allow a pause after each command."""
+        return False
 
     def end(self) -> None:
         """Do nothing."""

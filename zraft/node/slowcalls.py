@@ -36,6 +36,8 @@ QUERY_MS_MIN = 10_000
 """A query is interrupted after `supervisor.hung_after_ms`, but not before this time."""
 LOOK_EVERY_S, REMINDED_MS_MAX = 0.5, 60_000
 """How often the thread looks, and the longest time between two of its lines about one call."""
+RUN_MS = 1
+"""Short commands are timed together, and follow each other without a pause, for so long."""
 _BYTES_SHOWN = 40
 _INTERRUPTING = signal.SIGURG
 """Unlike SIGALRM, a user's code has no use for it."""
@@ -99,6 +101,14 @@ class SlowCalls:
             until_ms = now + 2 * self._query_ms_max  # Then it could not be interrupted, and a restart does help.
         self._began_ms, self._call = now, (machine, kind, data)
         callrecord.write(self._record, 0, now, until_ms, self._ended_ms, name)
+
+    def goes_on(self, command: bytes) -> bool:
+        """Count the next command as part of the present call, unless that has lasted `RUN_MS`."""
+        call = self._call
+        if call is None or boot_ms() - self._began_ms >= RUN_MS:
+            return False
+        self._call = call[0], COMMAND, command
+        return True
 
     def end(self) -> None:
         """Note that the call has ended; raise `InvalidRequest` instead of the exception that has interrupted it."""

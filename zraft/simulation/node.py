@@ -673,10 +673,11 @@ class CheckedMachines(Machines):
             self._carried_out = (batch.session, batch.sequence)
         return super()._apply_batch(batch, entry)
 
-    def _apply_one(self, batch: Batch, command: bytes, at: Applied, number: int) -> Work[bytes]:
-        if batch.machine == USER_MACHINE:
-            self.process.context.own_commands.setdefault((at.index, number), (command, at))
-        return super()._apply_one(batch, command, at, number)
+    def _apply_next(self, batch: Batch, at: Applied, answers: Any) -> Work[bytes]:
+        if batch.machine == USER_MACHINE:  # Without a `Watch`, each command comes here.
+            number = len(answers.given)
+            self.process.context.own_commands.setdefault((at.index, number), (batch.commands[number], at))
+        return super()._apply_next(batch, at, answers)
 
 
 def _machine_failed(name: str, error: BaseException) -> None:

@@ -31,6 +31,8 @@ from zraft.machines.replicated.interface import (
 from zraft.raft.types import Edition
 
 CHUNK_BYTES = 100 << 10
+_PLAIN = frozenset({int, float, bool, str, bytes, type(None)})
+"""Results of these types are the same when they are decoded."""
 _SHORT = reprlib.Repr()
 _SHORT.maxstring = _SHORT.maxother = 60
 
@@ -98,6 +100,8 @@ class Adapter:
             if declared is None:
                 raise
             return encode((declared.__name__, _contents(error)))
+        if type(result) is method.result_hint and type(result) in _PLAIN:
+            return encode(("", result))
         data = encode(result)
         try:
             result = method.decode_result(data)  # So 0 for a float is 0.0, as on a node that has restored it.
