@@ -15,7 +15,6 @@ CONTENT = yaml.safe_load(TEXT)
 ELSEWHERE = {
     "storage.directory": "../.data",
     "log.directory": "../.data/log",
-    "modules.path": [],
     "hooks.leader": "../scripts/leader.sh",
     "hooks.follower": "../scripts/follower.sh",
     "supervisor.control": "ipc://../.data/run/supervisor.sock",
@@ -33,6 +32,7 @@ def test_reference_has_every_section_and_option():
 def test_reference_has_default_of_every_option(key):
     section, name = key.split(".")
     expected = ELSEWHERE.get(key, OPTIONS[key].default)
+    expected = list(expected) if isinstance(expected, tuple) else expected
     assert CONTENT[section][name] == expected
     assert type(CONTENT[section][name]) is type(expected)
 

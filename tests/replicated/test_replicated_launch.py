@@ -13,7 +13,7 @@ from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters, lent
 from zraft import Client, config
 from zraft.cluster.control import listens
-from zraft.cluster.launch import stop
+from zraft.cluster.launch import UpOptions, prepare, stop
 from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError
 
@@ -122,6 +122,20 @@ def test_the_choice_is_added_to_what_a_file_has(tmp_path: Path, rest: str) -> No
     assert after.modules.path == (str(tmp_path), *before.modules.path)
     assert '[".."' in text, "relative, so that the project can be moved"
     assert text.count("# mine") == rest.count("# mine")
+
+
+def test_fresh_says_which_machines_it_forgets(tmp_path: Path) -> None:
+    def notes(choice: Choice) -> tuple[str, ...]:
+        options = UpOptions(directory=tmp_path, fresh=True, machines=choice, tries_machines=False)
+        prepared = prepare(options, {}, lambda _: True)
+        prepared.lock.release()
+        assert "ZRAFT_MACHINES" not in prepared.environment, "it would hide later edits of the file from a restart"
+        return prepared.notes
+
+    assert notes(Choice({"a": "m:A", "b": "m:B"})) == ()
+    assert notes(Choice({"a": "m:A"})) == (
+        "note: the new cluster lacks the machine b; to have it, start with --machine b=m:B",
+    )
 
 
 @pytest.mark.processes

@@ -21,7 +21,7 @@ from zraft.cluster.control import ControlClient, Reply, error_of, listens
 from zraft.cluster.gateways import addresses, check_gateways, supervised, wait_until_open
 from zraft.cluster.nodestate import NOT_RESTARTED
 from zraft.cluster.output import LOG_BYTES_MAX, OWN_NAME, BriefPrinter, Prefixer, Printer
-from zraft.cluster.ownmachines import check_machines, keep, pass_on
+from zraft.cluster.ownmachines import check_machines, describe_forgotten, keep, pass_on
 from zraft.cluster.process import with_own_code
 from zraft.cluster.processlog import ProcessLog
 from zraft.cluster.rundirectory import (
@@ -134,6 +134,7 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
         _refuse_one_of_several(directory, "--fresh" if options.fresh else "--nodes")
     if options.fresh or not directory.file.exists():
         _check_new_cluster(directory, options, environment)
+    forgotten = describe_forgotten(directory.file, options.machines) if options.fresh else ()
     lock = directory.open()
     try:
         reused = _create_unless_exists(directory, options, confirm)
@@ -154,7 +155,7 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
         raise
     _set_script_variables(environment, defaults)
     _enable_faults(environment, settings)
-    notes = (*_warnings(settings), *unsaved, *([_reuse_note(directory, settings)] if reused else []))
+    notes = (*_warnings(settings), *unsaved, *forgotten, *([_reuse_note(directory, settings)] if reused else []))
     return Launch(settings, environment, lock, ("--dir", str(directory.path)), notes)
 
 

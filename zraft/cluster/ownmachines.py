@@ -80,3 +80,16 @@ def pass_on(file: Path, choice: Choice, environment: dict[str, str]) -> tuple[st
         for name, class_path in choice.machines.items()
         if kept.get(name) != class_path
     )
+
+
+def describe_forgotten(file: Path, choice: Choice) -> tuple[str, ...]:
+    """Return a note for each machine that is lost when ``--fresh`` replaces the file."""
+    try:
+        machines = config.load(file, env={}).machines
+    except ConfigError:  # There is none, or that is why it is replaced.
+        return ()
+    return tuple(
+        f"note: the new cluster lacks the machine {name}; to have it, start with --machine {name}={class_path}"
+        for name, class_path in machines.items()
+        if class_path not in choice.machines.values()
+    )
