@@ -103,7 +103,7 @@ def test_commands_follow_at_once_for_a_moment_and_the_long_one_is_named(now, wat
     assert not watch.goes_on(b"later")
     now[0] += 1_000
     watch.end()
-    assert "1.0 s for the command b'long'" in watch.warnings()[0]
+    assert "1.0 s for the command tag long;" in watch.warnings()[0]
 
 
 def test_call_is_not_blamed_for_a_stop_of_the_process(now, watched):
