@@ -1,14 +1,16 @@
 """Machines and their changes come into force by the log, once all members have them; in a virtual cluster."""
 
 import dataclasses
+import enum
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Annotated, Any, Literal
 
 import msgspec
 import pytest
 
 import zraft
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from zraft.cli.status import block
 from zraft.errors import InvalidRequest, UnfitMachine
 from zraft.machines import featurelevel
 from zraft.machines.machine import Applied
@@ -219,14 +221,15 @@ def test_replay_and_snapshots_give_the_same_state() -> None:
     def puts() -> None:
         for number in range(60):
             cluster.do(FIRST, "put", {"name": str(number)})
+            cluster.run(50)  # Snapshots begin after a heartbeat.
 
     puts()
     cluster.change(SECOND, "n1")
     cluster.lead("n1")
     cluster["n3"].kill()
     puts()
+    assert cluster["n1"].replica.raft.log.first_index > cluster["n3"].replica.raft.log.last_index + 1
     cluster.change(FIRST, "n3")
-    assert cluster["n3"].replica.raft.log.first_index > 70, "it has got a snapshot"
     cluster.agree()
     cluster.change(SECOND, "n2")
     puts()
@@ -341,6 +344,15 @@ def without_default() -> type:
     return Shelf
 
 
+def with_another_hint() -> type:
+    class Shelf(SECOND):
+        @zraft.command
+        def step(self, by: str | None = None) -> int:
+            return 0
+
+    return Shelf
+
+
 def without_clear() -> type:
     class Shelf(SECOND):
         version = 3
@@ -358,6 +370,7 @@ def without_clear() -> type:
         (None, "uses the machine 'own', which this node does not have"),
         (FIRST, "is too old: it has version 1, and version 2 is in force"),
         (without_clear(), "it lacks the command clear, which the cluster's data may need"),
+        (with_another_hint(), "it lacks the argument by of step as int, which"),
         (without_default(), "needs a default for what is new.*the argument factor of step"),
     ],
 )
@@ -430,3 +443,39 @@ def test_record_may_get_another_name_but_not_lose_a_field() -> None:
     in_force = Edition(1, ("Item.name", "Item.weight", "the field items"))
     assert not Edition(1, ("Thing.name", "the field items")).lacks(in_force)
     assert Edition(1, ("Item.name",)).lacks(in_force) == ["Item.weight", "the field items"]
+
+
+class Colour(enum.Enum):
+    RED, BLUE = "red", "blue"
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "lost"),
+    [
+        (int, float, []),
+        (str, str | None, []),
+        (Any, str, []),
+        (list[int], tuple[Annotated[int, msgspec.Meta(title="n")], ...], []),
+        (Literal["red"], Colour, []),
+        (Colour, Literal["red"], ["'blue'"]),
+        (float, int, ["float"]),
+        (dict[str, list[str]], dict[str, str], ["list"]),
+        (list[str] | None, list[int], ["None", "str"]),
+    ],
+)
+def test_hint_may_take_more_but_not_less(old: Any, new: Any, lost: list[str]) -> None:
+    before, after = (
+        interface_of(msgspec.defstruct("Own", [("value", hint, None)], bases=(zraft.Replicated,))).edition
+        for hint in (old, new)
+    )
+    assert after.lacks(before) == [f"the field value as {kind}" for kind in lost]
+    assert Edition().lacks(before) == ["the field value"]
+
+
+def test_status_shows_the_versions() -> None:
+    cluster = Changing(SECOND, FIRST, FIRST)
+    cluster.do(FIRST, "step")
+    cluster.agree()
+    shown = [next(line for line in block(cluster.status(cluster[id])) if "machines" in line) for id in ("n1", "n2")]
+    assert [line.split(None, 1)[1] for line in shown] == ["own version 2 (in force: 1)", "own version 1"]
+    assert ("INFO", "version 1 of the machine own is in force now") in cluster["n2"].lines

@@ -9,4 +9,5 @@ Read these modules first:
 
 Clients use only the `commands` module of each machine, and `records` of the catalog. `registry` lists the built-in
 machines and loads those that the configuration names. `trial`, `chunks` and `places` name the mistakes in these.
+`replicated` makes a state machine of a class with marked methods. `featurelevel` and `editions` say what is in force.
 """

@@ -37,11 +37,10 @@ Index, term and `Applied.index` then skip far ahead, so values derived from them
 
 **Mounting.** The option `machines` of the configuration names classes to mount beside the built-in state machines. Each
 node creates one object of each class, without arguments, and tries ``restore(snapshot())`` on a copy of it (`trial`).
-If the object has a method ``describe(command: bytes) ->
-str``, logs and the monitor use it to show commands.
+If the object has a method ``describe(command: bytes) -> str``, logs and the monitor use it to show commands.
 
-The current code replays the whole log. So if you change what a command means, mount the machine under a new name or
-start with an empty cluster.
+**Changes.** The current code replays the whole log. So if you change what a command means, raise the class attribute
+``version``, and keep the old meaning for a lower `Applied.version`; see `editions`.
 """
 
 from collections.abc import Iterable, Iterator

@@ -19,6 +19,10 @@ FEATURE_LEVEL = 5
 """Rises with each change of the replicated state that older versions do not understand; see `machines.featurelevel`."""
 
 
+AS = " as "
+"""In an `Edition`, joins the name of a field or argument and a kind of value that it takes."""
+
+
 class Edition(msgspec.Struct, frozen=True, array_like=True):
     """What the class of a user's state machine can do: on one node, or in force; see `machines.featurelevel`."""
 
@@ -32,7 +36,7 @@ class Edition(msgspec.Struct, frozen=True, array_like=True):
             return []
         names = set(self.names)
         records = {name.partition(".")[0] for name in names}
-        missing = [name for name in other.names if name not in names]
+        missing = [name for name in other.names if name not in names and (AS not in name or name.split(AS)[0] in names)]
         version = [f"version {other.version}"] if self.version < other.version else []
         return version + [name for name in missing if "." not in name or name.partition(".")[0] in records]
 

@@ -18,6 +18,15 @@ _INSTEAD = {
     "Counter": "a dict",
     "Path": "a str",
 }
+_KINDS: Mapping[type, tuple[str, ...]] = {
+    **dict.fromkeys((types.UnionType, types.Metadata), ()),
+    **dict.fromkeys((types.TupleType, types.VarTupleType, types.NamedTupleType), ("list",)),
+    **dict.fromkeys((types.StructType, types.DataclassType, types.TypedDictType), ("a record",)),
+    types.FloatType: ("float", "int"),
+    types.ByteArrayType: ("bytes",),
+    types.NoneType: ("None",),
+}
+"""The kinds of value of each type that is not named after them."""
 _STORABLE = "numbers, str, bytes, list, tuple, dict, a datetime, an Enum, a dataclass or a msgspec.Struct"
 
 
@@ -46,6 +55,26 @@ def records_in(hint: Any) -> Records:
     }
 
 
+def kinds_in(info: types.Type) -> set[str]:
+    """Return the kinds of value that a type takes, as they are stored, without those in its records. `Any` has none."""
+    match info:
+        case types.AnyType() | types.CustomType():
+            return set()
+        case types.EnumType():
+            return {repr(each.value) for each in info.cls}
+        case types.LiteralType():
+            return set(map(repr, info.values))
+    own = _KINDS.get(type(info), (type(info).__name__.removesuffix("Type").lower(),))
+    return set(own).union(*map(kinds_in, _inner(info)))
+
+
+def _inner(info: types.Type) -> Iterator[types.Type]:
+    """Yield the types that are directly within a type, except those of fields."""
+    for name in ("type", "item_type", "key_type", "value_type", "item_types", "types"):
+        inner = getattr(info, name, ())
+        yield from inner if isinstance(inner, tuple) else (inner,)
+
+
 def _parts(info: types.Type, where: str, seen: set[int]) -> Iterator[tuple[str, types.Type]]:
     """Yield a type and all types within it, each with its place. A type may contain itself."""
     if id(info) in seen:
@@ -54,10 +83,8 @@ def _parts(info: types.Type, where: str, seen: set[int]) -> Iterator[tuple[str, 
     yield where, info
     for field in getattr(info, "fields", ()):
         yield from _parts(field.type, f"{where}.{field.name}", seen)
-    for name in ("type", "item_type", "key_type", "value_type", "item_types", "types"):
-        inner = getattr(info, name, ())
-        for each in inner if isinstance(inner, tuple) else (inner,):
-            yield from _parts(each, where, seen)
+    for each in _inner(info):
+        yield from _parts(each, where, seen)
 
 
 def is_default(field: types.Field, value: Any) -> bool:

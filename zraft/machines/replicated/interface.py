@@ -18,9 +18,9 @@ from msgspec import inspect as types
 from zraft.errors import ConfigError, InvalidRequest, WrongArgument
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.checks import check
-from zraft.machines.replicated.hints import Records, is_default, records_in, without
+from zraft.machines.replicated.hints import Records, is_default, kinds_in, records_in, without
 from zraft.machines.replicated.reading import MARK, Mark, declared_in, hints_of, marked_in, parameters_of
-from zraft.raft.types import Edition
+from zraft.raft.types import AS, Edition
 
 UNSTORABLE = (msgspec.MsgspecError, TypeError, ValueError, OverflowError)
 """What msgspec raises for a value that it cannot encode, or that is not of the type."""
@@ -154,10 +154,10 @@ class Interface:
         replicated = [kind, *(hint for each in commands for hint in (each.result_hint, *each.hints.values()))]
         self.records: Records = {record: each for hint in replicated for record, each in records_in(hint).items()}
         """The class itself, and the records in its fields and commands."""
-        names = {field_name(record, field) for record, fields in self.records.items() for field in fields}
-        names.update(map(error_name, self.errors.values()))
-        for each in commands:
-            names.update([command_name(each.name)], (argument_name(each.name, name) for name in each.hints))
+        typed = [(field_name(record, field), field.type) for record, fields in self.records.items() for field in fields]
+        typed += [(argument_name(each.name, n), types.type_info(h)) for each in commands for n, h in each.hints.items()]
+        names = {name for name, _ in typed} | {f"{name}{AS}{kind}" for name, info in typed for kind in kinds_in(info)}
+        names.update(map(error_name, self.errors.values()), (command_name(each.name) for each in commands))
         self.edition = Edition(self.version, tuple(sorted(names)))
 
 
