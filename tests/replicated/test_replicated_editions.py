@@ -176,6 +176,12 @@ class Changing(VirtualCluster):
         assert len({b"".join(node.machines.snapshot()) for node in self.running}) == 1
         assert not any(node.replica.comparison.differences for node in self.running)
 
+    def leave_behind(self, id: str) -> None:
+        """Write until a node needs a snapshot of the leader."""
+        while self.led().replica.raft.log.first_index <= self[id].replica.raft.log.last_index + 1:
+            self.answered(self.put(self.led(), self.session, b"filler", bytes(500)))
+            self.run(50)
+
     def warnings(self) -> list[str]:
         return self.status(self.led()).warnings
 
@@ -228,7 +234,7 @@ def test_replay_and_snapshots_give_the_same_state() -> None:
     cluster.lead("n1")
     cluster["n3"].kill()
     puts()
-    assert cluster["n1"].replica.raft.log.first_index > cluster["n3"].replica.raft.log.last_index + 1
+    cluster.leave_behind("n3")
     cluster.change(FIRST, "n3")
     cluster.agree()
     cluster.change(SECOND, "n2")
