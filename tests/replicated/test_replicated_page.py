@@ -23,6 +23,7 @@ EXAMPLE = ROOT / "scripts" / "examples" / "jobs"
 def reader() -> Iterator[Clusters]:
     """Give an empty directory, with `zraft` and `python` on the path."""
     with lent("zp-") as made:
+        made.place.chmod(0o755)
         (made.place / "bin").mkdir()
         for name, words in (("zraft", "-P -m zraft"), ("python", "")):
             (made.place / "bin" / name).write_text(f'#!/bin/sh\nexec {sys.executable} {words} "$@"\n')
