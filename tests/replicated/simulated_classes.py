@@ -118,6 +118,7 @@ Uuid = answering(lambda self: uuid.uuid4())
 Dice = answering(lambda self: random.random() < 0.05)
 Pid = answering(lambda self: os.getpid())
 SetOrder = answering(lambda self: list(set(self.names)))
+LateCounter = answering(lambda self: next(NUMBERS) if len(self.names) > 80 else 0)
 ModuleCounter = answering(lambda self: next(NUMBERS))
 
 

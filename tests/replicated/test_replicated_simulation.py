@@ -51,6 +51,7 @@ def rare(*case):
         ("Pid", r"Likely cause: something that differs between processes[^.]*$"),
         ("ModuleCounter", rf"^{ADD} 2, gives 2 on one node and 1 on {RESTARTED} The module's variable NUMBERS is"),
         ("ClassCounter", rf"{RESTARTED} The class attribute ClassCounter\.count is 1 before that restart, and 0 after"),
+        ("LateCounter", r"after command \d\d+\. The module's variable NUMBERS is"),
         ("NoRoom", rf"^{ADD} 1, raises AttributeError: .*'last'\. Only fields are stored"),
         ("Popping", r"^last\(\), a query after command \d+, changes the state\. The field names goes from \['"),
         ("WrongType", rf"^after {ADD} 1, snapshot\(\) fails: TypeError: WrongType\.names holds"),
@@ -89,6 +90,11 @@ def test_cluster_gets_drawn_commands_that_meet_earlier_answers():
     counter = Trial(path("Queue"), 0)
     counter.count([Step(*each) for each in simulation.context.own_commands.values()])
     assert all(counts[Ending.ACCEPTED] for counts in counter.tally.commands.values()), counter.tally
+
+
+def test_commands_of_the_cluster_are_counted(monkeypatch):
+    monkeypatch.setattr(Trial, "run", lambda self: None)
+    assert run(plan("Names")).machine.total(Ending.ACCEPTED) > 0
 
 
 def test_failure_of_the_cluster_is_explained_by_its_commands(monkeypatch):
