@@ -13,7 +13,7 @@ from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.cli.status import block
 from zraft.errors import InvalidRequest, UnfitMachine
 from zraft.machines import featurelevel
-from zraft.machines.machine import Applied
+from zraft.machines.machine import Applied, Errand
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.interface import interface_of
 from zraft.machines.state import Machines, contents
@@ -485,3 +485,87 @@ def test_status_shows_the_versions() -> None:
     shown = [next(line for line in block(cluster.status(cluster[id])) if "machines" in line) for id in ("n1", "n2")]
     assert [line.split(None, 1)[1] for line in shown] == ["own version 2 (in force: 1)", "own version 1"]
     assert ("INFO", "version 1 of the machine own is in force now") in cluster["n2"].lines
+
+
+def test_change_that_comes_with_a_snapshot_is_required_of_others_too() -> None:
+    cluster = Changing(SECOND, FIRST, SECOND, snapshot_bytes=1_500)
+    cluster.lead("n1")
+    cluster.isolate("n3")
+    cluster.change(SECOND, "n2")
+    cluster.leave_behind("n3")
+    cluster.heal()
+    cluster.agree()
+    assert cluster["n3"].replica.raft.required_machines == {"own": interface_of(SECOND).edition}
+
+
+def test_proposal_that_was_overwritten_is_made_again() -> None:
+    cluster = Changing(SECOND, SECOND, FIRST)
+    cluster.lead("n1")
+    leader = cluster["n1"]
+    cluster.isolate("n1")
+    for _ in range(20):
+        cluster.put(leader, cluster.session, b"lost")
+    cluster.run(10)
+    leader.replica.raft.role.progress["n3"].machines = leader.machines.own.offered
+    cluster.run(200)
+    assert featurelevel.MACHINE.encode() in leader.replica.raft.log.entry(leader.replica.raft.log.last_index).data
+    cluster.led(other_than="n1")
+    cluster.heal()
+    cluster.agree()
+    cluster.lead("n1")
+    cluster.change(SECOND, "n3")
+    assert leader.machines.own.version("own") == 2
+
+
+class Eager(Plain):
+    def errand(self, random) -> Errand | None:
+        return None if self.seen else Errand(0, b"")
+
+
+def test_machine_has_no_errands_before_it_is_in_force() -> None:
+    cluster = Changing(None, None, None)
+    cluster.run(1_000)
+    cluster.change(Eager, "n1")
+    cluster.lead("n1")
+    last = cluster["n1"].replica.raft.log.last_index
+    cluster.run(500)
+    assert cluster["n1"].replica.raft.log.last_index == last
+    cluster.change(Eager, "n2", "n3")
+    assert cluster.raw(b"", is_command=False) == b"[1]"
+
+
+def test_query_sees_the_last_entry() -> None:
+    class Clock(zraft.Replicated):
+        version = 3
+
+        @zraft.query
+        def now(self) -> tuple[int, int, int]:
+            return self.at.index, self.at.time_ms, self.at.version
+
+    cluster = Changing(Clock)
+    cluster.run(1_000)
+    cluster.answered(cluster.put(cluster.led(), cluster.session, b"key"))
+    assert cluster.do(Clock, "now") == (cluster["n1"].machines.index, cluster["n1"].machines.time_ms, 3)
+
+
+def holding(record: str, *fields: Any) -> Adapter:
+    """Return a machine with records of some fields, in a dict."""
+    inner = msgspec.defstruct(record, fields, frozen=True)
+    return Adapter(msgspec.defstruct("Own", [("all", dict[str, list[inner]], {})], bases=(zraft.Replicated,)))
+
+
+def test_new_field_begins_with_its_default_wherever_its_record_is() -> None:
+    new = holding("Item", ("name", str), ("tags", list[str], []))
+    new.follow(holding("Item", ("name", str)).edition)
+    new.restore([msgspec.msgpack.encode({"all": {"k": [{"name": "a", "tags": ["early"]}]}})])
+    new.follow(new.edition)
+    assert msgspec.to_builtins(new.state) == {"all": {"k": [{"name": "a", "tags": []}]}}
+
+
+def test_record_with_another_name_keeps_its_data() -> None:
+    new, state = holding("Thing", ("name", str, "")), [msgspec.msgpack.encode({"all": {"k": [{"name": "a"}]}})]
+    new.follow(holding("Item", ("name", str, "")).edition)
+    new.restore(state)
+    assert list(new.snapshot()) == state
+    new.follow(new.edition)
+    assert list(new.snapshot()) == state
