@@ -152,6 +152,8 @@ def test_the_choice_is_kept_for_all_commands_in_any_directory(here: Clusters) ->
     assert (count(here.directory), count(here.directory, "second")) == (b"2", b"1")
     there.run("snapshot", "save", "saved")
     there.run("cluster", "down")
+    unnamed = there.run("snapshot", "restore", "saved", "--dir", "new", code=2, ZRAFT_DIR="none")
+    assert "--machine second=MODULE:CLASS" in unnamed.stderr
     there.run("snapshot", "restore", "saved", "--dir", "new", "--nodes", "1")
     there.run("cluster", "up", "-d", "--dir", "new")
     assert count(there.place / "new") == b"3"

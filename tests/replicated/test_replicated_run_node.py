@@ -173,7 +173,7 @@ def test_ctrl_c_leaves_the_node_to_the_program(here: Clusters) -> None:
 def test_a_main_file_without_a_guard_is_explained(here: Clusters) -> None:
     with program(here, "if True:" + STAYS) as process:
         said = process.communicate(timeout=60)[1].splitlines()[-1]
-    assert said.startswith("zraft.errors.UnfitMachine: n1: ")
+    assert said.startswith("zraft.errors.UnfitMachine: n1: the configuration: machines.counter: ")
     assert 'below if __name__ == "__main__":' in said
 
 
@@ -185,7 +185,8 @@ def test_the_node_finds_modules_as_its_parent_does(here: Clusters, monkeypatch: 
     (library / "queue.py").write_text("raise SystemExit('the user has a queue.py')")
     monkeypatch.setattr(sys, "path", ["lib", *sys.path])
     (here.place / "off-the-path.py").write_text(PROGRAM)  # As pytest loads a test with --import-mode=importlib.
-    monkeypatch.setitem(sys.modules, "zr_loaded", SimpleNamespace(__file__="off-the-path.py"))
-    machines = {"counter": "zr_counter:Counter", "other": "zr_loaded:Counter"}
+    monkeypatch.setitem(sys.modules, "zr_folder", SimpleNamespace())
+    monkeypatch.setitem(sys.modules, "zr_folder.loaded", SimpleNamespace(__file__="off-the-path.py"))
+    machines = {"counter": "zr_counter:Counter", "other": "zr_folder.loaded:Counter"}
     with zraft.run_node(cluster("n1") | {"machines": machines}, "n1") as node:
         assert node.pid is not None

@@ -5,7 +5,7 @@ import os
 import re
 import sys
 from functools import partial
-from importlib.machinery import SourceFileLoader
+from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import spec_from_file_location
 from pathlib import Path
 from typing import Any
@@ -68,12 +68,12 @@ def _as_in_parent(order: Order) -> dict[str, str]:
     """Make the modules of the machines importable from where the parent has them; return the machines."""
     machines = order.config.machines
     importpath.look_in(order.path, [each for each in machines.values() if not each.startswith(f"{MAIN}:")])
-    for name, file in order.files.items():
+    for name, place in order.modules.items():
         if name != MAIN:
-            _pin(name, file)
-    if MAIN not in order.files:
+            importpath.pin(_spec(name, place))
+    if MAIN not in order.modules:
         return machines
-    main = order.main_module or _pin_main_file(Path(order.files[MAIN]))
+    main = order.main_module or _pin_main_file(Path(str(order.modules[MAIN])))
     return {name: re.sub(f"^{MAIN}:", f"{main}:", each) for name, each in machines.items()}
 
 
@@ -82,16 +82,20 @@ def _pin_main_file(file: Path) -> str:
     name = file.stem
     if file.suffix != ".py" or not name.isidentifier() or name in (*sys.modules, *sys.stdlib_module_names):
         name = "__zraft_main__"
-    _pin(name, str(file))
+    importpath.pin(_spec(name, str(file)))
     return name
 
 
-def _pin(name: str, file: str) -> None:
-    spec = spec_from_file_location(name, file) or spec_from_file_location(
-        name, file, loader=SourceFileLoader(name, file)
+def _spec(name: str, place: str | list[str]) -> ModuleSpec:
+    if isinstance(place, list):
+        namespace = ModuleSpec(name, None)
+        namespace.submodule_search_locations = place
+        return namespace
+    spec = spec_from_file_location(name, place) or spec_from_file_location(
+        name, place, loader=SourceFileLoader(name, place)
     )
     assert spec is not None, "a spec with a loader always exists"
-    importpath.pin(spec)
+    return spec
 
 
 def _report(order: Order, report: Report) -> None:

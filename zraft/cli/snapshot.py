@@ -18,9 +18,10 @@ from zraft.cluster.recovery import restore as restore_cluster
 from zraft.cluster.rundirectory import new_run_directory
 from zraft.config import Config
 from zraft.config.machinelist import Choice, found_in
-from zraft.errors import ConfigError
+from zraft.errors import ConfigError, UnfitMachine
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import count_keys
+from zraft.machines.registry import DESCRIBERS
 from zraft.machines.state import Contents, contents
 from zraft.raft.types import Snapshot
 from zraft.storage import failures
@@ -165,7 +166,11 @@ def restore(
             raise ConfigError(
                 "no place for the new cluster; name a run directory with --dir, or a configuration with --config"
             )
-        snapshot = restore_cluster(saved, config, place.absolute())
+        try:
+            snapshot = restore_cluster(saved, config, place.absolute())
+        except UnfitMachine:
+            _refuse_unnamed(file, config, saved.pieces())
+            raise
     elsewhere = place.absolute() != Path(config.storage.directory)
     if as_json:
         _print_restored(config, snapshot, place)
@@ -178,6 +183,16 @@ def restore(
     if elsewhere:
         print(f"move each node's directory from {place} to {config.storage.directory}, where the node expects it")
     print(f"start it with: {start}")
+
+
+def _refuse_unnamed(file: Path, config: Config, pieces: Iterator[bytes]) -> None:
+    """Raise `UnfitMachine` if the pieces of a snapshot have a machine for which no class is named."""
+    for name in contents(pieces, {}).machines:
+        if name not in DESCRIBERS and name not in config.machines:
+            raise UnfitMachine(
+                f"{file}: has the machine {name!r}; name its class with --machine {name}=MODULE:CLASS, or in machines of the"
+                " configuration"
+            )
 
 
 def _with_those_here(choice: Choice, pieces: Iterator[bytes]) -> Choice:

@@ -13,6 +13,7 @@ import sysconfig
 import threading
 from collections.abc import Mapping
 from contextlib import suppress
+from itertools import accumulate
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -52,8 +53,8 @@ class Order(msgspec.Struct):
     first_path: list[str]
     """``sys.path`` while zraft is loaded: with the standard library first."""
     path: list[str]
-    files: dict[str, str]
-    """The files from which the program has loaded the modules or packages of the machines; also that of `MAIN`."""
+    modules: dict[str, str | list[str]]
+    """The modules of the machines and their packages, if the program has loaded them: a file, or the directories of a namespace."""
     main_module: str | None
     """The name of `MAIN`, if the program was started with ``python -m``."""
 
@@ -89,10 +90,7 @@ def run_node(
         The configuration is invalid, or has no such node.
     """
     if is_node:
-        raise ConfigError(
-            "run_node() is called while a node imports the file with your class; put the code that starts the program"
-            f' below if __name__ == "{MAIN}":'
-        )
+        raise ConfigError(f'put run_node() below if __name__ == "{MAIN}": since each node imports this file')
     settings = _settings(config)
     refuse_discovery(settings.discovery.dns, "run_node")
     known = [each.id for each in settings.nodes]
@@ -298,19 +296,26 @@ class _Child:
 
 
 def _order(config: Config, node: NodeId, reports: int) -> Order:
-    files: dict[str, str] = {}
-    for class_path in config.machines.values():
-        name = class_path.partition(":")[0].partition(".")[0]
-        file = getattr(sys.modules.get(name), "__file__", None)
-        if file and os.path.isfile(file):
-            files[name] = os.path.abspath(file)
-        elif name == MAIN:
-            raise ConfigError(
-                f"{class_path}: a node cannot import a class that is in no file; put it into one, and import it"
-            )
     spec = getattr(sys.modules[MAIN], "__spec__", None)
     path = [os.path.abspath(each) for each in sys.path if isinstance(each, str)]
     standard = sysconfig.get_path("stdlib")
     first_path = sorted(path, key=lambda each: each not in (standard, os.path.join(standard, "lib-dynload")))
     module = spec.name if spec is not None and spec.name != MAIN else None
-    return Order(config, node, os.getpid(), reports, first_path, path, files, module)
+    return Order(config, node, os.getpid(), reports, first_path, path, _loaded_modules(config), module)
+
+
+def _loaded_modules(config: Config) -> dict[str, str | list[str]]:
+    found: dict[str, str | list[str]] = {}
+    for class_path in config.machines.values():
+        for name in accumulate(class_path.partition(":")[0].split("."), "{}.{}".format):
+            module = sys.modules.get(name)
+            file = getattr(module, "__file__", None)
+            if file and os.path.isfile(file):
+                found[name] = os.path.abspath(file)
+            elif name == MAIN:
+                raise ConfigError(
+                    f"{class_path}: a node cannot import a class that is in no file; put it into one, and import it"
+                )
+            elif module is not None and not file:
+                found[name] = list(getattr(module, "__path__", ()))
+    return found

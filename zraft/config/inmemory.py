@@ -26,7 +26,8 @@ def checked(given: Config | Mapping[str, Any]) -> Config:
         found = load(_SHOWN, text=json.dumps(document, ensure_ascii=False, default=repr), env=None if is_map else {})
     except ConfigError as error:
         raise ConfigError(*(each.replace(f"{_SHOWN}:1:", f"{_SHOWN}:") for each in error.mistakes)) from None
-    return msgspec.structs.replace(found, path="" if is_map else getattr(given, "path", ""))
+    path = given.path if isinstance(given, Config) else ""
+    return msgspec.structs.replace(found, path=path, origins={"machines": path or _SHOWN} | found.origins)
 
 
 def _plain(value: Any) -> Any:
