@@ -8,8 +8,11 @@ from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_leases import runs, successor
 from tests.replicated.mistaken import Mended, Tags, place
 from zraft.machines.chunks import RestoreFailed
+from zraft.machines.keys.commands import MACHINE as KEYS
 from zraft.machines.keys.commands import Key
+from zraft.machines.keys.store import Keys
 from zraft.machines.kv.commands import Get, Put
+from zraft.raft.types import Role
 from zraft.replica import loglimit
 from zraft.replica.access import shown_to
 from zraft.wire.requests import Answer, Commands, Outcome
@@ -20,7 +23,7 @@ LIMIT, ROOM = loglimit.PERIODS * PERIOD, 12_000
 
 class Story:
     def __init__(self):
-        self.cluster = VirtualCluster(mount=lambda: {"tags": Tags()}, snapshot_bytes=PERIOD, office=True)
+        self.cluster = VirtualCluster(mount=lambda: {"tags": Tags(), KEYS: Keys()}, snapshot_bytes=PERIOD, office=True)
         options = {"sessions": {"ttl_ms": 600_000}, "limits": {"history_bytes_max": 1}}
         self.cluster.options = dict.fromkeys(self.cluster.ids, options)
         self.cluster.start()
@@ -82,6 +85,7 @@ def test_full_log_refuses_only_commands(story):
     assert refusal[0] == Answer.STORE_FULL and leader.replica.raft.log.last_index == last
     assert all(words in refusal.decode() for words in ("the machine tags", place("dumps"), "correct the class"))
     assert cluster.answered(cluster.read(leader, Get(b"k"))).result[0][0] == Answer.DONE
+    assert story.send(cluster.batch(story.session, b"", machine=KEYS))[0] != Answer.STORE_FULL
     follower = next(node for node in cluster.running if node is not leader)
     assert cluster.call(follower, Commands(0), cluster.batch(story.session, Put(b"k", b""))).outcome == Outcome.REFUSED
     leader.kill()
@@ -107,6 +111,30 @@ def test_repetition_of_a_waiting_batch_is_not_refused(story):
     assert cluster.answered(first).result == cluster.answered(again).result == [bytes([Answer.DONE]) + b"2"]
 
 
+def test_new_leader_refuses_nothing_for_good_before_it_has_applied_its_log(story):
+    cluster = story.cluster
+    story.fill()
+    cluster.settled().kill()
+    new = cluster.until(lambda: next((node for node in cluster.running if node.role == Role.LEADER), None))
+    assert cluster.answered(cluster.put(new, story.session, b"k")).outcome == Outcome.REFUSED
+
+
+def test_snapshot_of_the_leader_ends_the_warning(story):
+    cluster = story.cluster
+    story.fill()
+    late = next(node for node in cluster.running if node is not cluster.led())
+    cluster.isolate(late.id)
+    story.tag(b"cure")
+    cluster.run(32_000)
+    for _ in range(15):
+        story.put()
+    cluster.run(1_000)
+    assert cluster.status(late).warnings
+    cluster.heal()
+    cluster.settled()
+    assert not cluster.status(late).warnings
+
+
 def test_command_cures_it(story):
     story.fill()
     story.cluster.run(70_000)
@@ -122,7 +150,7 @@ def test_room_for_the_machine_ends_and_a_mended_class_cures_it(story):
     cluster = story.cluster
     story.fill()
     assert [story.tag(b"set" + VALUE)[0] for _ in range(3)] == [Answer.DONE, Answer.DONE, Answer.STORE_FULL]
-    cluster.mount = lambda: {"tags": Mended()}
+    cluster.mount = lambda: {"tags": Mended(), KEYS: Keys()}
     for node in cluster.running:
         node.kill()
         node.start()

@@ -1,11 +1,15 @@
 """Real clusters whose machine raises, is slow, or cannot restore its snapshot."""
 
+from contextlib import closing
+
 import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import lent
 from tests.replicated.mistaken import place
-from zraft import Client, InvalidRequest
+from zraft import Client, config
+from zraft.client.subscriptions import Subscriptions
+from zraft.errors import MachineFailed
 
 pytestmark = pytest.mark.processes
 
@@ -24,18 +28,23 @@ def connect(clusters):
 def test_node_gets_through_commands_that_take_longer_than_a_hung_one_may(clusters):
     clusters.environment["ZRAFT_SUPERVISOR_HUNG_AFTER_MS"] = "1500"
     clusters.ready("--nodes", "1")
-    with connect(clusters) as client:
-        with pytest.raises(InvalidRequest):
+    events = Subscriptions(config.load(clusters.directory / "cluster.yaml", env={}), ["n1"], ["status"])
+
+    def statuses():
+        return [event.data for heard in events.read(events.wait(100)) for event in heard.events]
+
+    with closing(events), connect(clusters) as client:
+        with pytest.raises(MachineFailed):
             client.command("tags", b"raise")
+        eventually("a status", statuses)
         assert client.command("tags", b"2.5") == b"1"
-        # Between these it answers, and must not call itself unhealthy.
-        assert [each.result() for each in [client.submit_command("tags", b"1.1") for _ in range(2)]] == [b"2", b"3"]
+        assert eventually("the next status", lambda: [each for each in statuses() if each["warnings"]])[0]["healthy"]
     clusters.printed(f"the machine tags failed: KeyError: 'a' ({place('raises')})")
     clusters.printed(place("raises").replace(",", '",') + ", in query")
     clusters.printed(f"the machine tags has been in a command ({place('sleeps')}) for ")
     clusters.printed("n1 has been in a method of the machine tags for ")
     assert " s for the command tag 2.5; " in clusters.printed("the machine tags took ")
-    assert " s for the command tag 1.1; " in clusters.run("status").stdout
+    assert " s for the command tag 2.5; " in clusters.run("status").stdout
     assert clusters.status()["n1"]["restarts"] == 0
     assert not any("a value of a variable" in line for line in clusters.lines)
 

@@ -134,3 +134,15 @@ def test_slow_queries_with_varying_arguments_are_refused_together():
     assert not list(refused(58_000))
     queries.note("own", b"count", 1_000, 60_000)
     assert list(refused(60_000)) == [b"count"]
+
+
+def test_long_restore_is_recorded(now, watched, record, monkeypatch):
+    def restore(self, chunks):
+        now[0] += 90_000
+        list(chunks)
+
+    watch, machines = watched
+    monkeypatch.setattr(Tags, "restore", restore)
+    machines.restore(machines.snapshot())
+    assert callrecord.read(record).ended_ms == 91_000
+    assert watch.warnings()[0].startswith("the machine tags took 90.0 s for a restore")
