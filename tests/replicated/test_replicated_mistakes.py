@@ -158,6 +158,13 @@ def test_exception_of_a_machine_in_the_snapshot_process_is_no_failure_of_the_dis
     assert outcome.reason.startswith(f"the machine own cannot write its snapshot: {type(error).__name__}: ")
 
 
+def test_generator_begins_with_the_state_as_of_the_call():
+    machine = Tags()
+    taken = chunks.chunks_of("own", machine)
+    machine.apply(b"", None)
+    assert list(taken) == [b'{"count": 0}']
+
+
 def test_replicated_class_is_named_with_field_and_line():
     machine = Adapter(Counts)
     machine.state.total = "many"

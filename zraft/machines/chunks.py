@@ -6,6 +6,7 @@ not that the snapshot is damaged. Only MemoryError passes, since it depends on t
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from itertools import chain, islice
 
 from zraft.errors import StorageError
 from zraft.machines.failures import describe_error, reraise_ctrl_c
@@ -46,7 +47,9 @@ def chunks_of(name: str, machine: StateMachine) -> Iterator[bytes]:
         given: object = machine.snapshot()
     if given is None or isinstance(given, str):
         raise _not_bytes(name, machine, "None" if given is None else "a str")
-    return _checked(name, machine, [given] if isinstance(given, _BYTES) else given)
+    chunks = _checked(name, machine, [given] if isinstance(given, _BYTES) else given)
+    first = list(islice(chunks, 1))  # Otherwise a generator would not even begin with the state as of this call.
+    return chain(first, chunks)
 
 
 def _checked(name: str, machine: StateMachine, given: object) -> Iterator[bytes]:
@@ -86,7 +89,7 @@ def _located(error: BaseException, machine: StateMachine) -> str:
 
 def _not_bytes(name: str, machine: StateMachine, what: str) -> SnapshotFailed:
     method = with_place("snapshot()", definition_of(machine.snapshot))
-    return SnapshotFailed(name, f"{method} has returned {what}, but must return bytes, or yield chunks of bytes")
+    return SnapshotFailed(name, f"{method} has returned {what}, but must return bytes, or chunks of bytes")
 
 
 def restore(name: str, machine: StateMachine, chunks: Iterable[bytes]) -> None:
@@ -97,7 +100,7 @@ def restore(name: str, machine: StateMachine, chunks: Iterable[bytes]) -> None:
     RestoreFailed
         It has raised, or has not read all of them. An error of `chunks` itself is raised as it is.
     """
-    source = _Source(chunks)
+    source = _ChunkIterator(chunks)
     try:
         machine.restore(source)
     except MemoryError:
@@ -113,7 +116,7 @@ def restore(name: str, machine: StateMachine, chunks: Iterable[bytes]) -> None:
         raise RestoreFailed(name, f'{method} has left chunks unread; b"".join(chunks) reads all')
 
 
-class _Source:
+class _ChunkIterator:
     """Chunks that remember their own failure, so that a machine can neither hide it nor be blamed for it."""
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
@@ -122,7 +125,7 @@ class _Source:
         self.count = 0
         """How many chunks were read."""
 
-    def __iter__(self) -> "_Source":
+    def __iter__(self) -> "_ChunkIterator":
         return self
 
     def __next__(self) -> bytes:
