@@ -7,6 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tests.awaiting import eventually
 from tests.node.node_rig import ROOT, NodeRig
 from zraft.wire.requests import Answer, Batch, Commands, Queries, Reply
 
@@ -44,16 +45,17 @@ def three(rig: Callable[..., NodeRig], place: Path) -> NodeRig:
 
 
 def failed(name: str) -> bytes:
-    return bytes([Answer.INVALID]) + f"the machine bad failed: {name}".encode()
+    return bytes([Answer.FAILED]) + f"the machine bad failed: {name}".encode()
 
 
 def answers(reply: Reply | None) -> list[bytes]:
     assert reply is not None
-    return reply.result
+    return [answer.partition(b";")[0] for answer in reply.result]
 
 
 def test_only_memory_error_in_machine_stops_node(three: NodeRig) -> None:
     leader = three.settled()
+    eventually("the machine is in force", lambda: three.status(leader)["machines"]["bad"]["in_force"])
     session = three.open_session(leader)
 
     def batch(*commands: bytes) -> bytes:

@@ -485,7 +485,8 @@ class Node:
         now = self._clock.now_ms()
         patience = self._config.election.timeout_upper_ms
         disk_answers = self._disk.oldest_pending_ms(now) < patience
-        guard_answers = self._guard.ready and self._guard.silent_ms(now) < 2 * STATUS_EVERY_MS
+        silent_ms = self._guard.silent_ms(now) - self._slow_calls.spent_ms  # Its answer could not be read meanwhile.
+        guard_answers = self._guard.ready and silent_ms < 2 * STATUS_EVERY_MS
         return {
             "endpoint": names.present(self._me.client),
             "http": self._me.http,
