@@ -23,7 +23,7 @@ from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 pytestmark = pytest.mark.processes
 
 PROGRAM = """
-import os, sys, time
+import os, signal, sys
 import zraft
 
 class Counter(zraft.Replicated):
@@ -117,6 +117,11 @@ def test_a_node_that_dies_is_reported_and_one_that_is_killed_is_not(here: Cluste
     with zraft.run_node(cluster("n1"), "n1") as node:
         os.kill(node.pid, signal.SIGTERM)  # As systemd does to all processes of a service.
         assert node.wait(60)
+    with pytest.raises(KeyError) as raised, zraft.run_node(cluster("n1"), "n1") as node:
+        os.kill(node.pid, signal.SIGKILL)
+        eventually("it has ended", lambda: node.pid is None)
+        raise KeyError("the program's own error comes first")
+    assert "killed by SIGKILL" in raised.value.__notes__[0]
     with pytest.raises(StorageError, match=r"^n1: "), zraft.run_node(cluster("n1") | {"cluster": {"name": "b"}}, "n1"):
         pytest.fail("it runs with the data of another cluster")
 
@@ -147,8 +152,9 @@ def test_the_node_ends_with_a_killed_parent_although_a_fork_lives(here: Clusters
     text = """
     with zraft.run_node(CONFIG, "n1") as node:
         if os.fork() == 0:
+            signal.alarm(10)
             sys.exit()  # It leaves the block.
-        os.wait()
+        assert os.wait()[1] == 0
         if os.fork():
             print(node.wait(0.3) or node.pid, flush=True)
         sys.stdin.read()
