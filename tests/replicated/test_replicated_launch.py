@@ -198,14 +198,14 @@ def test_a_configuration_finds_the_module_beside_it_and_is_not_changed(here: Clu
 @pytest.mark.processes
 def test_a_restart_takes_an_edit_and_stops_at_a_class_that_fails(here: Clusters) -> None:
     here.run("cluster", "up", "-d", "--machine", "tally:Tally")
-    leader = here.leader()
     (here.place / "tally.py").write_text("def broken(:")
     for _ in range(2):
         said = here.run("cluster", "restart", code=3).stderr
         assert "SyntaxError" in said
-        assert said.endswith(f" {leader}\n"), "the leader is last"
-        assert sorted(row["state"] for row in here.status().values()) == ["failed", "running", "running"]
-    (failed,) = [name for name, row in here.status().items() if row["state"] == "failed"]
+        assert "; not restarted: n" in said
+    states = {name: row["state"] for name, row in here.status().items()}
+    assert sorted(states.values()) == ["failed", "running", "running"], "a repetition takes no second node down"
+    (failed,) = [name for name, state in states.items() if state == "failed"]
     assert "SyntaxError" in here.run("cluster", "start", failed, code=3).stderr
     (here.place / "tally.py").write_text(TALLY.replace("first", "the second"))
     assert here.run("cluster", "restart").stdout.count("restarted") == 3

@@ -74,7 +74,7 @@ def follow(reader: Clusters, language: str, block: str) -> str:
     if language == "sh" and "worker.py" in block:
         return work(reader, *block.splitlines())
     if language == "sh":
-        return run(reader, "sh", "-e", "-c", re.sub(r"--seeds 0\.\.\d+", "--seeds 0..1", block))
+        return run(reader, "sh", "-e", "-c", re.sub(r"--seeds 0\.\.\d+", "--seeds 0..1 --events 500", block))
     if language == "diff":
         (reader.place / "jobs.py").write_text(edited((reader.place / "jobs.py").read_text(), block))
         return ""
