@@ -32,6 +32,7 @@ PROVEN = (
     "--detach --machine jobs:Jobs",
     "python producer.py",
     "# clients go on meanwhile",
+    "zraft cluster restart n1",
     "python app.py",
     "python customers.py",
     "zraft simulate",
