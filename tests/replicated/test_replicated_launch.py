@@ -213,6 +213,19 @@ def test_a_restart_takes_an_edit_and_stops_at_a_class_that_fails(here: Clusters)
 
 
 @pytest.mark.processes
+def test_a_restart_stops_at_a_class_that_makes_another_state_of_the_log(here: Clusters) -> None:
+    here.run("cluster", "up", "-d", "--machine", "tally:Tally")
+    with Client(here.directory / "cluster.yaml", timeout_s=30) as client:
+        client.command("tally", b"")
+        (here.place / "tally.py").write_text(TALLY.replace("self.n += 1", "self.n += 100"))
+        stopped = here.run("cluster", "restart", code=1)
+        assert stopped.stdout.count("restarted") == 1 and "another state of the machine tally" in stopped.stderr
+        assert client.command("tally", b"") == b"2"
+        assert here.run("cluster", "restart").stdout.count("restarted") == 3, "as the message says"
+        assert client.command("tally", b"") == b"300"
+
+
+@pytest.mark.processes
 def test_a_start_fails_if_the_data_of_one_node_does_not_fit(here: Clusters) -> None:
     """The other two have no data, and would be ready."""
     here.environment["ZRAFT_STORAGE_SNAPSHOT_BYTES"] = "1024"

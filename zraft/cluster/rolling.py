@@ -4,9 +4,10 @@ import time
 from collections.abc import Iterator
 
 from zraft.client.status import ask_statuses, is_removed
+from zraft.client.verification import verify
 from zraft.cluster.control import ControlClient
 from zraft.config import Config
-from zraft.errors import Unavailable
+from zraft.errors import Unavailable, ZraftError
 from zraft.raft.types import NodeId, Role
 
 _ANSWER_S = 5.0
@@ -17,7 +18,9 @@ def restart_all(settings: Config, timeout_s: float) -> Iterator[str]:
     """Restart the nodes, and yield a line for each; raise `Unavailable` at the first that does not come back.
 
     Those that are down come first, so that a repetition does not take a second node down. The leader comes last.
+    A node whose class makes another state of the log ends this with a `ZraftError`, while the others still have the old state.
     """
+    differing = _differing(settings, timeout_s)
     with ControlClient.of(settings) as control:
         rows = control.ask("status", timeout_s=_ANSWER_S).result["nodes"]
         rows.sort(key=lambda row: (row["state"] == "running", row["role"] == Role.LEADER))
@@ -27,9 +30,27 @@ def restart_all(settings: Config, timeout_s: float) -> Iterator[str]:
                 yield control.ask("restart", row["node"], timeout_s=timeout_s).message
                 if left and left[0]["state"] == "running":
                     _await_leader(settings, row["node"], timeout_s)
-            except Unavailable as error:
+                    if new := _differing(settings, timeout_s) - differing:
+                        raise _changed_state(row["node"], min(new))
+            except ZraftError as error:
                 others = f"; not restarted: {' '.join(each['node'] for each in left)}" if left else ""
-                raise Unavailable(f"{error}{others}") from error
+                raise type(error)(f"{error}{others}") from error
+
+
+def _differing(settings: Config, timeout_s: float) -> set[str]:
+    """Return the users' machines in which nodes are found to differ."""
+    statuses = ask_statuses(settings, [each.id for each in settings.nodes]).values()
+    if not all(each and each.machines and each.leader for each in statuses):
+        return set()  # There is nothing to compare, or that would wait for a node.
+    return {each.machine for each in verify(settings, timeout_s).differences}
+
+
+def _changed_state(node: NodeId, machine: str) -> ZraftError:
+    return ZraftError(
+        f"{node} has come back with another state of the machine {machine}: does a command mean something else now? Then"
+        f" raise the version of the class, keep the old way for a lower at.version, and restart {node}. To rewrite the past"
+        " on all nodes instead, repeat this command"
+    )
 
 
 def _await_leader(settings: Config, node: NodeId, timeout_s: float) -> None:
