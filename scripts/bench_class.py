@@ -6,8 +6,9 @@
     scripts/bench_class.py --rounds 5 256
 
 zraft has its default settings: it syncs each call to the disks of a majority, and the caller is a process of its own.
-PySyncObj ticks and sends every 2 ms (by default every 50 and 100 ms), keeps its log in memory only, and is called inside
-its leader. Its cluster is started for each measurement, so that its ticks take no time from zraft.
+PySyncObj ticks and sends every 2 ms (by default every 50 and 100 ms), and is called inside its leader. It is measured
+with its journal, which it writes but does not sync, and in memory only, where a restart loses the state.
+Its cluster is started for each measurement, so that its ticks take no time from zraft.
 
 Figures are medians of all rounds. After each measurement the class must have counted exactly the calls that were made.
 """
@@ -65,8 +66,8 @@ class Table(zraft.Replicated):
         return self.calls
 
 
-def their_table(address: str, others: list[str], in_flight: int):
-    """Return a node of PySyncObj with the same class."""
+def their_table(address: str, others: list[str], in_flight: int, place: str | None):
+    """Return a node of PySyncObj with the same class, and its files in `place`; without files for None."""
     from pysyncobj import SyncObj, SyncObjConf, replicated  # noqa: PLC0415 - our nodes import this file too
 
     class TheirTable(SyncObj):
@@ -81,6 +82,11 @@ def their_table(address: str, others: list[str], in_flight: int):
             self.calls += 1
             return self.calls
 
+    files = (
+        {}
+        if place is None
+        else {"journalFile": f"{place}/{address}.journal", "fullDumpFile": f"{place}/{address}.dump"}
+    )
     return TheirTable(
         SyncObjConf(
             autoTickPeriod=TICK_S,
@@ -89,6 +95,7 @@ def their_table(address: str, others: list[str], in_flight: int):
             sendBufferSize=BUFFER_BYTES,
             recvBufferSize=BUFFER_BYTES,
             connectionRetryTime=0.2,
+            **files,
         )
     )
 
@@ -101,21 +108,25 @@ def main() -> None:
     parser.add_argument("loads", nargs="*", type=int, default=[1, 256, 5_000], metavar="IN_FLIGHT")
     args = parser.parse_args()
     with our_table() as table:
+        systems = {
+            "zraft": partial(ours, table),
+            "PySyncObj with its journal": partial(theirs, has_files=True),
+            "PySyncObj in memory only": partial(theirs, has_files=False),
+        }
         for in_flight in args.loads:
-            rounds = [
-                (ours(table, in_flight, args.seconds), theirs(in_flight, args.seconds)) for _ in range(args.rounds)
-            ]
-            print("\n".join(report(in_flight, rounds)), flush=True)
+            rounds = [[each(in_flight, args.seconds) for each in systems.values()] for _ in range(args.rounds)]
+            print("\n".join(report(in_flight, dict(zip(systems, zip(*rounds, strict=True), strict=True)))), flush=True)
 
 
-def report(in_flight: int, rounds: list[tuple[Speed, Speed]]) -> Iterator[str]:
+def report(in_flight: int, found: dict[str, tuple[Speed, ...]]) -> Iterator[str]:
     """Yield the figures of one load, and how zraft compares."""
     yield "one blocking caller" if in_flight == 1 else f"{in_flight:,} calls in flight"
-    speeds = [median(each) for each in zip(*rounds, strict=True)]
-    for name, speed in zip(("zraft", "PySyncObj"), speeds, strict=True):
-        yield f"  {name:10}{speed.per_second:>9,.0f}/s  median {speed.median_ms:7.2f} ms  99 % {speed.slow_ms:7.2f} ms"
-    ratios = ", ".join(f"{our.per_second / their.per_second:.2f}" for our, their in rounds)
-    yield f"  zraft answers {speeds[0].per_second / speeds[1].per_second:.2f} times as many (by round: {ratios})"
+    for name, rounds in found.items():
+        speed = median(rounds)
+        line = f"  {name:27}{speed.per_second:>8,.0f}/s  median {speed.median_ms:7.2f} ms  99 % {speed.slow_ms:7.2f} ms"
+        ratios = [f"{our.per_second / their.per_second:.2f}" for our, their in zip(found["zraft"], rounds, strict=True)]
+        ratio = median(found["zraft"]).per_second / speed.per_second
+        yield line if name == "zraft" else f"{line}  zraft: {ratio:.2f}x (by round: {', '.join(ratios)})"
 
 
 # -- the load, the same for both -----------------------------------------------------------------------------------------
@@ -192,15 +203,16 @@ def ours(table: Table, in_flight: int, seconds: float) -> Speed:
 # -- PySyncObj -----------------------------------------------------------------------------------------------------------
 
 
-def theirs(in_flight: int, seconds: float) -> Speed:
+def theirs(in_flight: int, seconds: float, *, has_files: bool) -> Speed:
     """Measure a new cluster of PySyncObj."""
     context = multiprocessing.get_context("spawn")
     addresses = [f"127.0.0.1:{port}" for port in free_ports(NODES)]
     results, result = context.Pipe(duplex=False)
     with ExitStack() as stack:
         ends = []
+        place = stack.enter_context(tempfile.TemporaryDirectory(prefix="zb-")) if has_files else None
         for address in addresses:
-            node = context.Process(target=their_node, args=(address, addresses, in_flight, seconds, result))
+            node = context.Process(target=their_node, args=(address, addresses, place, (in_flight, seconds), result))
             node.start()
             stack.callback(node.join)
             stack.callback(node.kill)
@@ -210,10 +222,13 @@ def theirs(in_flight: int, seconds: float) -> Speed:
         return Speed(*results.recv())
 
 
-def their_node(address: str, addresses: list[str], in_flight: int, seconds: float, result: Connection) -> None:
+def their_node(
+    address: str, addresses: list[str], place: str | None, load: tuple[int, float], result: Connection
+) -> None:
     """Run one node until it is killed. The node that leads, once it reaches all others, makes the calls."""
     logging.disable(logging.CRITICAL)  # Writing a line for each repeated message would slow it.
-    table = their_table(address, [each for each in addresses if each != address], in_flight)
+    in_flight, seconds = load
+    table = their_table(address, [each for each in addresses if each != address], in_flight, place)
     while not (table._isLeader() and all(map(table.isNodeConnected, table.otherNodes))):
         time.sleep(0.5)
 
