@@ -172,7 +172,8 @@ def test_pipe_without_a_reader_is_no_obstacle(settings, tmp_path, capfd):
 
 def test_reason_for_the_end_is_in_the_log_file_alone(settings, capfd):
     logs.configure(settings, "n1")
-    logs.say_end(ConfigError("the disk belongs to node n2"))
+    with pytest.raises(ConfigError), logs.saying_end():
+        raise ConfigError("the disk belongs to node n2")
     assert written(settings).endswith(" ERROR   n1 -             t0 the node ends: the disk belongs to node n2\n")
     assert capfd.readouterr() == ("", "")
 

@@ -19,7 +19,6 @@ from zraft.cluster.embedded import MAIN, Order, Report
 from zraft.errors import ZraftError
 from zraft.machines import importpath
 from zraft.node import logsinks, server
-from zraft.storage.failures import lacks_memory, out_of_memory
 from zraft.system.parent import die_with_process
 
 
@@ -52,16 +51,10 @@ def _run(order: Order) -> int:
     logsinks.configure(settings, order.node, quiet=True)
     logsinks.say_warnings(settings)
     gc.disable()  # As in `zraft node run`.
-    try:
+    with logsinks.saying_end():
         settings = msgspec.structs.replace(settings, machines=_as_in_parent(order))
         listening = config.listening(settings, order.node)
         return server.run(settings, order.node, listening=listening, on_ready=partial(_report, order, Report()))
-    except Exception as error:
-        reason = out_of_memory() if lacks_memory(error) else error
-        logsinks.say_end(reason)
-        if reason is error:
-            raise
-        raise reason from error
 
 
 def _as_in_parent(order: Order) -> dict[str, str]:

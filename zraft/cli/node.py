@@ -2,6 +2,8 @@
 
 import gc
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated
 
@@ -16,7 +18,6 @@ from zraft.config.machinelist import as_supervised
 from zraft.config.validation import LEVELS
 from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorageError, UnfitMachine
 from zraft.machines.chunks import RestoreFailed
-from zraft.storage.failures import lacks_memory, out_of_memory
 from zraft.system.parent import die_with_parent
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
@@ -33,6 +34,17 @@ def _interval(seconds: float | None) -> float | None:
     if seconds is not None and not _STATUS_EVERY_MIN_S <= seconds < float("inf"):
         raise typer.BadParameter(f"must be at least {_STATUS_EVERY_MIN_S}, not {seconds:g}")
     return seconds
+
+
+@contextmanager
+def _telling_supervisor(is_supervised: bool) -> Iterator[None]:
+    """Give an error the exit code by which a supervisor knows whether to start the node again."""
+    try:
+        yield
+    except (TemporaryStorageError, UnfitMachine, RestoreFailed) as error:
+        if is_supervised:
+            error.exit_code = TRY_AGAIN if isinstance(error, TemporaryStorageError) else UNFIT_MACHINE
+        raise
 
 
 @app.command()
@@ -91,7 +103,7 @@ def run(
     else:
         settings = as_supervised(settings)
     gc.disable()  # Until the event loop runs: the recovered state stays, and scanning it as it grows takes time.
-    try:
+    with _telling_supervisor(supervised is not None), logsinks.saying_end():
         if directory is not None:
             code = identical.run(settings, directory, join=join, status_every_s=status_every)
         else:
@@ -99,14 +111,4 @@ def run(
             code = server.run(
                 settings, node, listening=listening, status_every_s=status_every, watches_lock=supervised is None
             )
-    except Exception as error:
-        reason = out_of_memory() if lacks_memory(error) else error
-        logsinks.say_end(reason)
-        if supervised is not None and isinstance(reason, TemporaryStorageError):
-            reason.exit_code = TRY_AGAIN
-        if supervised is not None and isinstance(reason, UnfitMachine | RestoreFailed):
-            reason.exit_code = UNFIT_MACHINE
-        if reason is error:
-            raise
-        raise reason from error
     raise typer.Exit(code)

@@ -1,6 +1,5 @@
 """Asks the node of this machine whether it works, and whether it can serve a read. Other nodes and the name are not asked."""
 
-import socket
 import time
 from collections.abc import Callable
 from functools import partial
@@ -44,15 +43,7 @@ def _is_here(node: Node) -> bool:
     if not sockets.is_tcp(node.peer):
         return True
     endpoint = names.numeric(node.peer)
-    if endpoint is None:
-        return False
-    host = endpoint.removeprefix("tcp://").rpartition(":")[0].strip("[]")
-    try:
-        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
-            probe.bind((host, 0))
-    except OSError:
-        return False
-    return True
+    return endpoint is not None and sockets.is_own(endpoint.removeprefix("tcp://").rpartition(":")[0].strip("[]"))
 
 
 def check(config: Config, node: NodeId | None, *, ready: bool, timeout_s: float) -> str:

@@ -9,8 +9,8 @@ import os
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from datetime import UTC
 from functools import cached_property, partial
 from pathlib import Path
@@ -22,6 +22,7 @@ from loguru import logger
 from zraft.config import Config
 from zraft.errors import ConfigError
 from zraft.logwriter import LogWriter, RotatingFile
+from zraft.storage.failures import lacks_memory, out_of_memory
 from zraft.text import one_line, several_lines
 
 if TYPE_CHECKING:
@@ -129,10 +130,21 @@ def say_warnings(config: Config) -> None:
         logger.warning("configuration: {}", warning)
 
 
-def say_end(error: Exception) -> None:
-    """Write to the log file alone why the node ends. Standard error gets the same line from the command."""
-    logger.bind(only_file=True).error("the node ends: {}", error)
-    flush()
+@contextmanager
+def saying_end() -> Iterator[None]:
+    """Write to the log file alone why the node ends. Standard error gets the same line from the command.
+
+    The error is raised again; a lack of memory becomes the error that says so.
+    """
+    try:
+        yield
+    except Exception as error:
+        reason = out_of_memory() if lacks_memory(error) else error
+        logger.bind(only_file=True).error("the node ends: {}", reason)
+        flush()
+        if reason is error:
+            raise
+        raise reason from error
 
 
 class _Live:

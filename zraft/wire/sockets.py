@@ -220,11 +220,11 @@ def own_address(endpoint: str, purpose: str) -> str:
                 " which the node listens to its entry in the configuration: listen: 0.0.0.0"
             ) from None
         raise ConfigError(f"{endpoint}: there is no host {name} for the {purpose}; correct the name") from None
-    best = min(addresses, key=lambda each: (ip_address(each.partition("%")[0]).is_loopback, not _is_own(each)))
+    best = min(addresses, key=lambda each: (ip_address(each.partition("%")[0]).is_loopback, not is_own(each)))
     return names.with_address(endpoint, best)
 
 
-def _is_own(address: str) -> bool:
+def is_own(address: str) -> bool:
     """Return whether this machine has an address."""
     import socket  # noqa: PLC0415 - as in `names.look_up`
 
