@@ -28,8 +28,9 @@ from zraft.system.descriptors import Bell, is_readable
 
 AWAIT_MS = 1.0
 """How long the loop waits for a small write, if the last write took less."""
-SMALL_BYTES_MAX = 4_096
-"""The loop waits only for writes up to this size. During bigger ones it is better to do other work."""
+SMALL_BYTES_MAX = 64 << 10
+"""The loop waits only for writes up to this size. So a follower acknowledges a batch of short commands before it applies the
+one before. During bigger writes it is better to do other work."""
 
 Job = Callable[[], None]
 
