@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from zraft.client.route import Route
-from zraft.client.session import BACKOFF_UPPER_S, Call, ClientSession, PendingRequest
+from zraft.client.session import BACKOFF_UPPER_S, BATCH_COUNT_MAX, Call, ClientSession, PendingRequest
 from zraft.errors import KeyRefused, OutcomeUnknown, SessionExpired, Unavailable
 from zraft.machines.kv.commands import LEASE_TIMES
 from zraft.wire import requests
@@ -445,3 +445,44 @@ def test_client_whose_file_has_a_new_key_opens_a_new_session(talk: Talk) -> None
     talk.open(2)
     talk.receive(talk.send()[0], Outcome.DONE, [bytes([Answer.DONE])])
     assert call.result(0) == b""
+
+
+@pytest.mark.parametrize(
+    ("waiting", "last", "is_ahead"),
+    [
+        (BATCH_COUNT_MAX, Answer.DONE, True),
+        (BATCH_COUNT_MAX - 1, Answer.DONE, False),
+        (BATCH_COUNT_MAX, Answer.DEFERRED, False),
+    ],
+)
+def test_full_batch_is_sent_before_the_callbacks_of_the_one_before(
+    talk: Talk, waiting: int, last: Answer, is_ahead: bool
+) -> None:
+    first, _ = talk.write(b"1"), talk.write(b"2")
+    talk.open()
+    id, _ = talk.send()
+    for _ in range(waiting):
+        talk.write(b"later")
+    sent, seen = [], []
+    first.add_done_callback(lambda _: seen.extend(sent))
+    reply = Reply(id, Outcome.DONE, [*done(b"one"), bytes([last])], None)
+    talk.session.received("n1", reply, 0.0, lambda now: sent.append(talk.send()[1]))
+    assert first.result(0) == b"one" and len(seen) == is_ahead
+    following = batch_of(sent[0] if is_ahead else talk.send()[1])
+    assert following.commands[0] == (b"2" if last == Answer.DEFERRED else b"later") and not talk.due()
+
+
+def test_interrupt_while_a_batch_is_sent_ahead_leaves_no_call_open(talk: Talk) -> None:
+    first = talk.write(b"1")
+    talk.open()
+    id, _ = talk.send()
+    later = [talk.write(b"later") for _ in range(BATCH_COUNT_MAX)]
+
+    def interrupted(now: float) -> None:
+        talk.send()
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        talk.session.received("n1", Reply(id, Outcome.DONE, done(b"one"), None), 0.0, interrupted)
+    talk.session.restart()
+    assert all(isinstance(each.exception(0), OutcomeUnknown) for each in (first, *later))

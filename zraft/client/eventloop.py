@@ -281,7 +281,7 @@ class EventLoop:
             self._add_nodes(read_endpoints(reply), now)
             return link.mistake is None
         else:
-            self._session.received(name, reply, now)
+            self._session.received(name, reply, now, self._send_due)
             if reply.leader is not None and not self._reaches(reply.leader, now):
                 self._ask_for_nodes(name)  # The leader joined later, or has moved to another endpoint.
         return False

@@ -335,6 +335,8 @@ class ClientSession:
         self._closing: PendingRequest | None = None
         self.exclusion: ZraftError | None = None
         """The last error of `shut_out`."""
+        self._answered: list[Call[Any]] = []
+        """The calls of a batch that are being settled while the next one is under way."""
         self._taken: list[Call[Any]] = []
         """Calls that have left a queue and may not be in a request yet."""
         self._attempts: dict[int, PendingRequest] = {}
@@ -472,8 +474,13 @@ class ClientSession:
 
     # Receiving
 
-    def received(self, node: NodeId, reply: requests.Reply, now: float) -> None:
-        """Process a reply; ignore it if its attempt no longer counts."""
+    def received(
+        self, node: NodeId, reply: requests.Reply, now: float, send_due: Callable[[float], object] | None = None
+    ) -> None:
+        """Process a reply; ignore it if its attempt no longer counts.
+
+        If the next batch of commands is full already, `send_due` sends it before the callbacks of the answered one run.
+        """
         request = self._attempts.pop(reply.id, None)
         if request is None:
             return
@@ -493,7 +500,12 @@ class ClientSession:
             return
         self.route.served(node)
         if request is self._writing:
+            if send_due is not None and len(self.writes) >= BATCH_COUNT_MAX and _is_carried_out(request, reply):
+                self._answered = request.calls
+                self._finish(request)
+                send_due(now)
             self._settle_batch(request, node, reply)
+            self._answered = []
         elif request is self._reading.request:
             self._settle_queries(request, node, reply, self._reading.queue)
         elif request is self._keep_alives.request:
@@ -753,7 +765,7 @@ class ClientSession:
 
         Used after an interrupt inside the event loop, when the state of the requests is uncertain.
         """
-        under_way = list(self._taken)
+        under_way = self._taken + self._answered
         for request in self._pending():
             under_way += request.calls
         for call in under_way:
@@ -766,6 +778,12 @@ class ClientSession:
             for call in [call for call in queue if call.done()]:
                 queue.remove(call)
         return fresh
+
+
+def _is_carried_out(request: PendingRequest, reply: requests.Reply) -> bool:
+    """Return whether a reply answers all commands of a batch, so that none goes back into the queue."""
+    is_done = reply.outcome == Outcome.DONE and _is_answer_list(reply.result, len(request.calls))
+    return is_done and _DEFERRED not in reply.result
 
 
 def _is_answer_list(result: object, length: int) -> bool:

@@ -18,6 +18,8 @@ SIZE = 4
 PICKLES_MAX = 512
 """Bytes of pickled answers to one entry that are compared. They count by their values, which takes up to 2 ms for so many."""
 _DONE = int(Answer.DONE)
+_PICKLE_BEGINS = bytes([_DONE, 0x80])
+"""To look for this in all answers at once is faster than to match each."""
 _NO_ANSWERS = bytes(SIZE)
 _UNKNOWN = b"\xff" * SIZE
 """The checksum of answers that cannot be compared. It differs from none."""
@@ -31,7 +33,7 @@ def checksum_of(result: Result, *, may_pickle: bool = False) -> bytes:
     """
     answers = result.value if isinstance(result.value, list) else ()
     results = [answer if answer[0] == _DONE else None for answer in answers]
-    if may_pickle:
+    if may_pickle and _PICKLE_BEGINS in b"".join(filter(None, results)):
         pickles = {place: each for place, each in enumerate(results) if each and PICKLE.match(each, 1)}
         if sum(map(len, pickles.values())) > PICKLES_MAX:
             return _UNKNOWN

@@ -33,6 +33,7 @@ from zraft.raft.types import Edition
 CHUNK_BYTES = 100 << 10
 _PLAIN = frozenset({int, float, bool, str, bytes, type(None)})
 """Results of these types are the same when they are decoded."""
+_PLAIN = frozenset((int, float, str, bytes, bool, type(None)))
 _SHORT = reprlib.Repr()
 _SHORT.maxstring = _SHORT.maxother = 60
 
@@ -66,7 +67,8 @@ class Adapter:
         for name in request.uses:
             if name not in self._names:
                 raise not_in_force(name)
-        AT.set(at)
+        if AT.get(None) is not at:
+            AT.set(at)
         return self._call(method, request)
 
     def query(self, query: bytes) -> bytes:
@@ -100,6 +102,8 @@ class Adapter:
             if declared is None:
                 raise
             return encode((declared.__name__, _contents(error)))
+        if type(result) is method.result_hint and type(result) in _PLAIN:
+            return encode(("", result))
         if type(result) is method.result_hint and type(result) in _PLAIN:
             return encode(("", result))
         data = encode(result)

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 from msgspec import UNSET
 from msgspec import inspect as types
+from msgspec.structs import asdict
 
 from zraft.errors import ConfigError, InvalidRequest, WrongArgument
 from zraft.machines.replicated.base import Replicated
@@ -72,37 +73,37 @@ class Method:
         """The hints by argument, and that of the result; `Any` where there is none."""
         parameters = parameters_of(function)
         self.required = frozenset(each.name for each in parameters if each.default is each.empty)
-        self._positional = [each.name for each in parameters if each.kind is not each.KEYWORD_ONLY]
+        self._positional = sum(each.kind is not each.KEYWORD_ONLY for each in parameters)
+        self._bind = msgspec.defstruct(name, [(each, Any, UNSET) for each in self.hints], gc=False)
+        """Gives each argument its name, many times faster than `inspect` does."""
         fields = [(each, hint) if each in self.required else (each, hint, UNSET) for each, hint in self.hints.items()]
-        arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True)
+        arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True, gc=False)
         self._decode_arguments = msgspec.msgpack.Decoder(arguments).decode
         self.decode_result = msgspec.msgpack.Decoder(self.result_hint).decode
         self.records = {kind: each for hint in self.hints.values() for kind, each in records_in(hint).items()}
         """The records in its arguments."""
+        self._has_options = len(self.required) < len(self.hints)
 
     def encode(self, arguments: tuple[Any, ...], options: Mapping[str, Any]) -> bytes:
         """Return the request for a call; raises `WrongArgument`."""
-        given = dict(zip(self._positional, arguments, strict=False), **options)
-        if len(given) != len(arguments) + len(options):
-            raise self._wrong("it has too many arguments, or one twice")
+        if len(arguments) > self._positional:
+            raise self._wrong("it has too many arguments")
         try:
-            data = encode(given)
+            data = encode(self._bind(*arguments, **options))
         except (*UNSTORABLE, RecursionError) as error:
             raise self._wrong(str(error)) from None
         checked = self.decode(data)
-        if len(checked) == len(self.required) and not self.records:
+        if not (self._has_options or self.records):
             return encode((self.name, msgspec.Raw(data)))
         return encode((self.name, checked, sorted(self._uses(checked))))
 
     def decode(self, data: bytes | msgspec.Raw) -> dict[str, Any]:
         """Return the arguments of a request by name; raises `WrongArgument`."""
         try:
-            given = msgspec.structs.asdict(self._decode_arguments(data))
+            given = asdict(self._decode_arguments(data))
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise self._wrong(str(error).replace("`$.", "`").replace(" field ", " argument ")) from None
-        if len(given) == len(self.required):
-            return given
-        return {name: value for name, value in given.items() if value is not UNSET}
+        return {name: value for name, value in given.items() if value is not UNSET} if self._has_options else given
 
     def _uses(self, given: dict[str, Any]) -> set[str]:
         uses = {argument_name(self.name, name) for name in given.keys() - self.required}
@@ -112,7 +113,8 @@ class Method:
                 uses.add(field_name(record, field))
             return False
 
-        without(given, self.records, note)
+        if self.records:
+            without(given, self.records, note)
         return uses
 
     def _wrong(self, why: str) -> WrongArgument:
