@@ -569,3 +569,14 @@ def test_record_with_another_name_keeps_its_data() -> None:
     assert list(new.snapshot()) == state
     new.follow(new.edition)
     assert list(new.snapshot()) == state
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_query_at_any_moment_of_a_first_start_is_not_turned_down(count: int) -> None:
+    cluster = VirtualCluster(count, mount=lambda: {"own": Adapter(FIRST)}).start()
+    query, asked = Queries(0, "own", [interface_of(FIRST).methods["names"].encode((), {})]), []
+    while not cluster["n1"].machines.own.in_force:
+        asked += [cluster.ask(node, query) for node in cluster.running]
+        cluster.run(0.5)
+    answers = [cluster.answered(id).result for id in asked]
+    assert {each[0][0] for each in answers if each} <= {Answer.DONE}

@@ -155,6 +155,8 @@ class LevelRaiser:
         if not self._raft.is_established or self._is_under_way:
             return True
         has_begun, interval_ms = self._machines.has_begun(machine), self._raft.settings.heartbeat_interval_ms
+        if self._led_for(now) < START_MS and machine in rollout.ripe():
+            return True  # It is proposed in the next turn.
         is_early = self._led_for(now) < (HEARTBEATS_AWAITED * interval_ms if has_begun else START_MS)
         return is_early and bool(rollout.silent) and not rollout.without(machine)
 
