@@ -28,6 +28,7 @@ def pretend(monkeypatch: pytest.MonkeyPatch, *, looks: int) -> list[str]:
 
     monkeypatch.setattr(rolling.ControlClient, "of", lambda settings: nullcontext(SimpleNamespace(ask=ask)))
     monkeypatch.setattr(rolling, "ask_statuses", statuses)
+    monkeypatch.setattr(rolling, "_differing", lambda settings, timeout_s: set())
     monkeypatch.setattr(rolling, "is_removed", lambda own, others: False)
     return steps
 

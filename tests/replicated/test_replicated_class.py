@@ -163,6 +163,12 @@ def test_wrong_command_is_refused_on_the_node(bank: Adapter, request_: bytes) ->
     assert bank.state == Bank()
 
 
+def test_dict_in_place_of_a_record_loses_no_key(bank: Adapter) -> None:
+    assert call(bank, "plant", (1, 2), {"label": "a", "children": [{"label": "b"}]}) == Tree("a", [Tree("b")])
+    with pytest.raises(WrongArgument, match="Tree has no field 'childs'"):
+        call(bank, "plant", (1, 2), {"label": "a", "children": [{"label": "b", "childs": []}]})
+
+
 def test_command_cannot_be_sent_as_a_query(bank: Adapter) -> None:
     with pytest.raises(InvalidRequest, match="has no query pay"):
         bank.query(bank.interface.methods["pay"].encode(("a",), {}))
@@ -234,6 +240,9 @@ MISTAKES = {
     "all: dict[str, list[Tagged]] = {}": "Bad.all.tags: a set has",
     "line: collections.deque[int] | None = None": "Bad.line: values of the type deque cannot be stored; use a list",
     "by: collections.defaultdict[str, int] = {}": "defaultdict cannot be stored; use a dict",
+    "name: str = None": "Bad.name: its default None does not fit its hint",
+    "n: int = 0\n @zraft.query\n def n(self): ...": "Bad.n: a method has the name of this field",
+    "by: dict = msgspec.field(default_factory=collections.Counter)": "Bad.by: its default is a Counter",
     "count: int": "Bad.count has no default",
     "waiting = []": "Bad.waiting has no hint, so it is no field",
     "count = 0": "write count: int = ...",
@@ -257,7 +266,7 @@ MISTAKES = {
 
 @pytest.mark.parametrize("body", MISTAKES)
 def test_unfit_class_is_refused_with_the_cure(body: str) -> None:
-    names = {"__name__": __name__, "zraft": zraft, "collections": collections, "Tagged": Tagged}
+    names = {"__name__": __name__, "zraft": zraft, "msgspec": msgspec, "collections": collections, "Tagged": Tagged}
     exec(f"class Bad(zraft.Replicated):\n {body}", names)
     with pytest.raises(ConfigError) as raised:
         Adapter(names["Bad"])

@@ -3,7 +3,7 @@
 import dataclasses
 import enum
 from collections.abc import Iterable, Iterator
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
 
 import msgspec
 import pytest
@@ -353,8 +353,19 @@ def without_default() -> type:
 def with_another_hint() -> type:
     class Shelf(SECOND):
         @zraft.command
-        def step(self, by: str | None = None) -> int:
+        def step(self, by: str = 1) -> int:
             return 0
+
+    return Shelf
+
+
+def with_another_default() -> type:
+    class Shelf(SECOND):
+        version = 3
+
+        @zraft.command
+        def step(self, by: int = 2) -> int:
+            return by
 
     return Shelf
 
@@ -377,6 +388,7 @@ def without_clear() -> type:
         (FIRST, "is too old: it has version 1, and version 2 is in force"),
         (without_clear(), "it lacks the command clear, which the cluster's data may need"),
         (with_another_hint(), "it lacks the argument by of step as int, which"),
+        (with_another_default(), "it lacks the argument by of step as optional with the default 1, which"),
         (without_default(), "needs a default for what is new.*the argument factor of step"),
     ],
 )
@@ -451,10 +463,6 @@ def test_record_may_get_another_name_but_not_lose_a_field() -> None:
     assert Edition(1, ("Item.name",)).lacks(in_force) == ["Item.weight", "the field items"]
 
 
-class Colour(enum.Enum):
-    RED, BLUE = "red", "blue"
-
-
 @pytest.mark.parametrize(
     ("old", "new", "lost"),
     [
@@ -462,16 +470,21 @@ class Colour(enum.Enum):
         (str, str | None, []),
         (Any, str, []),
         (list[int], tuple[Annotated[int, msgspec.Meta(title="n")], ...], []),
-        (Literal["red"], Colour, []),
-        (Colour, Literal["red"], ["'blue'"]),
+        (Literal["red"], Literal["red", "blue"], []),
+        (enum.Enum("State", "NEW PAID"), enum.Enum("Renamed", "NEW PAID SENT"), []),
+        (enum.Enum("State", "NEW PAID"), enum.Enum("State", "DRAFT NEW PAID"), ["NEW = 1", "PAID = 2"]),
+        (NamedTuple("P", [("net", int)]), NamedTuple("P", [("tax", int), ("net", int)]), ["(net)"]),
+        (TypedDict("P", {"net": int}), TypedDict("P", {"net": int, "tax": NotRequired[int]}), []),
+        (TypedDict("P", {"net": int}), TypedDict("P", {"net": int, "tax": int}), ["(net)"]),
+        (tuple[int, int], tuple[int, int, int], ["a tuple of 2"]),
         (float, int, ["float"]),
-        (dict[str, list[str]], dict[str, str], ["list"]),
+        (dict[str, bytes], list[str], ["bytes", "dict"]),
         (list[str] | None, list[int], ["None", "str"]),
     ],
 )
 def test_hint_may_take_more_but_not_less(old: Any, new: Any, lost: list[str]) -> None:
     before, after = (
-        interface_of(msgspec.defstruct("Own", [("value", hint, None)], bases=(zraft.Replicated,))).edition
+        interface_of(msgspec.defstruct("Own", [("value", list[hint], [])], bases=(zraft.Replicated,))).edition
         for hint in (old, new)
     )
     assert after.lacks(before) == [f"the field value as {kind}" for kind in lost]
@@ -580,3 +593,10 @@ def test_query_at_any_moment_of_a_first_start_is_not_turned_down(count: int) -> 
         cluster.run(0.5)
     answers = [cluster.answered(id).result for id in asked]
     assert {each[0][0] for each in answers if each} <= {Answer.DONE}
+
+
+@pytest.mark.parametrize(("old", "new"), [(1.5, 2.5), ("x" * 99 + "a", "x" * 99 + "b")])
+def test_default_of_a_field_stays(old: Any, new: Any) -> None:
+    before, after = (holding("Item", ("value", type(old), each)).edition for each in (old, new))
+    (lost,) = after.lacks(before)
+    assert lost.startswith("Item.value as optional with the default ") and len(lost) < 100

@@ -218,11 +218,10 @@ def test_a_restart_stops_at_a_class_that_makes_another_state_of_the_log(here: Cl
     with Client(here.directory / "cluster.yaml", timeout_s=30) as client:
         client.command("tally", b"")
         (here.place / "tally.py").write_text(TALLY.replace("self.n += 1", "self.n += 100"))
-        stopped = here.run("cluster", "restart", code=1)
-        assert stopped.stdout.count("restarted") == 1 and "another state of the machine tally" in stopped.stderr
+        for _ in range(2):  # A script may try again.
+            stopped = here.run("cluster", "restart", code=1)
+            assert stopped.stdout.count("restarted") == 1 and "nodes differ in the machine tally" in stopped.stderr
         assert client.command("tally", b"") == b"2"
-        assert here.run("cluster", "restart").stdout.count("restarted") == 3, "as the message says"
-        assert client.command("tally", b"") == b"300"
 
 
 @pytest.mark.processes

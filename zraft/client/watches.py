@@ -503,9 +503,13 @@ class Watcher:
             watch.end_with(None)
 
     def join(self) -> None:
-        """Wait for the end of the thread, unless that waits for the caller, which a callback or a signal handler may be."""
-        if self._thread is not None and self._thread is not threading.current_thread():
-            self._thread.join(FIRST_ANSWER_MAX_S)
+        """Wait for the end of the thread, unless that waits for the caller, which a callback or a signal handler may be.
+
+        One that is just being started finds the watcher closed, and ends by itself.
+        """
+        thread = self._thread
+        if thread is not None and thread.is_alive() and thread is not threading.current_thread():
+            thread.join(FIRST_ANSWER_MAX_S)
 
     def _present(self) -> list[Watch]:
         return [watch for each in self._watches.valuerefs() if (watch := each()) is not None]

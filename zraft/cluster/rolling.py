@@ -20,7 +20,6 @@ def restart_all(settings: Config, timeout_s: float) -> Iterator[str]:
     Those that are down come first, so that a repetition does not take a second node down. The leader comes last.
     A node whose class makes another state of the log ends this with a `ZraftError`, while the others still have the old state.
     """
-    differing = _differing(settings, timeout_s)
     with ControlClient.of(settings) as control:
         rows = control.ask("status", timeout_s=_ANSWER_S).result["nodes"]
         rows.sort(key=lambda row: (row["state"] == "running", row["role"] == Role.LEADER))
@@ -30,8 +29,8 @@ def restart_all(settings: Config, timeout_s: float) -> Iterator[str]:
                 yield control.ask("restart", row["node"], timeout_s=timeout_s).message
                 if left and left[0]["state"] == "running":
                     _await_leader(settings, row["node"], timeout_s)
-                    if new := _differing(settings, timeout_s) - differing:
-                        raise _changed_state(row["node"], min(new))
+                    if differing := _differing(settings, timeout_s):
+                        raise _changed_state(row["node"], min(differing))
             except ZraftError as error:
                 others = f"; not restarted: {' '.join(each['node'] for each in left)}" if left else ""
                 raise type(error)(f"{error}{others}") from error
@@ -47,9 +46,9 @@ def _differing(settings: Config, timeout_s: float) -> set[str]:
 
 def _changed_state(node: NodeId, machine: str) -> ZraftError:
     return ZraftError(
-        f"{node} has come back with another state of the machine {machine}: does a command mean something else now? Then"
-        f" raise the version of the class, keep the old way for a lower at.version, and restart {node}. To rewrite the past"
-        " on all nodes instead, repeat this command"
+        f"after the restart of {node}, nodes differ in the machine {machine}: does a command mean something else now? Then"
+        f" keep its old way for the entries of the old version (at.version), and restart {node}. To go on all the same,"
+        " restart each node by its name"
     )
 
 

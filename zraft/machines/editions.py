@@ -24,7 +24,7 @@ THE_MACHINE = "the machine"
 WAITS = refusal_answer(not_in_force(THE_MACHINE))
 """The answer to any call of a machine that is not in force."""
 NAMES_SHOWN_MAX = 4
-_AFRESH = "If the cluster's data may go: zraft cluster up --fresh, with your --machine"
+_AFRESH = "If the data may go, start without it, as with zraft cluster up --fresh and your --machine"
 
 
 _decode_head = msgspec.msgpack.Decoder(BatchHead).decode

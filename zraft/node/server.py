@@ -34,7 +34,7 @@ from zraft.hooks.programs import hook_settings, with_bundled
 from zraft.hooks.scheduler import HookScheduler
 from zraft.keys import Keyring, fingerprint
 from zraft.machines.registry import mount
-from zraft.node import bootstrap, debuglog, logsinks, memory, servicemanager
+from zraft.node import bootstrap, debuglog, digestfile, logsinks, memory, servicemanager
 from zraft.node.admission import Admission
 from zraft.node.connectionlimit import RareWarning
 from zraft.node.counters import NodeCounters, drops, to_peers
@@ -289,6 +289,7 @@ class Node:
             addresses=self._peer_membership.addresses,
             differences=self._event_file.differences,
             discovery=bootstrap.discovery(config, self.survey),
+            last_digests=digestfile.read(config.data_directory(self._id)),
         )
         replica.lease_holder.take_over_leases(self._past)
         bootstrap.check_repairable(replica.raft, self._storage)
@@ -324,6 +325,8 @@ class Node:
         self._clean_stop.check_guard()
         self._transport.leave_clients()
         self._guard.close(self._config.hooks.stopping_ms / 1_000, self._replica.guard_reported, self._signals)
+        if (digests := self._replica.digests_to_keep()) is not None:
+            digestfile.write(self._config.data_directory(self._id), digests)
         return 128 + signal.SIGINT if signal.SIGINT in self._signals.numbers else 0
 
     def _turn(self) -> None:

@@ -38,7 +38,8 @@ class Edition(msgspec.Struct, frozen=True, array_like=True):
         records = {name.partition(".")[0] for name in names}
         missing = [name for name in other.names if name not in names and (AS not in name or name.split(AS)[0] in names)]
         version = [f"version {other.version}"] if self.version < other.version else []
-        return version + [name for name in missing if "." not in name or name.partition(".")[0] in records]
+        owners = [name.partition(AS)[0].rpartition(".")[0] for name in missing]
+        return version + [name for name, owner in zip(missing, owners, strict=True) if not owner or owner in records]
 
 
 Editions = dict[str, Edition]

@@ -36,9 +36,10 @@ from zraft.replica.members import Addresses
 from zraft.replica.pending import PendingRequests
 from zraft.replica.pilot import Discovery, Pilot
 from zraft.replica.querywatches import QueryWatches
+from zraft.replica.replaycheck import ReplayCheck
 from zraft.replica.scriptlease import LeaseHolder
 from zraft.replica.verification import Verifier
-from zraft.wire.comparison import Difference, Inquiry, Report
+from zraft.wire.comparison import Difference, Digests, Inquiry, Report
 from zraft.wire.events import Publisher
 from zraft.wire.requests import (
     QUERY_WATCHES,
@@ -98,6 +99,8 @@ class Replica:
         What an earlier process has recorded of how this node differs from others.
     discovery
         For a cluster that is found by a name: its members join and are removed by themselves.
+    last_digests
+        What `digests_to_keep` has returned in an earlier process.
     """
 
     _rounds_lost = 0, -ROUNDS_LOST_EVERY_MS
@@ -127,6 +130,7 @@ class Replica:
         addresses: Addresses | None = None,
         differences: Iterable[Difference] = (),
         discovery: Discovery | None = None,
+        last_digests: Digests | None = None,
     ) -> None:
         machines.own.check_log(
             (each for each in recovered.entries if each.index > machines.index), machines.feature_level
@@ -170,6 +174,7 @@ class Replica:
         )
         self._verifier = Verifier(self.raft, self.comparison, environment.network)
         self._query_watches = QueryWatches(self.raft, machines, environment.network, self.comparison.refusal)
+        self._replay_check = ReplayCheck(machines, last_digests, log)
         self._commit_poll = CommitPoll(self.raft)
         self._waiting: deque[Write] = deque()
         """Writes whose responses wait for the disk, in order."""
@@ -286,6 +291,11 @@ class Replica:
         """Order the scripts of a clean stop: `leader` is ended, then `stop` or `follower` runs."""
         self.lease_holder.stop()
 
+    def digests_to_keep(self) -> Digests | None:
+        """Return the digests that the next process should check its replay with; None to leave those that are kept."""
+        newest = self.raft.snapshots.newest
+        return None if self._committed else self._replay_check.digests(0 if newest is None else newest.size)
+
     def transfer_leadership(self) -> bool:
         """Start a leadership transfer before a clean stop; return False if that is not needed or not possible."""
         return self.raft.transfer(None, self._environment.clock.now_ms(), "stopping") is not None
@@ -386,6 +396,8 @@ class Replica:
             result = yield from self._machines.applying(entry, batch=self.pending.batch_of(entry))
             if self._machines.own.in_force is not editions:
                 self._report_in_force(level, editions)
+            if entry.index == self._replay_check.at:
+                self._replay_check.compare()
             self._committed.popleft()
             self._report_applied(entry, result)
             self.raft.applied(entry.index)
@@ -505,7 +517,9 @@ class Replica:
         """Return how this node differs, how full it is, and the problems that a leader knows of. Only the leader tracks its followers."""
         role = self.raft.role
         own = [f"{each.text}; {each.advice}" for each in self.comparison.differences.values()]
-        own += filter(None, [self._machines.quota.warning(), self._compaction.limit.warning()])
+        own += filter(
+            None, [self._machines.quota.warning(), self._compaction.limit.warning(), *self._replay_check.warnings]
+        )
         if self._committed and self._now > self._behind_since + BEHIND_MS:
             own.append("is still applying its log, which has heavy requests; reads and writes wait for that")
         if not isinstance(role, Leader):

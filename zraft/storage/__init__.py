@@ -32,6 +32,7 @@ The data directory (mode 0700) holds the log and, beside it, the node's event fi
     0000000000000002.wal
     snapshots/              two snapshots, named by index in 16 digits or more and term: 0000000000000400-3.snap
     events/                 the event file: see `zraft.node.eventfile`; the log neither reads nor needs it
+    digests.json            of users' machines at the last clean stop: see `zraft.node.digestfile`; not needed either
     identity.json           only of identical replicas, with ``replica.lock`` and ``voted``: see `zraft.node.volume`
 
 A serial number is never used again, not even for a recycled file: recycling renames the file to a new number. Names are

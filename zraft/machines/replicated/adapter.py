@@ -15,9 +15,8 @@ from msgspec import inspect as types
 from zraft.errors import InvalidRequest
 from zraft.machines.machine import Applied, not_in_force
 from zraft.machines.replicated.base import AT, Replicated
-from zraft.machines.replicated.hints import reset, without
+from zraft.machines.replicated.hints import UNSTORABLE, reset, without
 from zraft.machines.replicated.interface import (
-    UNSTORABLE,
     Method,
     Request,
     argument_name,

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from zraft.errors import ConfigError
-from zraft.machines.replicated.hints import mistakes_in
+from zraft.machines.replicated.hints import UNSTORABLE, mistakes_in
 from zraft.machines.replicated.reading import MARK, Mark, attributes_of, declared_in, hints_of, marked_in, parameters_of
 
 _RESERVED = {"version": "version = 2", "errors": "errors = (QueueEmpty,)", "at": ""}
@@ -51,6 +51,21 @@ def _mistakes_in_fields(kind: Any) -> Iterator[str]:
     for field in () if mistakes else msgspec.structs.fields(kind):
         if field.required:
             yield f"{kind.__name__}.{field.name} has no default; the state of a new cluster needs one"
+        elif why := _mistake_in_default(field):
+            yield f"{kind.__name__}.{field.name}: {why}"
+
+
+def _mistake_in_default(field: msgspec.structs.FieldInfo) -> str:
+    default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+    if callable(default):
+        return "a method has the name of this field; give one of them another"
+    if isinstance(default, dict | list) and type(default) not in (dict, list):
+        return f"its default is a {type(default).__name__}, but would be restored as a plain dict or list; use that"
+    try:
+        msgspec.msgpack.decode(msgspec.msgpack.encode(default), type=field.type)
+    except UNSTORABLE as error:
+        return "" if default is msgspec.UNSET else f"its default {default!r:.40} does not fit its hint: {error}"
+    return ""
 
 
 def _mistakes_in_method(function: Any, where: str, version: Any) -> Iterator[str]:

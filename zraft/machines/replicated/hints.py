@@ -3,7 +3,8 @@
 A record is a Struct or a dataclass. It is stored with the names of its fields, so it can gain fields later.
 """
 
-from collections.abc import Callable, Container, Iterator, Mapping
+import zlib
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from copy import copy
 from typing import Any, get_origin
 
@@ -11,6 +12,9 @@ import msgspec
 from msgspec import inspect as types
 
 Records = Mapping[type, tuple[types.Field, ...]]
+UNSTORABLE = (msgspec.MsgspecError, TypeError, ValueError, OverflowError)
+"""What msgspec raises for a value that it cannot encode, or that is not of the type."""
+DEFAULT_SHOWN_MAX = 40
 _INSTEAD = {
     "deque": "a list",
     "defaultdict": "a dict",
@@ -20,8 +24,8 @@ _INSTEAD = {
 }
 _KINDS: Mapping[type, tuple[str, ...]] = {
     **dict.fromkeys((types.UnionType, types.Metadata), ()),
-    **dict.fromkeys((types.TupleType, types.VarTupleType, types.NamedTupleType), ("list",)),
-    **dict.fromkeys((types.StructType, types.DataclassType, types.TypedDictType), ("a record",)),
+    **dict.fromkeys((types.StructType, types.DataclassType), ("a record",)),
+    types.VarTupleType: ("list",),
     types.FloatType: ("float", "int"),
     types.ByteArrayType: ("bytes",),
     types.NoneType: ("None",),
@@ -55,17 +59,39 @@ def records_in(hint: Any) -> Records:
     }
 
 
-def kinds_in(info: types.Type) -> set[str]:
-    """Return the kinds of value that a type takes, as they are stored, without those in its records. `Any` has none."""
+def kinds_in(info: types.Type, within: tuple[type, ...] = ()) -> set[str]:
+    """Return the kinds of value that a type takes, without those in its records. `Any` has none.
+
+    They include all on which the meaning of a stored value depends: the numbers of an enum, and the places in a tuple.
+    """
     match info:
         case types.AnyType() | types.CustomType():
             return set()
         case types.EnumType():
-            return {repr(each.value) for each in info.cls}
+            return {f"{each.name} = {each.value!r}" for each in info.cls}
         case types.LiteralType():
             return set(map(repr, info.values))
-    own = _KINDS.get(type(info), (type(info).__name__.removesuffix("Type").lower(),))
-    return set(own).union(*map(kinds_in, _inner(info)))
+        case types.NamedTupleType() | types.TypedDictType() | types.StructType(array_like=True):
+            fixed = [each.encode_name for each in info.fields if each.required or type(info) is not types.TypedDictType]
+            inner = [] if info.cls in within else [kinds_in(each.type, (*within, info.cls)) for each in info.fields]
+            return {f"({', '.join(fixed)})"}.union(*inner)
+        case types.TupleType():
+            own: tuple[str, ...] = (f"a tuple of {len(info.item_types)}",)
+        case _:
+            own = _KINDS.get(type(info), (type(info).__name__.removesuffix("Type").lower(),))
+    return set(own).union(*(kinds_in(each, within) for each in _inner(info)))
+
+
+def default_kinds(default: Any) -> set[str]:
+    """Return a default as a kind of value, if there is one: a replay with another default would give another state."""
+    if default is msgspec.NODEFAULT:
+        return set()
+    try:
+        text = msgspec.json.encode(default, order="deterministic").decode()
+    except UNSTORABLE:  # As a sentinel, which stands for no value.
+        return set()
+    short = text if len(text) <= DEFAULT_SHOWN_MAX else f"{text[:DEFAULT_SHOWN_MAX]}... ({zlib.crc32(text.encode()):x})"
+    return {f"optional with the default {short}"}
 
 
 def _inner(info: types.Type) -> Iterator[types.Type]:
@@ -85,6 +111,24 @@ def _parts(info: types.Type, where: str, seen: set[int]) -> Iterator[tuple[str, 
         yield from _parts(field.type, f"{where}.{field.name}", seen)
     for each in _inner(info):
         yield from _parts(each, where, seen)
+
+
+def unknown_keys(given: Any, checked: Any, records: Records) -> Iterator[str]:
+    """Yield the keys of the dicts in `given` that have become records in `checked`, where these have no such field."""
+    pairs: Iterable[tuple[Any, Any]] = ()
+    if isinstance(given, dict) and type(checked) in records:
+        names = {field.encode_name: field.name for field in records[type(checked)]}
+        tag = getattr(getattr(checked, "__struct_config__", None), "tag_field", None)
+        yield from (
+            f"{type(checked).__name__} has no field {key!r}" for key in given if key not in names and key != tag
+        )
+        pairs = [(given[key], getattr(checked, name)) for key, name in names.items() if key in given]
+    elif isinstance(given, dict) and isinstance(checked, dict):
+        pairs = [(given[key], checked[key]) for key in given if key in checked]
+    elif isinstance(given, list | tuple) and isinstance(checked, list | tuple):
+        pairs = zip(given, checked, strict=False)
+    for pair in pairs:
+        yield from unknown_keys(*pair, records)
 
 
 def is_default(field: types.Field, value: Any) -> bool:

@@ -19,12 +19,19 @@ from msgspec.structs import asdict
 from zraft.errors import ConfigError, InvalidRequest, WrongArgument
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.checks import check
-from zraft.machines.replicated.hints import Records, is_default, kinds_in, records_in, without
+from zraft.machines.replicated.hints import (
+    UNSTORABLE,
+    Records,
+    default_kinds,
+    is_default,
+    kinds_in,
+    records_in,
+    unknown_keys,
+    without,
+)
 from zraft.machines.replicated.reading import MARK, Mark, declared_in, hints_of, marked_in, parameters_of
 from zraft.raft.types import AS, Edition
 
-UNSTORABLE = (msgspec.MsgspecError, TypeError, ValueError, OverflowError)
-"""What msgspec raises for a value that it cannot encode, or that is not of the type."""
 encode = msgspec.msgpack.Encoder().encode
 _decode_answer = msgspec.msgpack.Decoder(tuple[str, msgspec.Raw]).decode
 _decode_exception = msgspec.msgpack.Decoder(tuple[list[Any], dict[str, Any]]).decode
@@ -84,17 +91,27 @@ class Method:
         """The records in its arguments."""
         self._has_options = len(self.required) < len(self.hints)
 
+    def kinds(self) -> dict[str, set[str]]:
+        """Return the kinds of value of each argument, by its name in an `Edition`."""
+        return {
+            argument_name(self.name, each.name): kinds_in(types.type_info(self.hints[each.name]))
+            | default_kinds(msgspec.NODEFAULT if each.default is each.empty else each.default)
+            for each in parameters_of(self.function)
+        }
+
     def encode(self, arguments: tuple[Any, ...], options: Mapping[str, Any]) -> bytes:
         """Return the request for a call; raises `WrongArgument`."""
         if len(arguments) > self._positional:
             raise self._wrong("it has too many arguments")
         try:
-            data = encode(self._bind(*arguments, **options))
+            data = encode(given := self._bind(*arguments, **options))
         except (*UNSTORABLE, RecursionError) as error:
             raise self._wrong(str(error)) from None
         checked = self.decode(data)
         if not (self._has_options or self.records):
             return encode((self.name, msgspec.Raw(data)))
+        if self.records and (unknown := next(unknown_keys(asdict(given), checked, self.records), None)):
+            raise self._wrong(unknown)
         return encode((self.name, checked, sorted(self._uses(checked))))
 
     def decode(self, data: bytes | msgspec.Raw) -> dict[str, Any]:
@@ -156,9 +173,14 @@ class Interface:
         replicated = [kind, *(hint for each in commands for hint in (each.result_hint, *each.hints.values()))]
         self.records: Records = {record: each for hint in replicated for record, each in records_in(hint).items()}
         """The class itself, and the records in its fields and commands."""
-        typed = [(field_name(record, field), field.type) for record, fields in self.records.items() for field in fields]
-        typed += [(argument_name(each.name, n), types.type_info(h)) for each in commands for n, h in each.hints.items()]
-        names = {name for name, _ in typed} | {f"{name}{AS}{kind}" for name, info in typed for kind in kinds_in(info)}
+        kinds = {
+            field_name(record, field): kinds_in(field.type) | default_kinds(field.default)
+            for record, fields in self.records.items()
+            for field in fields
+        }
+        for each in commands:
+            kinds |= each.kinds()
+        names = {*kinds, *(f"{name}{AS}{kind}" for name in kinds for kind in kinds[name])}
         names.update(map(error_name, self.errors.values()), (command_name(each.name) for each in commands))
         self.edition = Edition(self.version, tuple(sorted(names)))
 

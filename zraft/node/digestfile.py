@@ -1,0 +1,32 @@
+"""The file in which a node keeps the digests of a clean stop, for `zraft.replica.replaycheck`. A node works without it."""
+
+from pathlib import Path
+
+import msgspec
+from loguru import logger
+
+from zraft.files import replace_text
+from zraft.wire.comparison import Digests
+
+NAME = "digests.json"
+
+
+def read(directory: Path) -> Digests | None:
+    """Return the digests in a data directory; None if it has none."""
+    try:
+        return msgspec.json.decode((directory / NAME).read_bytes(), type=Digests)
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError, msgspec.MsgspecError) as error:
+        logger.warning("{} cannot be read, so the replay of the log is not checked: {}", directory / NAME, error)
+        return None
+
+
+def write(directory: Path, digests: Digests) -> None:
+    """Replace the digests in a data directory."""
+    try:
+        replace_text(directory / NAME, msgspec.json.encode(digests).decode(), 0o600)
+    except OSError as error:
+        logger.warning(
+            "{} cannot be written, so the next replay of the log is not checked: {}", directory / NAME, error
+        )
