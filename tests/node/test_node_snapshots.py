@@ -133,6 +133,7 @@ def lines(node: NodeProcess, text: str) -> list[str]:
 
 def test_snapshot_process_has_no_descriptors_of_node(probed: ProbedRig) -> None:
     leader = probed.start()
+    (probed.place / f"seen.{probed.rig.nodes['n1'].pid}").unlink()  # Of the trial, when the class was loaded.
     probed.grow(leader)
     eventually("it is kept", lambda: named(probed))
     seen = [json.loads(path.read_text()) for path in eventually("it is told", lambda: [*probed.place.glob("seen.*")])]
