@@ -3,11 +3,13 @@
 import os
 import signal
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.awaiting import eventually
 from tests.hooks.hooks_rig import GRACE_MS, lease, run_order
 from zraft import linux
 from zraft.hooks import guardprocess
@@ -162,7 +164,13 @@ def test_keeper_and_script_inherit_no_other_descriptors(guard: Any) -> None:
     lock = str(guard.directory / "hooks.lock")
     assert lock in _files(procfs._parent(script))
     assert set(_files(guard.process.pid)) >= {lock}
-    assert [name for name in _files(script) if name != "/dev/null" and not name.startswith("pipe:")] == []
+
+    def has_no_others() -> bool:
+        with suppress(FileNotFoundError):  # While it starts, a program has its libraries open for a moment.
+            return all(name == "/dev/null" or name.startswith("pipe:") for name in _files(script))
+        return False
+
+    eventually("the script has only its streams", has_no_others)
 
 
 def test_long_order_reaches_keeper(guard: Any) -> None:

@@ -76,7 +76,7 @@ def test_a_node_serves_without_a_leader_outlives_its_thread_and_stops_cleanly(he
     thread.start()
     thread.join()
     try:
-        assert "started" in eventually("it logs", Path("log/n1.log").read_text)
+        eventually("it logs its start", lambda: "started" in Path("log/n1.log").read_text())
         assert not node.wait(0.3)
         assert eventually("it answers", lambda: ask_statuses(node.config, ["n1"])["n1"]).pid == node.pid
         with pytest.raises(ConfigError, match=r"^n1: .*in use"), zraft.run_node(node.config, "n1"):

@@ -12,6 +12,7 @@ import pytest
 from tests.awaiting import PATIENCE_S, alive, eventually
 from tests.cluster.cluster_rig import lent
 from tests.system.posix_python import CALLS, install
+from zraft.linux import descendants
 
 pytestmark = pytest.mark.processes
 
@@ -139,7 +140,11 @@ def test_lock_ends_its_command_in_each_case(system):
     leaves = lock(system, "trap '' TERM; sleep 600 & echo $! >> pids; exit 7")
     assert leaves.wait(PATIENCE_S) == 7 and not alive(noted(system, 1)[0])
     interrupted = lock(system, "echo $$ >> pids; sleep 600; echo never")
-    noted(system, 2)
+    shell = noted(system, 2)[1]
+    # The shell loses a SIGINT that comes while it starts a program.
+    eventually(
+        "it sleeps", lambda: any(Path(f"/proc/{pid}/comm").read_text() == "sleep\n" for pid in descendants(shell))
+    )
     interrupted.send_signal(signal.SIGINT)
     assert interrupted.wait(PATIENCE_S) == 128 + signal.SIGINT
     unguarded = lock(system, "sleep 600 & echo $$ $! >> pids; wait")
