@@ -1,5 +1,6 @@
 """The bridge of the tests loses the packets that it is told to lose, and no others."""
 
+import errno
 import select
 import socket
 import time
@@ -21,7 +22,11 @@ def greetings() -> Iterator[list[str]]:
         while True:
             heard, until = set(), time.monotonic() + 0.1
             for number in range(1, 5):
-                line.sendto(b"", (f"10.0.0.{number}", 7))
+                try:
+                    line.sendto(b"", (f"10.0.0.{number}", 7))
+                except OSError as error:
+                    if error.errno != errno.ENETUNREACH:  # A machine that moves has no address for a moment.
+                        raise
             while select.select([line], [], [], max(0, until - time.monotonic()))[0]:
                 heard.add(line.recvfrom(1)[1][0][-1])
             yield sorted(heard)
