@@ -17,7 +17,7 @@ import pytest
 import zmq
 
 from tests.awaiting import alive, eventually
-from tests.node.node_rig import NodeProcess, NodeRig, children
+from tests.node.node_rig import ROOT, NodeProcess, NodeRig, children
 from zraft.machines.kv.commands import Get, Put, decode_entry, encode
 from zraft.wire.requests import Batch, Commands, Hello, OpenSession, Outcome, Queries, RecentEvents
 
@@ -35,6 +35,11 @@ def _fdatasync(descriptor):
     if os.path.exists(os.environ["FAILS"]):
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 os.fdatasync = _fdatasync
+"""
+SLOW_SYNC = """
+import os, time
+_sync = os.fdatasync
+os.fdatasync = lambda descriptor: time.sleep(0.01) or _sync(descriptor)
 """
 
 
@@ -143,6 +148,20 @@ def test_stopping_leader_transfers_leadership(rig: Make, number: int) -> None:
     assert other != leader
     assert three.status(other)["term"] == term + 1
     assert "told to take over" in three.nodes[leader].printed("leadership transfer to ")
+
+
+def test_stopping_leader_votes_for_its_successor(rig: Make) -> None:
+    """Of two nodes, the successor needs that vote. So does one of three while the third is still connecting."""
+    two = rig(nodes=2)
+    (two.place / "sitecustomize.py").write_text(SLOW_SYNC)
+    for id in two.ids:
+        two.start(id, PYTHONPATH=f"{two.place}:{ROOT}")
+    leader = two.settled()
+    (successor,) = set(two.ids) - {leader}
+    term = two.status(leader)["term"]
+    two.nodes[leader].signal(signal.SIGTERM)
+    assert two.nodes[leader].ended() == 0
+    two.nodes[successor].printed(f"elected leader in term {term + 1}: votes of n1, n2")
 
 
 def test_all_nodes_can_stop_together(rig: Make) -> None:

@@ -544,21 +544,22 @@ class CleanStop:
         """When to stop although no other node leads."""
 
     def finished(self) -> bool:
-        """Return whether the loop must end: a stop was requested, and another node leads or none took over in time.
+        """Return whether the loop must end: a stop was requested, and the transfer is over or has taken too long.
 
-        A second signal ends the waiting.
+        It is over when this node has sent its vote, which the successor may need. A second signal ends the waiting.
         """
         numbers = self._signals.numbers
         if not numbers and self._guard.closed is None:
             return False
         if not self._stopping:
             self._begin(signal.Signals(numbers[0]).name if numbers else str(self._guard.closed))
-        leads = self._replica.raft.leader == self._replica.raft.id
-        waits = len(numbers) <= 1 and not self._signals.alone
-        if leads and waits and self._clock.now_ms() < self.deadline < math.inf:
+        raft = self._replica.raft
+        waits = len(numbers) <= 1 and not self._signals.alone and self._clock.now_ms() < self.deadline < math.inf
+        if waits and raft.leader == raft.id:
             return False
         self._replica.stop_hooks()
-        return True
+        writes_vote = raft.leader is None and raft.writing_since < math.inf
+        return not (waits and writes_vote)
 
     def _begin(self, reason: str) -> None:
         self._stopping = True
