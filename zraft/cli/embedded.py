@@ -31,13 +31,8 @@ def main(fields: dict[str, Any]) -> None:
     try:
         code = _run(order)
     except ZraftError as error:
-        _report(
-            order,
-            Report(
-                next(each.__name__ for each in type(error).__mro__ if each.__module__ == ZraftError.__module__),
-                str(error),
-            ),
-        )
+        public = next(each for each in type(error).__mro__ if each.__module__ == ZraftError.__module__)
+        _report(order, Report(public.__name__, str(error)))
         code = error.exit_code
     logsinks.flush()
     os._exit(code)  # Threads and exit handlers of the user's main file belong to the parent.

@@ -17,9 +17,8 @@ from zraft.node import server
 
 def main() -> None:
     """Try the machines, and exit."""
-    config = msgspec.convert(
-        json.load(sys.stdin.buffer), Config
-    )  # Unlike msgspec, json takes paths that are not UTF-8.
+    fields = json.load(sys.stdin.buffer)  # Unlike msgspec, json takes paths that are not UTF-8.
+    config = msgspec.convert(fields, Config)
     code = 0
     with open(os.dup(1), "w", encoding="utf-8", errors="backslashreplace") as report:
         os.dup2(2, 1)  # What a module prints is no part of the report.

@@ -32,7 +32,6 @@ from zraft.raft.types import Edition
 CHUNK_BYTES = 100 << 10
 _PLAIN = frozenset({int, float, bool, str, bytes, type(None)})
 """Results of these types are the same when they are decoded."""
-_PLAIN = frozenset((int, float, str, bytes, bool, type(None)))
 _SHORT = reprlib.Repr()
 _SHORT.maxstring = _SHORT.maxother = 60
 
@@ -101,8 +100,6 @@ class Adapter:
             if declared is None:
                 raise
             return encode((declared.__name__, _contents(error)))
-        if type(result) is method.result_hint and type(result) in _PLAIN:
-            return encode(("", result))
         if type(result) is method.result_hint and type(result) in _PLAIN:
             return encode(("", result))
         data = encode(result)
