@@ -13,7 +13,8 @@ from zraft.machines.keys.commands import JOIN, Create, Forget, Key, ListKeys
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.commands import Condition, Field, Grant, ListLeases, Put, Relation, Revoke, Transaction, Write
 from zraft.machines.registry import builtin_machines
-from zraft.machines.state import Machines, Result, contents
+from zraft.machines.snapshotformat import contents
+from zraft.machines.state import Machines, Result
 from zraft.machines.work import finish
 from zraft.raft.types import Entry, EntryId, EntryKind, Membership
 from zraft.wire.requests import Answer, Batch, Outcome

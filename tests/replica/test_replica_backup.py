@@ -7,7 +7,7 @@ import pytest
 
 from tests.replica.replies import journal
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
-from zraft.machines import state as snapshots
+from zraft.machines import snapshotformat
 from zraft.machines.kv.commands import Get
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.state import Machines
@@ -20,7 +20,7 @@ from zraft.wire.requests import BackupPiece, BackupRequest, From, Outcome, Reply
 
 @pytest.fixture(autouse=True)
 def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(snapshots, "PIECE_BYTES_MAX", 100)
+    monkeypatch.setattr(snapshotformat, "PIECE_BYTES_MAX", 100)
 
 
 def piece_of(reply: Reply) -> BackupPiece:

@@ -16,7 +16,8 @@ from zraft.machines import featurelevel
 from zraft.machines.machine import Applied, Errand
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.interface import interface_of
-from zraft.machines.state import Machines, contents
+from zraft.machines.snapshotformat import contents
+from zraft.machines.state import Machines
 from zraft.raft import follower
 from zraft.raft.types import FEATURE_LEVEL, Edition, Endpoints, Entry, EntryKind
 from zraft.wire.requests import Answer, Batch, Commands, Joining, MembershipChange, Outcome, Queries

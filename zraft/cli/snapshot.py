@@ -22,7 +22,7 @@ from zraft.errors import ConfigError, UnfitMachine
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import count_keys
 from zraft.machines.registry import DESCRIBERS
-from zraft.machines.state import Contents, contents
+from zraft.machines.snapshotformat import Contents, contents
 from zraft.raft.types import Snapshot
 from zraft.storage import failures
 from zraft.storage.filesystem import FileSystem, OsFileSystem

@@ -3,7 +3,7 @@
 Read these modules first:
 
 1. `machine`: the interface of a state machine, and why it must be deterministic.
-2. `state`: how committed entries are applied, each client command exactly once.
+2. `state`: how committed entries are applied, each client command exactly once. `snapshotformat`: how all of it is saved.
 3. `kv`: the key-value store, the simplest built-in machine that takes commands.
 4. `work` and `quota`: how a long request pauses, and how much the machines may hold.
 
