@@ -89,7 +89,7 @@ def test_cluster_gets_drawn_commands_that_meet_earlier_answers():
     assert _run_cluster(simulation).violation == ""
     counter = Trial(path("Queue"), 0)
     counter.count([Step(*each) for each in simulation.context.own_commands.values()])
-    assert all(counts[Ending.ACCEPTED] for counts in counter.tally.commands.values()), counter.tally
+    assert all(counts[Ending.ACCEPTED] for counts in counter.counts.commands.values()), counter.counts
 
 
 def test_commands_of_the_cluster_are_counted(monkeypatch):

@@ -24,7 +24,7 @@ from zraft.simulation.campaign import Finished, Shrinker, Summary, campaign
 from zraft.simulation.machines import USER_MACHINE, create_machines
 from zraft.simulation.observer import CLUSTER
 from zraft.simulation.own.calls import calls_of
-from zraft.simulation.own.steps import Ending, Tally
+from zraft.simulation.own.steps import CommandCounts, Ending
 from zraft.simulation.plan import KINDS, NO_FAULTS, Recipe
 from zraft.simulation.run import run
 from zraft.simulation.violation import INVARIANTS
@@ -103,12 +103,12 @@ def simulate(
     small = _smaller(summary.failures[0]) if summary.failures and shrink and replay is None and not cut_short else None
     untested = "" if own is None or cut_short else _untested(own, summary)
     if as_json:
-        counts = None if own is None else _tally_as_data(summary.machine, untested)
+        counts = None if own is None else _commands_as_data(summary.machine, untested)
         print(json.dumps(_as_data(summary, took_s, small) | {"machine": counts}))
     else:
         _print(summary, took_s, small)
         if own is not None:
-            _print_tally(machine, summary.machine, untested)
+            _print_commands(machine, summary.machine, untested)
     if summary.failures or untested:
         raise typer.Exit(1)
     if cut_short:
@@ -201,18 +201,18 @@ def _untested(own: StateMachine, summary: Summary) -> str:
     return f"no command was accepted, so the machine was not tested; {calls_of(own).cure}"
 
 
-def _tally_as_data(tally: Tally, untested: str) -> dict[str, Any]:
-    totals = {each.value: tally.total(each) for each in Ending}
-    return {**totals, "commands": tally.commands, "exceptions": list(tally.exceptions.values()), "error": untested}
+def _commands_as_data(counts: CommandCounts, untested: str) -> dict[str, Any]:
+    totals = {each.value: counts.total(each) for each in Ending}
+    return {**totals, "commands": counts.commands, "exceptions": list(counts.exceptions.values()), "error": untested}
 
 
-def _print_tally(path: str, tally: Tally, untested: str) -> None:
-    accepted, refused, raised = map(tally.total, Ending)
+def _print_commands(path: str, counts: CommandCounts, untested: str) -> None:
+    accepted, refused, raised = map(counts.total, Ending)
     print(f"{path}: {accepted:,} commands accepted, {refused:,} refused, {raised:,} raised an exception")
-    width = max(map(len, tally.commands), default=0)
-    for name, counts in tally.commands.items():
-        print(f"  {name:{width}}  " + ", ".join(f"{count:,} {ending}" for ending, count in counts.items()))
-    for example in tally.exceptions.values():
+    width = max(map(len, counts.commands), default=0)
+    for name, endings in counts.commands.items():
+        print(f"  {name:{width}}  " + ", ".join(f"{count:,} {ending}" for ending, count in endings.items()))
+    for example in counts.exceptions.values():
         print(f"warning: {example}")
     if untested:
         print(f"failed: {untested}")

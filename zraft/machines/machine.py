@@ -36,7 +36,7 @@ Index, term and `Applied.index` then skip far ahead, so values derived from them
 `Numbering` is told to skip ahead in its own numbers too.
 
 **Mounting.** The option `machines` of the configuration names classes to mount beside the built-in state machines. Each
-node creates one object of each class, without arguments, and tries ``restore(snapshot())`` on a copy of it (`trial`).
+node creates one object of each class, without arguments, and tries ``restore(snapshot())`` on a copy of it (`mountcheck`).
 If the object has a method ``describe(command: bytes) -> str``, logs and the monitor use it to show commands.
 
 **Changes.** The current code replays the whole log. So if you change what a command means, raise the class attribute

@@ -12,7 +12,7 @@ import msgspec
 
 from zraft.config import Config
 from zraft.errors import ConfigError, UnfitMachine
-from zraft.machines import featurelevel, trial
+from zraft.machines import featurelevel, mountcheck
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.escort import commands as escort
@@ -26,10 +26,10 @@ from zraft.machines.keys.store import Keys
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
+from zraft.machines.mountcheck import Unfit
 from zraft.machines.places import locate_error
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.base import Replicated
-from zraft.machines.trial import Unfit
 from zraft.text import one_line
 
 DESCRIBERS: Mapping[str, Callable[[bytes], str]] = {
@@ -100,7 +100,7 @@ def configured_machines(
     taken
         Names that are already in use.
     warn
-        Called with a line for each mistake that does not keep a machine from starting; see `trial`.
+        Called with a line for each mistake that does not keep a machine from starting; see `mountcheck`.
 
     Raises
     ------
@@ -115,8 +115,8 @@ def configured_machines(
             if name in taken:
                 raise Unfit("zraft has a machine of that name itself; choose another")
             machines[name] = _create(path)
-            if (spare := trial.spare_of(machines[name])) is not None:
-                trial.try_snapshot(name, spare, warn)
+            if (spare := mountcheck.spare_of(machines[name])) is not None:
+                mountcheck.try_snapshot(name, spare, warn)
         except Unfit as why:
             mistakes.append(f"{config.origins.get('machines', config.path)}: machines.{name}: {why}")
     if mistakes:
@@ -178,7 +178,7 @@ def _create(path: str) -> StateMachine:
         raise Unfit(
             f"{path}() cannot be created: {locate_error(error)}; a machine is created without arguments"
         ) from error
-    trial.check_methods(path, machine)
+    mountcheck.check_methods(path, machine)
     return machine
 
 

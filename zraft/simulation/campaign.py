@@ -14,7 +14,7 @@ from multiprocessing import get_context
 import msgspec
 
 from zraft.errors import ZraftError
-from zraft.simulation.own.steps import Tally
+from zraft.simulation.own.steps import CommandCounts
 from zraft.simulation.plan import Plan, Recipe
 from zraft.simulation.run import Report, run
 
@@ -37,7 +37,7 @@ class Summary:
         self.virtual_ms = 0.0
         self.hits: Counter[str] = Counter()
         self.checked: Counter[str] = Counter()
-        self.machine = Tally()
+        self.machine = CommandCounts()
         self.failures: list[Finished] = []
 
     def add(self, recipe: Recipe, report: Report) -> None:

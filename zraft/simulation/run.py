@@ -22,7 +22,7 @@ from zraft.simulation.cluster import Simulation
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.liveness import Liveness
 from zraft.simulation.observer import Record
-from zraft.simulation.own.steps import Step, Tally
+from zraft.simulation.own.steps import CommandCounts, Step
 from zraft.simulation.own.trial import Trial
 from zraft.simulation.plan import Plan
 from zraft.simulation.violation import INVARIANTS, Violation
@@ -57,7 +57,7 @@ class Report(msgspec.Struct, frozen=True):
     """Number of the violated invariant, or type of the exception."""
     where: str = ""
     """File and line where the exception was raised, if there was one."""
-    machine: Tally | None = None
+    machine: CommandCounts | None = None
     """How the commands of the user's machine have ended; None without one."""
     blames_machine: bool = False
     """Whether the violation is a mistake in the user's machine."""
@@ -80,7 +80,7 @@ def run(plan: Plan, record: Record | None = None) -> Report:
             finding = trial.run(steps)
         else:
             trial.count(steps)
-    report = msgspec.structs.replace(report, machine=trial.tally)
+    report = msgspec.structs.replace(report, machine=trial.counts)
     if finding is None:
         return report
     return msgspec.structs.replace(

@@ -69,7 +69,7 @@ def perform(machine: StateMachine, step: Step) -> Outcome:
     return Outcome(Ending.RAISED, answer[1:], describe_error(raised[0]), place_of(raised[0]))
 
 
-class Tally(msgspec.Struct):
+class CommandCounts(msgspec.Struct):
     """How the commands of a user's machine have ended."""
 
     commands: dict[str, dict[str, int]] = {}
@@ -91,17 +91,17 @@ class Tally(msgspec.Struct):
             self._add(name, Ending.REFUSED.value if is_declared else ending.value, 1)
 
     @classmethod
-    def of(cls, calls: Calls, ended: Iterable[tuple[Step, Outcome]]) -> "Tally":
+    def of(cls, calls: Calls, ended: Iterable[tuple[Step, Outcome]]) -> "CommandCounts":
         """Return the counts of some steps. Commands that are not among them have zeros."""
-        tally = cls({name: _zeros() for name in calls.names})
+        counts = cls({name: _zeros() for name in calls.names})
         for step, outcome in ended:
-            tally._count(calls, step, outcome)
-        return tally
+            counts._count(calls, step, outcome)
+        return counts
 
     def _add(self, name: str, ending: str, times: int) -> None:
         self.commands.setdefault(name, _zeros())[ending] += times
 
-    def add(self, other: "Tally") -> None:
+    def add(self, other: "CommandCounts") -> None:
         """Add the counts of another simulation."""
         for name, counts in other.commands.items():
             for ending, times in counts.items():

@@ -14,7 +14,7 @@ from zraft.simulation.machines import create_own_machine
 from zraft.simulation.own.calls import calls_of
 from zraft.simulation.own.circumstances import Circumstances
 from zraft.simulation.own.memory import FIELD
-from zraft.simulation.own.steps import Ending, Outcome, Step, Tally, perform
+from zraft.simulation.own.steps import CommandCounts, Ending, Outcome, Step, perform
 from zraft.simulation.own.twin import Done, Draw, Play, Twin
 from zraft.text import one_line
 
@@ -49,7 +49,7 @@ class Trial:
 
     Attributes
     ----------
-    tally : Tally
+    counts : CommandCounts
         How the commands have ended.
     """
 
@@ -57,7 +57,7 @@ class Trial:
         self._path, self._seed = path, seed
         self._machine = create_own_machine(path)
         self._calls = calls_of(self._machine)
-        self.tally = Tally()
+        self.counts = CommandCounts()
         self._ours = Circumstances(0, 2 * seed, 2 * seed % _HASH_SEEDS)
         self._theirs = Circumstances(1, 2 * seed + 1, self._ours.hashes + 1)
         self._steps: list[Step] = []
@@ -73,7 +73,7 @@ class Trial:
             self._steps = drawn.steps
             restarts = self._restarts(RESTARTS if steps is None else THOROUGH_RESTARTS)
             self._expected = twin.do(Play(self._steps, keep=restarts))
-            self.tally.add(Tally.of(self._calls, zip(self._steps, self._expected.outcomes, strict=False)))
+            self.counts.add(CommandCounts.of(self._calls, zip(self._steps, self._expected.outcomes, strict=False)))
             if self._expected.trouble:
                 return self._trouble(self._expected, len(self._expected.outcomes))
             return (
@@ -91,9 +91,9 @@ class Trial:
         return sorted({*numbers[:3], *numbers[8:9], *later})
 
     def count(self, steps: list[Step]) -> None:
-        """Add the commands of a simulated cluster to the tally."""
+        """Add the commands of a simulated cluster to the counts."""
         machine = create_own_machine(self._path)
-        self.tally.add(Tally.of(self._calls, ((step, perform(machine, step)) for step in steps)))
+        self.counts.add(CommandCounts.of(self._calls, ((step, perform(machine, step)) for step in steps)))
 
     # -- the checks ----------------------------------------------------------------------------------------------------
 
