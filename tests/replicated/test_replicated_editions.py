@@ -389,7 +389,7 @@ def without_clear() -> type:
         (FIRST, "is too old: it has version 1, and version 2 is in force"),
         (without_clear(), "it lacks the command clear, which the cluster's data may need"),
         (with_another_hint(), "it lacks the argument by of step as int, which"),
-        (with_another_default(), "it lacks the argument by of step as optional with the default 1, which"),
+        (with_another_default(), "it lacks the argument by of step with the default 1, which"),
         (without_default(), "needs a default for what is new.*the argument factor of step"),
     ],
 )

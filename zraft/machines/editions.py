@@ -15,7 +15,7 @@ from zraft.machines.failures import refusal_answer
 from zraft.machines.machine import Observer, StateMachine, not_in_force
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.replicated.adapter import Adapter
-from zraft.raft.types import Edition, Editions, Entry, EntryKind
+from zraft.raft.types import AS, Edition, Editions, Entry, EntryKind
 from zraft.text import one_line
 from zraft.wire.requests import Batch, BatchHead, MachineView
 
@@ -57,7 +57,7 @@ def merged(known: Editions, more: Editions) -> Editions:
 def listed(names: list[str]) -> str:
     """Return some of the names of an edition, for people."""
     more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
-    return one_line(", ".join(names[:NAMES_SHOWN_MAX])) + more
+    return one_line(", ".join(names[:NAMES_SHOWN_MAX])).replace(f"{AS}optional with", " with") + more
 
 
 def not_mounted(name: str, holder: str) -> UnfitMachine:
