@@ -154,6 +154,17 @@ def test_compaction_tells_idle_watchers_where_to_go_on(cluster: VirtualCluster) 
     assert (found.next, found.compacted) == (5, 0) and cluster.now - began < 100
 
 
+def test_idle_watcher_outlasts_a_compaction_in_the_same_turn(cluster: VirtualCluster) -> None:
+    """A node that is a little behind applies it together with the changes before it."""
+    leader = cluster.settled()
+    session = cluster.open_session(leader)
+    asked = [watch(cluster, node, Watch(2, [(b"x", b"y")])) for node in cluster.running]
+    cluster.run(100)
+    for command in (Put(b"a", b""), Put(b"a", b""), Put(b"a", b""), Compact(4)):
+        cluster.ask(leader, Commands(0), cluster.batch(session, command))
+    assert [(found.next, found.compacted) for found in (news(cluster, each) for each in asked)] == [(5, 0)] * 3
+
+
 def test_part_of_a_revision_is_no_news_to_old_clients(cluster: VirtualCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """They would ask for it again without end."""
     monkeypatch.setattr("zraft.machines.kv.changes.NEWS_BYTES_MAX", 150)

@@ -392,6 +392,8 @@ class Replica:
     def _apply_committed(self, is_late: IsLate) -> Work[None]:
         """Apply entries; a `Job`."""
         while self._committed:
+            if self.pending.watches.is_behind():
+                yield from self.pending.watches.find_due()
             entry, level, editions = self._committed[0], self._machines.feature_level, self._machines.own.in_force
             result = yield from self._machines.applying(entry, batch=self.pending.batch_of(entry))
             if self._machines.own.in_force is not editions:

@@ -150,8 +150,10 @@ class Watches:
 
     def has_work(self) -> bool:
         """Return whether `serve` has anything to do."""
-        if self._due or self._gone:
-            return True
+        return bool(self._due or self._gone) or self.is_behind()
+
+    def is_behind(self) -> bool:
+        """Return whether queries wait, and `find_due` has not seen the newest changes."""
         space = self._machines.space
         return bool(self._idle) and space is not None and (space.revision, space.compacted) != self._seen
 
@@ -159,7 +161,7 @@ class Watches:
         """Answer the queries for which there is news; a `Job`."""
         space = self._machines.space
         assert space is not None, "checked by `request`"
-        yield from self._find_due(space)
+        yield from self.find_due()
         while self._gone or self._due:
             if self._gone:
                 yield from self._put_into_index(self._gone[0], [])
@@ -171,9 +173,10 @@ class Watches:
         if not self._due:
             self._shared.clear()
 
-    def _find_due(self, space: KeySpace) -> Work[None]:
-        """Look up the newest changes in the index."""
-        assert space.history is not None, "checked by `request`"
+    def find_due(self) -> Work[None]:
+        """Look up the newest changes in the index. Do that before the next entry, which may compact them."""
+        space = self._machines.space
+        assert space is not None and space.history is not None, "checked by `request`"
         first, compacted = self._seen[0] + 1, space.compacted
         if compacted != self._seen[1]:  # Who has asked from before must learn where to go on, or that this is too late.
             self._make_due([each for each in self._idle if each.asked_from < compacted or first < space.history.first])
