@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters, lent
 from tests.manual import PAGES, ROOT, environment
 
@@ -73,6 +74,13 @@ def edited(text: str, changes: str) -> str:
 def follow(reader: Clusters, language: str, block: str) -> str:
     if language == "sh" and "worker.py" in block:
         return work(reader, *block.splitlines())
+    if language == "sh" and (warns := re.search(r"^zraft status +# warns.*\n", block, re.MULTILINE)):
+        printed = follow(reader, language, block[: warns.start()])
+        # The leader learns of a restarted node's class with the answer to its next heartbeat.
+        printed += eventually(
+            "a warning", lambda: "not in force" in (said := run(reader, "sh", "-c", warns[0])) and said
+        )
+        return printed + follow(reader, language, block[warns.end() :])
     if language == "sh":
         return run(reader, "sh", "-e", "-c", re.sub(r"--seeds 0\.\.\d+", "--seeds 0..1 --events 500", block))
     if language == "diff":
