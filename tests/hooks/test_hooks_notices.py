@@ -209,7 +209,7 @@ def test_notices_are_repeated_a_limited_number_of_times() -> None:
     due = []
     while (at_ms := notices.due_ms()) is not None:
         due.append(at_ms - 1_000.0)
-        assert notices.wait_until(at_ms) == (2_000.0 if at_ms < 2_000 else None)
+        assert notices.wait_until(at_ms) == (1_810.0 if at_ms <= 1_800 else None)
         notices.act(at_ms)
     assert due == [20.0, 50.0, 100.0, 200.0, 400.0, 800.0, 1_600.0]
     notices.close()

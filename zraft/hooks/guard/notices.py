@@ -20,8 +20,10 @@ from zraft.wire.scriptlease import Notice
 REPEATS_MS = (0.0, 20.0, 50.0, 100.0, 200.0, 400.0, 800.0, 1_600.0)
 """When a notice is sent, counted from the end of the lease."""
 RENEW_MS = 200.0
+UNREACHED_MS = 810.0
+"""Longest delay of the guard's exit for peers that have not accepted a notice: until it was sent for the last time but one."""
 PATIENCE_MS = 1_000.0
-"""Longest delay of the guard's exit for notices that have not been accepted or sent."""
+"""Longest delay of the guard's exit for notices that have been accepted, and have not left yet."""
 
 
 class _Announcement:
@@ -115,7 +117,7 @@ class Notices:
     def wait_until(self, now_ms: float) -> float | None:
         """Return how long to delay the exit for peers that have not accepted a notice; None if there are none."""
         ends = [
-            announcement.began_ms + PATIENCE_MS
+            announcement.began_ms + UNREACHED_MS
             for announcement in self._announcements
             if announcement.unreached & self._peers.keys()
         ]
