@@ -6,6 +6,9 @@ Equal states should give equal bytes. Two common ways to write them do not:
   changes. So it counts by the values that it describes. It is never loaded, since its bytes may come from a client:
   `pickletools` only takes it apart.
 * gzip records the time, and builds of zlib compress differently. So compressed data counts by its content.
+
+A first chunk that begins with `UNCOMPARED` does not count. In it, a `Replicated` class says which of its values are one object.
+For a constant of its module, a restart changes that too.
 """
 
 import re
@@ -20,6 +23,8 @@ import msgspec
 
 PICKLE = re.compile(rb"\x80[\x02-\x05]")
 """How the protocols of Python 3 begin."""
+UNCOMPARED = b"\xc1zraft"
+"""MessagePack never uses its first byte."""
 _COMPRESSED = re.compile(rb"\x1f\x8b|\x78[\x01\x5e\x9c\xda]")
 """How the streams of gzip and zlib begin."""
 _EITHER_HEADER = 32 + zlib.MAX_WBITS
@@ -42,7 +47,8 @@ class _Value(msgspec.Struct):
 def digest_of(snapshot: Iterable[bytes]) -> bytes:
     """Return 32 bytes that are equal for equal states, wherever the chunks are cut."""
     chunks = iter(snapshot)
-    head = b""
+    first = next(chunks, b"")
+    head = b"" if first[: len(UNCOMPARED)] == UNCOMPARED else bytes(first)
     while len(head) <= 1 and (chunk := next(chunks, None)) is not None:
         head += chunk
     if _COMPRESSED.match(head):

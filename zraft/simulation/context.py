@@ -5,11 +5,10 @@ from collections.abc import Callable
 from random import Random
 
 from zraft.machines.machine import Applied, StateMachine
-from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.state import Machines
 from zraft.raft.types import Entry, Index, NodeId, Term
 from zraft.simulation.invariants import InvariantChecker
-from zraft.simulation.machines import USER_MACHINE, create_machines
+from zraft.simulation.machines import create_machines
 from zraft.simulation.network import Name, Network
 from zraft.simulation.observer import Observer
 from zraft.simulation.plan import Plan
@@ -53,7 +52,7 @@ class Context:
         self.hits: Counter[str] = Counter()
         self.network = Network(self.timeline, plan, self.random.of("net"), self.hits)
         self.checker = InvariantChecker(plan.digest_entries, self.empty_state)
-        self.checker.states.by_value = bool(plan.machine) and not isinstance(self.mount()[USER_MACHINE], Adapter)
+        self.checker.states.by_value = bool(plan.machine)
         self.answered_at: dict[tuple[bytes, bytes], tuple[Term, Index]] = {}
         self.ids = tuple(f"n{number}" for number in range(1, plan.nodes + plan.spare + 1))
         self.voters = self.ids[: plan.nodes]

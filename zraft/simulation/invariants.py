@@ -547,7 +547,7 @@ class StateDigests:
     Attributes
     ----------
     by_value : bool
-        Whether to compare only the digests of the machines, as real nodes do. A user's machine may write a pickle or gzip,
+        Whether to compare only the digests of the machines, as real nodes do. A user's machine may write a pickle, gzip or links,
         whose bytes differ for equal states.
     """
 

@@ -7,15 +7,17 @@ force, it begins with its default on every node, whatever a newer class has writ
 
 import reprlib
 from collections.abc import Iterable, Iterator
+from itertools import chain
 from typing import Any
 
 import msgspec
 from msgspec import inspect as types
 
 from zraft.errors import InvalidRequest
+from zraft.machines.digest import UNCOMPARED
 from zraft.machines.machine import Applied, not_in_force
 from zraft.machines.replicated.base import AT, Replicated
-from zraft.machines.replicated.hints import UNSTORABLE, reset, without
+from zraft.machines.replicated.hints import PLAIN, UNSTORABLE, reset, without
 from zraft.machines.replicated.interface import (
     Method,
     Request,
@@ -27,11 +29,13 @@ from zraft.machines.replicated.interface import (
     field_name,
     interface_of,
 )
+from zraft.machines.replicated.sharing import Links, Sharing
 from zraft.raft.types import Edition
 
 CHUNK_BYTES = 100 << 10
-_PLAIN = frozenset({int, float, bool, str, bytes, type(None)})
-"""Results of these types are the same when they are decoded."""
+_PAIR = b"\x92"
+"""Begins an array of two in MessagePack."""
+_decode_links = msgspec.msgpack.Decoder(tuple[Links, msgspec.Raw]).decode
 _SHORT = reprlib.Repr()
 _SHORT.maxstring = _SHORT.maxother = 60
 
@@ -100,7 +104,7 @@ class Adapter:
             if declared is None:
                 raise
             return encode((declared.__name__, _contents(error)))
-        if type(result) is method.result_hint and type(result) in _PLAIN:
+        if type(result) is method.result_hint and type(result) in PLAIN:
             return encode(("", result))
         data = encode(result)
         try:
@@ -123,14 +127,24 @@ class Adapter:
     # -- snapshots -----------------------------------------------------------------------------------------------------
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the state in MessagePack. Raises TypeError if `restore` would not take it: the log must stay then."""
+        """Return the state in MessagePack. Raises TypeError if `restore` would not take it: the log must stay then.
+
+        If it has shared objects, `UNCOMPARED` comes first, and then an array of their `Links` and the state.
+        """
         data = encode(self._as_in_force(self._checked(self.state)))
-        return (data[start : start + CHUNK_BYTES] for start in range(0, len(data), CHUNK_BYTES))
+        links = Sharing(self.interface.records, self._left_out).find(self.state)
+        head = [UNCOMPARED + _PAIR + encode(links)] if links else []
+        return chain(head, (data[start : start + CHUNK_BYTES] for start in range(0, len(data), CHUNK_BYTES)))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state. Fields that the snapshot lacks get their defaults."""
         data = b"".join(chunks)
-        self.state = self._decode(data) if data else self._checked(self._kind())
+        if data.startswith(UNCOMPARED):
+            links, state = _decode_links(memoryview(data)[len(UNCOMPARED) :])
+            self.state = self._decode(state)
+            Sharing(self.interface.records).restore(self.state, links)
+        else:
+            self.state = self._decode(data) if data else self._checked(self._kind())
 
     def _checked(self, state: Replicated) -> Replicated:
         """Return a state as another node would restore it."""

@@ -14,6 +14,8 @@ from msgspec import inspect as types
 Records = Mapping[type, tuple[types.Field, ...]]
 UNSTORABLE = (msgspec.MsgspecError, TypeError, ValueError, OverflowError)
 """What msgspec raises for a value that it cannot encode, or that is not of the type."""
+PLAIN = frozenset({int, float, bool, str, bytes, type(None)})
+"""Values of these types contain nothing, and are the same when they are decoded."""
 DEFAULT_SHOWN_MAX = 40
 _INSTEAD = {
     "deque": "a list",
@@ -150,7 +152,7 @@ def without(value: Any, records: Records, is_left_out: Callable[[type, types.Fie
     for field in records[kind]:
         inner = getattr(value, field.name)
         is_kept = not is_left_out(kind, field, inner)
-        _change(record, field.name, without(inner, records, is_left_out) if is_kept else msgspec.UNSET)
+        set_field(record, field.name, without(inner, records, is_left_out) if is_kept else msgspec.UNSET)
     return record
 
 
@@ -168,11 +170,11 @@ def reset(whole: Any, records: Records, fields: Container[tuple[type, str]]) -> 
             if (type(value), field.name) not in fields:
                 waiting.append(getattr(value, field.name, None))
             elif field.default_factory is not msgspec.NODEFAULT:
-                _change(value, field.name, field.default_factory())
+                set_field(value, field.name, field.default_factory())
             else:
-                _change(value, field.name, msgspec.UNSET if field.default is msgspec.NODEFAULT else field.default)
+                set_field(value, field.name, msgspec.UNSET if field.default is msgspec.NODEFAULT else field.default)
 
 
-def _change(record: Any, name: str, value: Any) -> None:
+def set_field(record: Any, name: str, value: Any) -> None:
     """Set a field, even if the record is frozen."""
     (msgspec.structs.force_setattr if isinstance(record, msgspec.Struct) else object.__setattr__)(record, name, value)

@@ -1,0 +1,109 @@
+"""An object that a class holds in several places is still one object after a snapshot."""
+
+import dataclasses
+from collections import defaultdict
+from typing import Any, NamedTuple
+
+import msgspec
+import pytest
+
+import zraft
+from zraft.machines.digest import UNCOMPARED, digest_of
+from zraft.machines.replicated.adapter import Adapter
+from zraft.raft.types import Edition
+
+
+@dataclasses.dataclass
+class Order:
+    who: str
+    tags: list[str] = dataclasses.field(default_factory=list)
+    paid: bool = False
+
+
+class Frozen(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    tags: list[str]
+
+
+class Ranked(NamedTuple):
+    rank: int
+    order: Order
+
+
+class Book(zraft.Replicated, rename="camel"):
+    orders: list[Order] = []
+    by_name: dict[str, Order] = {}
+    last: Order | None = None
+    heap: list[tuple[int, tuple[Ranked]]] = []
+    frozen: list[Frozen] = []
+    groups: dict[tuple[int, int], list[str]] = {}
+    fixed: tuple[str, ...] = ()
+    anything: Any = None
+
+
+def holding(**fields: Any) -> Adapter:
+    machine = Adapter(Book)
+    machine.state = Book(**fields)
+    return machine
+
+
+def restarted(machine: Adapter) -> Any:
+    again = Adapter(Book)
+    again.restore(machine.snapshot())
+    assert digest_of(again.snapshot()) == digest_of(machine.snapshot())
+    return again.state
+
+
+def test_list_and_index_keep_their_objects() -> None:
+    a, b, like_b = Order("a"), Order("b"), Order("b")
+    machine = holding(orders=[a, b, like_b], by_name={"b": b, "a": a}, last=a)
+    for _ in range(2):
+        book = machine.state = restarted(machine)
+        assert book.by_name["a"] is book.orders[0] is book.last
+        assert book.by_name["b"] is book.orders[1] is not book.orders[2]
+
+
+def test_objects_within_tuples_and_frozen_records() -> None:
+    a, b = Order("a"), Order("b")
+    frozen = Frozen(a.tags)
+    book = restarted(holding(orders=[a, b], heap=[(1, (Ranked(2, b),)), (3, (Ranked(4, a),))], frozen=[frozen, frozen]))
+    assert book.heap == [(1, (Ranked(2, b),)), (3, (Ranked(4, a),))]
+    assert book.heap[0][1][0].order is book.orders[1] and book.heap[1][1][0].order is book.orders[0]
+    assert book.frozen[0].tags is book.frozen[1].tags is book.orders[0].tags
+
+
+def test_shared_list_within_a_shared_record() -> None:
+    a = Order("a")
+    groups = defaultdict(list, {(1, 2): [], (3, 4): a.tags})
+    book = restarted(holding(orders=[a, a], last=Order("b", a.tags), groups=groups, anything={"x": [a.tags]}))
+    assert book.orders[0] is book.orders[1]
+    assert book.orders[0].tags is book.last.tags is book.groups[3, 4] is book.anything["x"][0] is not book.groups[1, 2]
+
+
+def test_values_that_come_back_as_other_types_stay_apart() -> None:
+    a = Order("a", ["x"])
+    book = restarted(holding(orders=[a], fixed=a.tags, anything=[a, Order("b", a.tags)]))
+    assert (book.fixed, [each["tags"] for each in book.anything]) == (("x",), [["x"], ["x"]])
+
+
+def test_nodes_agree_whether_or_not_a_constant_is_shared() -> None:
+    """After a restart, the list in the state is no longer that of the module."""
+    tags = ["new"]
+    shared, apart = (holding(orders=[Order("a", tags), Order("b", each)]) for each in (tags, ["new"]))
+    assert digest_of(shared.snapshot()) == digest_of(apart.snapshot()) != digest_of(holding().snapshot())
+    assert [next(each.snapshot()).startswith(UNCOMPARED) for each in (shared, apart)] == [True, False]
+
+
+def test_field_that_is_not_in_force_has_no_links() -> None:
+    a = Order("a")
+    machine = holding(orders=[a], last=a, heap=[(1, (Ranked(1, a),))])
+    machine.follow(Edition(1, tuple(name for name in machine.edition.names if not name.startswith("the field orders"))))
+    machine.restore([b"".join(machine.snapshot())])
+    book: Any = machine.state
+    assert book.orders == [] and book.last is book.heap[0][1][0].order
+
+
+def test_state_that_contains_itself_has_no_snapshot() -> None:
+    endless: list[Any] = []
+    endless.append(endless)
+    with pytest.raises(RecursionError):
+        holding(anything=endless).snapshot()

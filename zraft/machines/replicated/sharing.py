@@ -1,0 +1,120 @@
+"""Keeps an object that a state holds in several places one object, although MessagePack writes a copy for each.
+
+Otherwise a change through an index would reach the list beside it only until the node restores a snapshot. So a snapshot
+lists the paths of each such object. A step of a path is the name of a field, or a position in a list, tuple or dict.
+"""
+
+from collections import Counter
+from collections.abc import Container, Iterable, Iterator, Sequence
+from itertools import chain, groupby
+from typing import Any
+
+import msgspec
+
+from zraft.machines.replicated.hints import PLAIN, Records, set_field
+
+Step = int | str
+Path = tuple[Step, ...]
+Links = list[list[Path]]
+"""For each shared object its paths, in the order of the snapshot."""
+_MISSING = object()
+
+
+class Sharing:
+    """Finds and restores the shared objects of states that have these records, without the fields that are left out."""
+
+    def __init__(self, records: Records, left_out: Container[tuple[type, str]] = ()) -> None:
+        self._records, self._left_out = records, left_out
+        self._fields: dict[type, dict[Step, str]] = {}
+        self._keys: dict[int, list[Any]] = {}
+        """The keys of the dicts that `restore` has passed, by the id of each."""
+
+    def find(self, state: object) -> Links:
+        """Return the paths of the objects that can be changed, and are in several places. The state must not contain itself."""
+        paths: dict[int, list[Path]] = {each: [] for each in self._shared(state)}
+        waiting: list[tuple[Path, Any]] = [((), state)] if paths else []
+        while waiting:
+            path, value = waiting.pop()
+            known = paths.get(id(value), [])
+            known.append(path)
+            if len(known) == 1:
+                waiting += reversed(
+                    [((*path, step), each) for step, each in self._parts(value) if type(each) not in PLAIN]
+                )
+        return [each for each in paths.values() if len(each) > 1]
+
+    def restore(self, state: object, links: Links) -> None:
+        """Put one object in place of the copies. Values that broke their hints may have become of different types; these stay."""
+        for first, *others in links:
+            shared = self._follow(state, first)[-1]
+            for path in others:
+                *holders, copy = self._follow(state, path)
+                if type(copy) is type(shared) and copy is not _MISSING:
+                    self._put(holders, path, shared)
+
+    def _shared(self, state: object) -> list[int]:
+        """Return the ids of the shared objects. Most states have none, so this takes whole levels at a time, without paths."""
+        counts: Counter[int] = Counter()
+        level = [state]
+        while level:
+            below: list[Any] = []
+            for kind, group in groupby(level, type):
+                values = list(group)
+                if self._can_change(kind):
+                    counts.update(map(id, values))
+                below += [each for each in self._contents(kind, values) if type(each) not in PLAIN]
+            level = below
+        return [each for each, count in counts.items() if count > 1]
+
+    def _can_change(self, kind: Any) -> bool:
+        options = getattr(kind, "__struct_config__", None) or getattr(kind, "__dataclass_params__", None)
+        is_frozen = options is not None and options.frozen
+        return issubclass(kind, list | dict | bytearray) or (bool(self._fields_of(kind)) and not is_frozen)
+
+    def _contents(self, kind: type, values: list[Any]) -> Iterable[Any]:
+        if issubclass(kind, list | tuple | dict):
+            return chain.from_iterable(map(dict.values, values) if issubclass(kind, dict) else values)
+        return [getattr(each, name, None) for name in self._fields_of(kind).values() for each in values]
+
+    def _parts(self, value: Any) -> Iterator[tuple[Step, Any]]:
+        if isinstance(value, list | tuple | dict):
+            return enumerate(value.values() if isinstance(value, dict) else value)
+        return ((step, getattr(value, name, None)) for step, name in self._fields_of(type(value)).items())
+
+    def _fields_of(self, kind: type) -> dict[Step, str]:
+        """Return the attribute for each field of a record, by its name in a snapshot."""
+        if kind not in self._fields:
+            fields = msgspec.structs.fields(kind) if issubclass(kind, msgspec.Struct) else self._records.get(kind, ())
+            self._fields[kind] = {
+                each.encode_name: each.name for each in fields if (kind, each.name) not in self._left_out
+            }
+        return self._fields[kind]
+
+    def _follow(self, state: object, path: Path) -> list[Any]:
+        """Return the values along a path, from the state on; `_MISSING` from where it does not fit."""
+        values: list[Any] = [state]
+        for step in path:
+            holder = values[-1]
+            if isinstance(step, int) and isinstance(holder, list | tuple | dict) and step < len(holder):
+                values.append(holder[self._key(holder, step)])
+            else:
+                name = self._fields_of(type(holder)).get(step)
+                values.append(_MISSING if name is None else getattr(holder, name))
+        return values
+
+    def _key(self, holder: Any, position: Any) -> Any:
+        if not isinstance(holder, dict):
+            return position
+        if id(holder) not in self._keys:
+            self._keys[id(holder)] = list(holder)
+        return self._keys[id(holder)][position]
+
+    def _put(self, holders: Sequence[Any], path: Path, value: Any) -> None:
+        for holder, step in zip(reversed(holders), reversed(path), strict=True):
+            if isinstance(step, str):
+                set_field(holder, self._fields_of(type(holder))[step], value)
+                return
+            if not isinstance(holder, tuple):
+                holder[self._key(holder, step)] = value
+                return
+            value = getattr(holder, "_make", tuple)((*holder[:step], value, *holder[step + 1 :]))
