@@ -101,6 +101,19 @@ class Innocent(Names):
         return self.at.time_ms
 
 
+DEFAULT_TAGS = ["new"]
+
+
+class Tagged(Names):
+    """Sound, although only a node that has not restarted holds the module's list."""
+
+    tags: list[list[str]] = []
+
+    def answer(self) -> object:
+        self.tags.append(DEFAULT_TAGS)
+        return len(self.tags)
+
+
 @cache
 def square(number: int) -> int:
     return number * number

@@ -10,6 +10,7 @@ import pytest
 import zraft
 from zraft.machines.digest import UNCOMPARED, digest_of
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.replicated.sharing import Sharing
 from zraft.raft.types import Edition
 
 
@@ -38,6 +39,7 @@ class Book(zraft.Replicated, rename="camel"):
     groups: dict[tuple[int, int], list[str]] = {}
     fixed: tuple[str, ...] = ()
     anything: Any = None
+    tables: list[dict[str, bytearray]] = []
 
 
 def holding(**fields: Any) -> Adapter:
@@ -77,6 +79,29 @@ def test_shared_list_within_a_shared_record() -> None:
     book = restarted(holding(orders=[a, a], last=Order("b", a.tags), groups=groups, anything={"x": [a.tags]}))
     assert book.orders[0] is book.orders[1]
     assert book.orders[0].tags is book.last.tags is book.groups[3, 4] is book.anything["x"][0] is not book.groups[1, 2]
+
+
+def test_shared_dict_and_bytearray() -> None:
+    data = bytearray(b"x")
+    table = {"a": data}
+    book = restarted(holding(tables=[table, table, {"b": data}]))
+    assert book.tables[0] is book.tables[1] and book.tables[0]["a"] is book.tables[2]["b"]
+
+
+def test_links_name_each_place_once_as_the_snapshot_does() -> None:
+    """What is within a shared object is not listed again, nor is what cannot change."""
+    a, frozen = Order("a"), Frozen([])
+    machine = holding(orders=[Order("b"), a], by_name={"a": a}, last=a, frozen=[frozen, frozen])
+    assert Sharing(machine.interface.records).find(machine.state) == [
+        [("orders", 1), ("byName", 0), ("last",)],
+        [("frozen", 0, "tags"), ("frozen", 1, "tags")],
+    ]
+
+
+def test_links_that_do_not_fit_the_state_change_nothing() -> None:
+    machine = holding(orders=[Order("a")])
+    Sharing(machine.interface.records).restore(machine.state, [[("gone",), ("orders", 1), ("orders", 0, "gone")]])
+    assert machine.state == Book(orders=[Order("a")])
 
 
 def test_values_that_come_back_as_other_types_stay_apart() -> None:

@@ -77,7 +77,7 @@ def test_first_seed_names_the_mistake(name, told):
     assert re.search(told, report.violation), report.violation
 
 
-@pytest.mark.parametrize("name", ["Innocent", "PickledTickets"])
+@pytest.mark.parametrize("name", ["Innocent", "Tagged", "PickledTickets"])
 def test_sound_class_is_not_accused(name):
     report = run(plan(name))
     assert report.violation == ""
