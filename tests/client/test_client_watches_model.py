@@ -4,6 +4,7 @@ import gc
 import os
 from itertools import pairwise, product
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given, settings
@@ -17,8 +18,9 @@ from zraft.client.transactions import Delete, Put
 from zraft.client.watches import Watch, widened
 from zraft.errors import Compacted, Unavailable
 from zraft.machines.kv import changes, commands
-from zraft.machines.kv.commands import Change, KeyValue
+from zraft.machines.kv.commands import Change, KeyValue, News
 from zraft.machines.kv.rangeindex import merged
+from zraft.wire.requests import Answer, Outcome, Reply
 
 cluster = pytest.fixture(fake_store)
 Ranges = list[tuple[bytes, bytes]]
@@ -247,6 +249,30 @@ def test_revision_in_parts_outlasts_an_interruption(
     assert values(opened[0], len(wanted)) == wanted
     kv.put("a/next", b"next")
     assert all(values(watch, 1) == [b"next"] for watch in opened)
+
+
+def test_revision_in_parts_outlasts_an_answer_without_news() -> None:
+    """A busy node gives that after five seconds. The first part must be neither shown twice nor shown alone."""
+    driver = Mock()
+    queries, watch = watches.WatchQueries(driver), Watch(driver, b"", b"", 5, previous=False)
+    first, second = (Change(KeyValue(key, b"", 5, 5, 1), False, None) for key in (b"a", b"b"))
+
+    def answer(news: News):
+        return queries.received(Reply(queries.number, Outcome.DONE, [bytes([Answer.DONE]) + commands.encode(news)]))
+
+    queries.regroup([watch])
+    queries.ask()
+    rest = answer(News([], 5, 6, 1, [first]))
+    again = answer(News([], 5, 0, 1))
+    assert watch.take(0) is None and again.queries == rest.queries
+    assert answer(News([second], 6, 0, 1)) is None
+    assert [watch.take(0) for _ in range(3)] == [first, second, None]
+
+    queries.ask()
+    answer(News([], 6, 7, 1, [first]))
+    assert answer(News([], 6, 9, 1)) is None
+    with pytest.raises(Compacted):
+        watch.take(0)
 
 
 def test_watch_leaves_a_silent_node(cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -371,7 +371,7 @@ class WatchQueries:
             if not news.part:
                 self._pass_on(news, group)
             return None
-        if news.part:
+        if news.part or (self._parts and not news.changes and not news.compacted):  # A busy node may have no news.
             self._parts += news.part
             return self._request((news.next, group.ranges, group.previous, len(self._parts)), group)
         parts, self._parts = self._parts, []
