@@ -187,7 +187,7 @@ def contents(chunks: Iterable[bytes], counters: Mapping[str, Callable[[int, byte
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise StorageError(f"the snapshot is damaged: {error}; restore it from another node") from error
     records.expect_end()
-    return Contents(head, sessions, machines, counts)
+    return Contents(head, sessions, dict(sorted(machines.items())), counts)
 
 
 class _Records:
