@@ -11,6 +11,7 @@ from typing import Any, ParamSpec, TypeVar
 
 import msgspec
 
+from zraft.client.asynchronous import AsyncClient
 from zraft.client.client import Client
 from zraft.client.status import ask_all, ask_statuses, elected, leading
 from zraft.config import Config
@@ -49,6 +50,8 @@ class Backend:
         self.node = node
         self.client = Client(config, timeout_s=timeout_s)
         """Only its ``submit_*`` methods may be called in a coroutine; the others block, so they belong into `run`."""
+        self.store = AsyncClient(config, timeout_s=timeout_s)
+        """For keys, leases and locks."""
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="question")
         self._questions = 0
         """How many calls of `run` are not finished."""
@@ -60,6 +63,7 @@ class Backend:
     def close(self) -> None:
         """Fail everything that is under way."""
         self.client.close()
+        asyncio.run(self.store.close())
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     async def result(self, future: "Future[Result]") -> Result:
