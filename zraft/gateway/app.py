@@ -5,7 +5,19 @@ from fastapi.responses import JSONResponse
 
 from zraft import __version__
 from zraft.errors import ZraftError
-from zraft.gateway import catalogapi, documentation, escortapi, faults, live, metrics, page, probes, raftapi
+from zraft.gateway import (
+    catalogapi,
+    dataview,
+    documentation,
+    escortapi,
+    faults,
+    kvapi,
+    live,
+    metrics,
+    page,
+    probes,
+    raftapi,
+)
 from zraft.gateway.backend import Backend
 from zraft.gateway.problems import http_code
 from zraft.gateway.settings import Settings
@@ -28,6 +40,8 @@ def create_app(settings: Settings, backend: Backend) -> FastAPI:
     app.add_exception_handler(ZraftError, answer_error)
     app.include_router(page.router)
     app.include_router(live.router)
+    app.include_router(dataview.router)
+    app.include_router(kvapi.router)
     app.include_router(faults.router)
     app.include_router(probes.routes(backend, settings.timeout_s))
     app.include_router(metrics.routes(backend))

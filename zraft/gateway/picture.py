@@ -181,7 +181,10 @@ class Picture:
 
 def store_part(use: StoreUse | None) -> dict[str, Any]:
     """Return what the page says of the size of the store."""
-    return {"text": "" if use is None else f"Store: {use}", "is_bad": use is not None and use.is_nearly_full}
+    if use is None:
+        return {"text": "", "is_bad": False, "size": "", "share": None}
+    share = round(use.used_bytes / use.bytes_max, 3) if use.bytes_max else None
+    return {"text": f"Store: {use}", "is_bad": use.is_nearly_full, "size": str(use), "share": share}
 
 
 def move_of(event: Event, heartbeat_ms: int) -> dict[str, Any] | None:

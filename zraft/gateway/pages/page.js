@@ -2,10 +2,12 @@
 
 // Draws the cluster from the events of ./live. All text comes in as text: textContent, never markup.
 
+import {drawSize, openData, tellData} from './data.js';
+import {byId, make, shape, still} from './elements.js';
+
 const SILENCE_MS = 12000; // The gateway says something every 5 s.
 const AGAIN_MS = 2000;
 const TRAVEL_MS = 700;
-const SVG = 'http://www.w3.org/2000/svg';
 const CENTRE = {x: 180, y: 164};
 const RADIUS = {ring: 124, node: 38};
 const SIGNS = {asks: '?', yes: '✓', no: '✕', heartbeat: ''};
@@ -21,28 +23,11 @@ const LENGTHS_OF_TIME = /\([^)]* before\)|(,? ?for| in)? ?\d+(\.\d+)? (s|min|h|d
 
 const scene = {}; // The newest parts, as the gateway has sent them.
 const places = new Map(); // Where each node is drawn.
-const still = matchMedia('(prefers-reduced-motion: reduce)');
 let clockAhead = 0; // By how many ms the clock of the gateway is ahead of this one.
 let heardAt = Date.now();
 let isLost = false;
 let announced = '';
 let askedAt = -Infinity; // When the last question for votes began to travel.
-
-const byId = (id) => document.getElementById(id);
-
-function make(tag, values = {}, ...children) {
-  const element = document.createElement(tag);
-  for (const [name, value] of Object.entries(values)) element.setAttribute(name, value);
-  element.append(...children);
-  return element;
-}
-
-function shape(tag, values = {}, ...children) {
-  const element = document.createElementNS(SVG, tag);
-  for (const [name, value] of Object.entries(values)) element.setAttribute(name, value);
-  element.append(...children);
-  return element;
-}
 
 function time(ms) {
   const iso = new Date(ms).toISOString();
@@ -189,6 +174,7 @@ function drawStore() {
   const {text, is_bad: isBad} = scene.store;
   byId('store').textContent = text;
   byId('store').classList.toggle('bad', isBad);
+  drawSize(scene.store);
 }
 
 function drawScript() {
@@ -285,6 +271,22 @@ async function harm(verb) {
   }
 }
 
+// -- the two views ----------------------------------------------------------------------------------------------------
+
+function drawView() {
+  const [view, options] = location.hash.split(/\?(.*)/s);
+  const isData = view === '#data';
+  byId('cluster-view').hidden = isData || !scene.nodes;
+  byId('data-view').hidden = !isData;
+  byId('to-cluster').ariaCurrent = isData ? null : 'page';
+  byId('to-data').ariaCurrent = isData ? 'page' : null;
+  openData(isData ? new URLSearchParams(options) : null);
+}
+
+function drawLeaderless() {
+  tellData({hasLeader: scene.verdict.level !== 'NO LEADER' && scene.nodes.some((node) => node.state === 'LEADER')});
+}
+
 // -- the connection ---------------------------------------------------------------------------------------------------
 
 const DRAWN_FROM = [
@@ -296,6 +298,7 @@ const DRAWN_FROM = [
   [drawHappened, ['happened']],
   [drawElections, ['elections']],
   [drawFaults, ['faults']],
+  [drawLeaderless, ['verdict', 'nodes']],
 ];
 
 function take({at_ms: atMs, ...parts}) {
@@ -305,7 +308,7 @@ function take({at_ms: atMs, ...parts}) {
   document.body.classList.remove('lost');
   Object.assign(scene, parts);
   byId('cluster').textContent = scene.cluster;
-  document.querySelector('main').hidden = false;
+  byId('cluster-view').hidden = !byId('data-view').hidden;
   for (const [draw, names] of DRAWN_FROM) {
     if (wasLost || names.some((name) => name in parts)) draw();
   }
@@ -346,5 +349,7 @@ function connect() {
 for (const button of document.querySelectorAll('[data-verb]')) {
   button.addEventListener('click', () => harm(button.dataset.verb));
 }
+addEventListener('hashchange', drawView);
 setInterval(drawClock, 1000);
+drawView();
 connect();

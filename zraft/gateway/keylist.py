@@ -1,0 +1,150 @@
+"""The keys under a prefix as the page lists them: a few at a time, each with the beginning of its value.
+
+A node can leave values out, but cannot shorten them. So the keys are read without values, and a value is read only if it has changed
+since it was last shown. An open page thus costs the leader the same for any number of keys, and for values of any size.
+"""
+
+import codecs
+import re
+from collections import OrderedDict
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+from zraft.client.asynchronous import AsyncClient
+from zraft.errors import InvalidRequest
+from zraft.machines.kv import commands
+from zraft.machines.kv.commands import KeyValue, Range, end_of_prefix, printable
+from zraft.text import size_text
+
+ROWS = 25
+"""How many keys are shown at a time."""
+TEXT_BYTES, BINARY_BYTES = 240, 24
+"""How much of a value is shown."""
+READ_BYTES = commands.PAGE_BYTES_MAX
+"""After values of this size, a request reads no further ones. The page asks again for the others."""
+KEPT_MAX = 2_000
+"""Of how many values the beginning is kept."""
+_CONTROL = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1a\x1c-\x1f]")
+_ESCAPE = re.compile(
+    r"\\(?:x(?P<byte>[0-9a-fA-F]{2})|[\\nrt]|u(?![dD][89a-fA-F])[0-9a-fA-F]{4}|U00(?:0[1-9a-fA-F]|10)[0-9a-fA-F]{4})"
+)
+
+
+class _Shown(NamedTuple):
+    """What is kept of a value."""
+
+    revision: int
+    value: dict[str, Any] | None
+
+
+_UNREAD = _Shown(0, None)
+
+
+class KeyList:
+    """Lists keys for all pages.
+
+    Parameters
+    ----------
+    store
+        The way to the cluster.
+    """
+
+    def __init__(self, store: AsyncClient) -> None:
+        self._store = store
+        self._kept: OrderedDict[bytes, _Shown] = OrderedDict()
+        """By key; last the one that was shown last."""
+
+    async def page(self, prefix: bytes, start: bytes, *, back: bool) -> dict[str, Any]:
+        """Return the keys from `start` on, how many there are, and how many come before them.
+
+        Parameters
+        ----------
+        prefix
+            Only keys that begin so.
+        start
+            Empty for the first keys. If there are none from there on, the last ones are returned.
+        back
+            Return the keys before `start` instead; the last ones if that is empty.
+        """
+        if start and not start.startswith(prefix):
+            raise InvalidRequest("start must begin with prefix")
+        read = self._store.kv.read
+        low, high = prefix or b"\0", end_of_prefix(prefix)
+        if back:
+            earlier = await read(Range(low, start or high, limit=ROWS, descending=True, keys_only=True, uncounted=True))
+            start = earlier.entries[-1].key if earlier.more else b""
+        found = await read(Range(start or low, high, limit=ROWS, keys_only=True))
+        if start and not found.entries and not back:
+            return await self.page(prefix, b"", back=True)
+        before = (await read(Range(low, start, count_only=True))).count if start else 0
+        return {
+            "rows": await self._rows(found.entries),
+            "before": before,
+            "count": before + found.count,
+            "start": printable(start),
+            "next": None if found.next is None else printable(found.next),
+        }
+
+    async def _rows(self, listed: list[KeyValue]) -> list[dict[str, Any]]:
+        """Return the rows of entries that were read without their values. A row has no value if that must wait."""
+        entries = {entry.key: entry for entry in listed}
+        shown = {key: self._kept.get(key, _UNREAD) for key in entries}
+        missing = [entry for entry in listed if shown[entry.key].revision != entry.mod_revision]
+        read_bytes = 0
+        while missing and read_bytes < READ_BYTES:
+            # The one that has waited longest is first, or a long value that changes often would keep out all after it.
+            first = min(missing, key=lambda entry: shown[entry.key].revision).key
+            oldest = min(entry.mod_revision for entry in missing)
+            query = Range(first, missing[-1].key + b"\0", limit=ROWS, uncounted=True, changed=(oldest, 0))
+            # This is one answer of the node, which ends at `PAGE_BYTES_MAX`; `kv.read` would go on.
+            found = commands.decode_found(await self._store.query(commands.MACHINE, commands.encode(query)))
+            for entry in found.entries:
+                read_bytes += len(entry.value)
+                if entry.key in entries:
+                    entries[entry.key], shown[entry.key] = entry, _Shown(entry.mod_revision, beginning(entry.value))
+            missing = [each for each in missing if each.key < first or (found.next and each.key >= found.next)]
+        self._keep(shown)
+        return [_row(entry, shown[key]) for key, entry in entries.items()]
+
+    def _keep(self, shown: dict[bytes, _Shown]) -> None:
+        for key, each in shown.items():
+            self._kept[key] = each
+            self._kept.move_to_end(key)
+        while len(self._kept) > KEPT_MAX:
+            self._kept.popitem(last=False)
+
+
+def _row(entry: KeyValue, shown: _Shown) -> dict[str, Any]:
+    return {
+        "key": printable(entry.key),
+        "address": f"kv/?key={quote(entry.key)}",  # Browsers and proxies change paths with // or .. in them.
+        "value": shown.value if shown.revision == entry.mod_revision else None,
+        "create_revision": entry.create_revision,
+        "mod_revision": entry.mod_revision,
+        "version": entry.version,
+        "lease": f"{entry.lease:x}" if entry.lease else None,
+    }
+
+
+def beginning(value: bytes) -> dict[str, Any]:
+    """Return the beginning of a value as text, or in hexadecimal if it is none; and the size of the whole."""
+    head, size = value[:TEXT_BYTES], size_text(len(value))
+    try:
+        text = codecs.getincrementaldecoder("utf-8")().decode(head, final=head == value)  # Never half a character.
+    except UnicodeDecodeError:
+        text = None
+    if text is None or _CONTROL.search(head):
+        digits = value[:BINARY_BYTES].hex(" ")
+        return {"text": digits, "is_binary": True, "is_cut": len(value) > BINARY_BYTES, "size": size}
+    return {"text": printable(text.encode()), "is_binary": False, "is_cut": head != value, "size": size}
+
+
+def typed(text: str) -> bytes:
+    """Return the key that `printable` shows as `text`. A backslash that begins none of its escapes stands for itself."""
+
+    def meant(escape: re.Match[str]) -> str:
+        if escape["byte"]:
+            return bytes.fromhex(escape["byte"]).decode("utf-8", "surrogateescape")
+        return escape[0].encode().decode("unicode_escape")
+
+    return _ESCAPE.sub(meant, text).encode("utf-8", "surrogateescape")

@@ -1,0 +1,86 @@
+// The keys under a prefix, some at a time.
+
+import {Asking} from './asking.js';
+import {byId, counted, fill, make, number, say} from './elements.js';
+
+const EVERY_MS = 2000;
+const UNREAD_MS = 500; // While some long values are not read yet.
+const TYPING_MS = 150;
+
+let place = {prefix: '', start: '', back: false}; // What is asked for.
+let turns = {}; // By button: where it leads.
+let typing = 0;
+
+export const keys = new Asking('keys', drawKeys, () => place);
+
+export function showPrefix(prefix) {
+  if (prefix === place.prefix) return;
+  byId('prefix').value = prefix;
+  offer({});
+  go({prefix, start: '', back: false});
+}
+
+function go(changes) {
+  place = {...place, ...changes};
+  keys.again();
+}
+
+function takePrefix() {
+  clearTimeout(typing);
+  if (byId('data-view').hidden) return;
+  const prefix = byId('prefix').value.toWellFormed();
+  const address = `#data${prefix ? `?${new URLSearchParams({prefix})}` : ''}`;
+  history.replaceState(null, '', address);
+  byId('to-data').href = address;
+  showPrefix(prefix);
+}
+
+// A button that leads nowhere is not `disabled`, since it would lose the focus.
+function offer(possible) {
+  turns = possible;
+  for (const button of document.querySelectorAll('.pager button')) button.ariaDisabled = String(!turns[button.id]);
+}
+
+function drawKeys({rows, before, count, start, next}) {
+  place = {...place, start, back: false};
+  offer({
+    first: before > 0 && {start: '', back: false},
+    previous: before > 0 && {start, back: true},
+    next: next !== null && {start: next, back: false},
+    last: next !== null && {start: '', back: true},
+  });
+  const none = place.prefix ? 'No key begins so.' : 'The store has no keys.';
+  const some = rows.length < count ? `${number(before + 1)} to ${number(before + rows.length)} of ` : '';
+  say('range', count ? `${some}${counted(count, 'key')}` : none);
+  byId('key-table').hidden = rows.length === 0;
+  fill(byId('keys'), rows, drawRow);
+  return rows.some((row) => row.value === null) ? UNREAD_MS : EVERY_MS;
+}
+
+function drawRow({key, address, value, create_revision: created, mod_revision: changed, version, lease}) {
+  const leased = lease === null ? [] : [make('span', {class: 'about'}, `lease ${lease}`)];
+  return make('tr', {},
+    make('td', {}, make('a', {href: address, title: key}, key), ...leased),
+    make('td', {}, drawValue(value)),
+    make('td', {}, value?.size ?? ''),
+    ...Object.entries({created, changed, version}).map(([name, each]) => make('td', {'data-name': name}, number(each))));
+}
+
+function drawValue(value) {
+  if (!value?.text) return make('span', {class: 'aside'}, value === null ? 'is being read …' : 'empty');
+  const kind = value.is_binary ? [make('span', {class: 'kind'}, 'binary'), ' '] : [];
+  return make('code', {}, ...kind, `${value.text}${value.is_cut ? ' …' : ''}`);
+}
+
+byId('prefix').addEventListener('input', () => {
+  clearTimeout(typing);
+  typing = setTimeout(takePrefix, TYPING_MS);
+});
+byId('search').addEventListener('submit', (event) => {
+  event.preventDefault();
+  takePrefix();
+  keys.again();
+});
+for (const button of document.querySelectorAll('.pager button')) {
+  button.addEventListener('click', () => turns[button.id] && go(turns[button.id]));
+}
