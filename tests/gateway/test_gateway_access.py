@@ -7,17 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.access_rig import basic, control
+from tests.gateway.access_rig import basic, control, show_right
 from tests.gateway.asgi import ask, request
 from zraft.errors import ConfigError
-from zraft.gateway.access import (
-    Right,
-    check_protection,
-    common_name,
-    hash_password,
-    read_users,
-)
+from zraft.gateway.access import OPEN_PATHS, AccessControl, check_protection, common_name
 from zraft.gateway.settings import Settings
+from zraft.gateway.users import CHECKS_MAX, Passwords, Right, hash_password, read_users
 
 
 @pytest.fixture(scope="module")
@@ -70,6 +65,34 @@ def test_foreign_origin_is_refused(headers: dict[str, str], code: int) -> None:
     assert ask(control(), headers=headers).code == code
 
 
+@pytest.mark.parametrize("path", sorted(OPEN_PATHS))
+def test_probes_are_served_under_any_name(path: str) -> None:
+    assert ask(control(), path=path, headers={"Host": "zraft.example"}).code == 200
+
+
+@pytest.mark.parametrize(
+    ("url", "origin", "code"),
+    [
+        ("https://ops.example:8443", "https://ops.example:8443", 200),
+        ("https://Ops.example:443", "https://ops.example", 200),
+        ("http://ops.example:80", "http://ops.example", 200),
+        ("https://ops.example:443", "http://ops.example", 403),
+        ("http://ops.example:443", "http://ops.example", 403),
+        ("https://ops.example:8443", "https://ops.example", 403),
+        ("https://ops.example:8443", "https://other.example:8443", 403),
+    ],
+)
+def test_origin_of_a_proxy_is_the_advertised_one(url: str, origin: str, code: int) -> None:
+    app = AccessControl(show_right, Settings(), (), url)
+    assert ask(app, "POST", "/nodes/move", {"Origin": origin}).code == code
+
+
+def test_unknown_proxy_gets_the_script_of_the_page_but_no_data(users: Path) -> None:
+    headers = {"Origin": "http://ops.example"}
+    assert [ask(control(), path=path, headers=headers).code for path in ("/page.js", "/live")] == [200, 403]
+    assert ask(control(users), path="/page.js", headers=headers).code == 401
+
+
 def test_link_of_another_site_changes_nothing() -> None:
     headers = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}
     assert ask(control(), "POST", headers=headers).code == 403
@@ -97,6 +120,7 @@ def test_user_has_the_right_of_the_file(users: Path, name: str, password: str, r
         basic("nina", "secret"),
         basic("", ""),
         {"Authorization": "Basic !!!"},
+        {"Authorization": "Basic é"},
         {"Authorization": "Bearer abc"},
         {"Authorization": "Basic " + base64.b64encode(b"\xff:\xff").decode()},
         basic("rita", "secret" + "x" * 100_000),
@@ -134,6 +158,39 @@ def test_wrong_passwords_do_not_hold_up_others(users: Path) -> None:
         return [answer.code for answer in await asyncio.gather(*wrong)]
 
     assert asyncio.run(run()) == [401] * 20
+
+
+def test_queue_of_passwords_is_bounded(users: Path) -> None:
+    """Known passwords and probes pass a full queue, and it takes others again when it has room."""
+
+    async def run() -> None:
+        app = control(users)
+        await request(app, headers=basic("rita", "secret"))
+        wrong = [request(app, headers=basic("rita", str(each))) for each in range(CHECKS_MAX)]
+        *refused, late, known, probe = await asyncio.gather(
+            *wrong,
+            request(app, headers=basic("ada", "x")),
+            request(app, headers=basic("rita", "secret")),
+            request(app, path="/livez", headers=basic("ada", "x")),
+        )
+        assert {answer.code for answer in refused} == {401}
+        assert (late.code, late.headers["retry-after"], known.code, probe.code) == (503, "1", 200, 200)
+        assert (await request(app, headers=basic("ada", "x"))).code == 200
+
+    asyncio.run(run())
+
+
+def test_many_clients_of_one_user_share_a_check(users: Path) -> None:
+    """As after a restart. That the first of them gives up does not end it."""
+
+    async def run() -> list[Right]:
+        passwords = Passwords(read_users(users))
+        first, *others = [asyncio.create_task(passwords.right_of("ada", "x")) for _ in range(CHECKS_MAX * 3)]
+        await asyncio.sleep(0)
+        first.cancel()
+        return await asyncio.gather(*others)
+
+    assert set(asyncio.run(run())) == {Right.ADMINISTER}
 
 
 def test_certificate_with_the_name_of_a_user_needs_no_password(users: Path) -> None:

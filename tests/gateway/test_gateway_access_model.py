@@ -13,9 +13,10 @@ from fastapi import FastAPI
 from tests.gateway.access_rig import basic, control, show_right
 from tests.gateway.asgi import ask, request
 from zraft.errors import ConfigError
-from zraft.gateway import access
-from zraft.gateway.access import AccessControl, Right, check_protection, hash_password, needs, own_names, read_users
+from zraft.gateway import users
+from zraft.gateway.access import AccessControl, check_protection, needs, own_names, own_url
 from zraft.gateway.settings import Settings
+from zraft.gateway.users import Right, hash_password, read_users
 
 NAMES = ["a", "A", "ab", "b", "ü"]
 PASSWORDS = ["c", "C", "bc", "c ", " c", "b:c", "ü", "x" * 1_023 + "y", "x" * 1_023 + "z"]
@@ -26,7 +27,7 @@ CLOSED = ["/", "/metrics", "/livez/", "/healthy", "/health/../metrics", "/x/vers
 
 @pytest.fixture(autouse=True)
 def _cheap_hashes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(access, "_COST", 2)
+    monkeypatch.setattr(users, "_COST", 2)
 
 
 def written(path: Path, table: dict[str, tuple[Right, str]]) -> Path:
@@ -46,7 +47,7 @@ def test_requests_in_any_order_get_the_right_of_the_table(
 ) -> None:
     """Several requests are under way at once, and the gateway remembers few or many passwords."""
     random = Random(seed)
-    monkeypatch.setattr(access, "_KNOWN_MAX", [2, 1_000][seed % 2])
+    monkeypatch.setattr(users, "_KNOWN_MAX", [2, 1_000][seed % 2])
     table = {name: (Right(random.randint(1, 3)), random.choice(PASSWORDS)) for name in random.sample(NAMES, 4)}
     table |= {"a": (Right.READ, "bc"), "ab": (Right.ADMINISTER, PASSWORDS[-1])} if seed < 4 else {}
     app = below(random.choice(["", "/zraft"]), control(written(tmp_path / "users", table)))
@@ -78,9 +79,9 @@ def test_requests_in_any_order_get_the_right_of_the_table(
 def test_only_a_password_that_was_right_is_not_hashed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """So the time of an answer does not tell which names exist. Few passwords are remembered."""
     app = control(written(tmp_path / "users", dict.fromkeys("abc", (Right.READ, "right"))))
-    scrypt, hashed = access._scrypt, []
-    monkeypatch.setattr(access, "_scrypt", lambda *given: hashed.append(given) or scrypt(*given))
-    monkeypatch.setattr(access, "_KNOWN_MAX", 2)
+    scrypt, hashed = users._scrypt, []
+    monkeypatch.setattr(users, "_scrypt", lambda *given: hashed.append(given) or scrypt(*given))
+    monkeypatch.setattr(users, "_KNOWN_MAX", 2)
 
     def hashes(name: str, password: str = "right") -> int:
         hashed.clear()
@@ -129,7 +130,7 @@ def test_only_own_pages_and_links_are_served() -> None:
             own = [None, f"http://{host}", f"https://{host.upper()}"]
             for origin in [*own, "", "null", f"http://{host}0", f"http://a{host}"]:
                 headers = {"Host": host, "Origin": origin, "Sec-Fetch-Site": site, "Sec-Fetch-Mode": mode}
-                answer = await request(app, method, "/livez", {k: v for k, v in headers.items() if v is not None})
+                answer = await request(app, method, "/nodes", {k: v for k, v in headers.items() if v is not None})
                 is_wanted = site not in ("same-site", "cross-site") or (method, mode) == ("GET", "navigate")
                 assert answer.code == (200 if HOSTS[host] and origin in own and is_wanted else 403), (method, headers)
 
@@ -144,14 +145,20 @@ def test_own_names_are_those_of_options_and_nodes(monkeypatch: pytest.MonkeyPatc
     assert names == {"localhost", "machine", "listens.example", "told.example", "one.example", "two.example", "::2"}
 
 
+def test_own_url_is_the_advertised_one_or_that_of_the_node() -> None:
+    config: Any = SimpleNamespace(nodes=[SimpleNamespace(id=name, http=f"http://{name}:1") for name in "ab"])
+    options = [Settings(), Settings(node="b"), Settings(node="b", advertise="http://c:1")]
+    assert [own_url(config, settings) for settings in options] == [None, "http://b:1", "http://c:1"]
+
+
 def test_gateway_listens_for_others_only_if_protected() -> None:
     local = {"127.0.0.1": True, "127.1.2.3": True, "::1": True, "localhost": True}
     local |= dict.fromkeys(["0.0.0.0", "::", "", "192.168.0.1", "localhost.example", "127.example"], False)
     for host, insecure, *files in product(local, [False, True], *[[None, Path("x")]] * 4):
-        certificate, key, client_ca, users = files
-        settings = Settings(host, certificate=certificate, key=key, client_ca=client_ca, users=users, insecure=insecure)
+        certificate, key, client_ca, known = files
+        settings = Settings(host, certificate=certificate, key=key, client_ca=client_ca, users=known, insecure=insecure)
         is_whole = certificate == key and (certificate or not client_ca)
-        if is_whole and (local[host] or insecure or (certificate and (client_ca or users))):
+        if is_whole and (local[host] or insecure or (certificate and (client_ca or known))):
             check_protection(settings)
         else:
             with pytest.raises(ConfigError):

@@ -61,10 +61,11 @@ def gateway(
     try:
         from zraft.gateway import access, server, variables  # noqa: PLC0415 - an extra
         from zraft.gateway.settings import PORT, Settings  # noqa: PLC0415
+        from zraft.gateway.users import hash_password as hashed  # noqa: PLC0415
     except ModuleNotFoundError as error:
         raise ConfigError(f"{error.name} is missing; {HOW_TO_INSTALL}") from error
     if hash_password:
-        print(access.hash_password(_read_password()))
+        print(hashed(_read_password()))
         return
     check_file_limit()
     others = variables.read(os.environ)

@@ -1,27 +1,14 @@
-"""Who may do what: rights, and how a request proves that it has them.
+"""Who may do what: which requests are let in, and how a request proves that it has a right.
 
-A gateway on a loopback address trusts everything on its machine, except web pages of other origins. Elsewhere, users have names, rights and
-passwords, or certificates. The file of users has a line for each:
-
-    NAME RIGHT HASH
-
-RIGHT is ``read``, ``write`` or ``administer``; ``zraft gateway --hash-password`` prints a HASH. With client certificates, a user whose name
-is the common name of the certificate needs no password.
+A gateway on a loopback address trusts everything on its machine, except web pages of other origins. Elsewhere, `users` have passwords or
+certificates. With client certificates, a user whose name is the common name of the certificate needs no password.
 """
 
-import asyncio
 import base64
-import binascii
-import hashlib
-import hmac
-import re
-import secrets
 import socket
 from collections.abc import Collection, Mapping
-from enum import IntEnum
 from ipaddress import ip_address
-from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 from fastapi import Depends, HTTPException, Request
 from starlette.datastructures import Headers
@@ -29,31 +16,21 @@ from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from zraft.config import Config
-from zraft.config.environment import read_text
-from zraft.errors import ConfigError
-from zraft.gateway import raftapi
+from zraft.errors import ConfigError, Unavailable
+from zraft.gateway import page, raftapi
 from zraft.gateway.settings import Settings
+from zraft.gateway.users import Passwords, read_users
+from zraft.gateway.users import Right as Right  # noqa: PLC0414 - routes take it from here, with `needs`
 
 OPEN_PATHS = frozenset(("/livez", "/readyz", "/health", "/version"))
-"""Paths that need no right, because probes have no passwords. They tell nothing but whether it works."""
-PASSWORD_BYTES_MAX = 1_024
-_COST, _BLOCK, _PARALLEL = 1 << 14, 8, 1
-"""Parameters of scrypt: 16 MiB, and some 50 ms."""
-_KNOWN_MAX = 1_000
-"""How many passwords that were right are kept, as hashes with a key of this process, so that not every request takes these 50 ms."""
-_LINE = re.compile(r"(?P<name>[^\s:#]+)\s+(?P<right>read|write|administer)\s+(?P<hash>scrypt\$\S+)")
+"""Paths that need no right and no known host name, because probes have neither. They tell nothing but whether it works."""
+_PARTS_OF_PAGE = frozenset(page.FILES) - {"/"}
+"""Paths that are the same in every gateway, and that every origin may ask for.
 
-
-class Right(IntEnum):
-    """What a user may do; each right includes those before it."""
-
-    NONE = 0
-    """Ask whether the gateway and its node work."""
-    READ = 1
-    WRITE = 2
-    """Change replicated data."""
-    ADMINISTER = 3
-    """Change the cluster: cut links, kill and pause nodes, move leadership."""
+A browser names the origin when it loads the scripts of the page. Behind a proxy, that is one which the gateway may not know.
+"""
+_USUAL_PORTS = {"http": ":80", "https": ":443"}
+"""The ports that browsers leave out of an origin."""
 
 
 def needs(right: Right) -> Any:
@@ -64,87 +41,6 @@ def needs(right: Right) -> Any:
             raise HTTPException(403, f"this needs the right to {right.name.lower()}")
 
     return Depends(check)
-
-
-# -- users and passwords -----------------------------------------------------------------------------------------------
-
-
-class User(NamedTuple):
-    """One line of the file of users."""
-
-    right: Right
-    hash: str
-
-
-def hash_password(password: str) -> str:
-    """Return what the file of users has for this password."""
-    if not 0 < len(password.encode()) <= PASSWORD_BYTES_MAX:
-        raise ConfigError(f"a password has 1 to {PASSWORD_BYTES_MAX:,} bytes")
-    salt = secrets.token_bytes(16)
-    return f"scrypt${salt.hex()}${_scrypt(password, salt).hex()}"
-
-
-def read_users(path: Path) -> dict[str, User]:
-    """Read a file of users; raise `ConfigError` with all lines that are wrong."""
-    users: dict[str, User] = {}
-    mistakes = []
-    for number, line in enumerate(read_text(path, "the file of users").removeprefix("\ufeff").splitlines(), 1):
-        text = line.strip()
-        if not text or text.startswith("#"):
-            continue
-        match = _LINE.fullmatch(text)
-        if match is None or not _is_hash(match["hash"]):
-            mistakes.append(
-                f"{path}:{number}: must be NAME, then read, write or administer, then what --hash-password prints"
-            )
-        elif match["name"] in users:
-            mistakes.append(f"{path}:{number}: {match['name']} has a line already; remove one of them")
-        else:
-            users[match["name"]] = User(Right[match["right"].upper()], match["hash"])
-    if not users and not mistakes:
-        mistakes.append(f"{path}: has no user; add a line with NAME, RIGHT and HASH")
-    if mistakes:
-        raise ConfigError(*mistakes)
-    return users
-
-
-def _is_hash(text: str) -> bool:
-    return re.fullmatch(r"scrypt\$[0-9a-f]{32}\$[0-9a-f]{64}", text) is not None
-
-
-def _scrypt(password: str, salt: bytes) -> bytes:
-    return hashlib.scrypt(password.encode(), salt=salt, n=_COST, r=_BLOCK, p=_PARALLEL, dklen=32)
-
-
-class Passwords:
-    """Checks passwords, one at a time, in a thread."""
-
-    def __init__(self, users: Mapping[str, User]) -> None:
-        self._users = users
-        self._key = secrets.token_bytes(32)
-        self._known: dict[bytes, None] = {}
-        """Names and passwords that were right, as hashes."""
-        self._turn = asyncio.Lock()
-
-    async def right_of(self, name: str, password: str) -> Right:
-        """Return the right of a user; NONE if name or password are wrong, which takes as long."""
-        user = self._users.get(name)
-        seen = hmac.digest(self._key, f"{name}\0{password}".encode(), "sha256")
-        if user is not None and seen in self._known:
-            return user.right
-        async with self._turn:
-            known = user or User(Right.NONE, f"scrypt${'0' * 32}${'0' * 64}")
-            _, salt, expected = known.hash.split("$")
-            found = await asyncio.to_thread(_scrypt, password[:PASSWORD_BYTES_MAX], bytes.fromhex(salt))
-        if user is None or not hmac.compare_digest(found.hex(), expected):
-            return Right.NONE
-        if len(self._known) >= _KNOWN_MAX:
-            self._known.clear()
-        self._known[seen] = None
-        return user.right
-
-
-# -- requests ----------------------------------------------------------------------------------------------------------
 
 
 class AccessControl:
@@ -158,12 +54,15 @@ class AccessControl:
         The options of the gateway.
     names
         The host names by which it can be reached.
+    url
+        The URL by which browsers reach it, if that is known. A proxy passes on their origin, but puts another host in their requests.
     """
 
-    def __init__(self, app: ASGIApp, settings: Settings, names: Collection[str]) -> None:
+    def __init__(self, app: ASGIApp, settings: Settings, names: Collection[str], url: str | None = None) -> None:
         self._app = app
         self._settings = settings
         self._names = {name.lower().rstrip(".") for name in names}
+        self._origin = url and url.lower().removesuffix(_USUAL_PORTS[url.partition(":")[0]])
         users = {} if settings.users is None else read_users(settings.users)
         self._users = users
         self._passwords = Passwords(users) if users else None
@@ -174,35 +73,45 @@ class AccessControl:
             await self._app(scope, receive, send)
             return
         headers = Headers(scope=scope)
-        refusal = self._foreign(scope["method"], headers)
+        path = _path(scope)
+        refusal = self._foreign(scope["method"], path, headers)
         if refusal:
             await self._refusal(scope, 403, refusal)(scope, receive, send)
             return
-        scope["state"]["right"] = right = await self._right(headers, scope["state"].get("certificate"))
-        if right is Right.NONE and scope["path"].removeprefix(scope.get("root_path", "")) not in OPEN_PATHS:
+        try:
+            right = await self._right(headers, scope["state"].get("certificate"))
+        except Unavailable as error:
+            if path not in OPEN_PATHS:
+                await self._refusal(scope, 503, str(error), {"Retry-After": "1"})(scope, receive, send)
+                return
+            right = Right.NONE
+        scope["state"]["right"] = right
+        if right is Right.NONE and path not in OPEN_PATHS:
             asks = {"WWW-Authenticate": 'Basic realm="zraft", charset="UTF-8"'}
             await self._refusal(scope, 401, "name and password are missing or wrong", asks)(scope, receive, send)
             return
         await self._app(scope, receive, send)
 
     def _refusal(self, scope: Scope, code: int, reason: str, headers: Mapping[str, str] | None = None) -> JSONResponse:
-        path = scope["path"].removeprefix(scope.get("root_path", ""))
-        is_enveloped = f"{path}/".startswith(f"{self._settings.variables.prefix}/v1/raft/")
+        is_enveloped = f"{_path(scope)}/".startswith(f"{self._settings.variables.prefix}/v1/raft/")
         body = raftapi.refusal(self._settings, code, reason) if is_enveloped else {"error": reason}
         return JSONResponse(body, code, headers)
 
-    def _foreign(self, method: str, headers: Headers) -> str:
+    def _foreign(self, method: str, path: str, headers: Headers) -> str:
         """Return why a request is refused that a page of another site may have sent; empty if it is not."""
         host = headers.get("host", "")
-        if not self._is_own(_without_port(host)):
+        if path not in OPEN_PATHS and not self._is_own(_without_port(host)):
             return f"{host!r} is no name of this gateway; name it with --advertise"
         origin = headers.get("origin")
-        if origin is not None and origin.partition("://")[2].lower() != host.lower():
-            return f"the origin {origin!r} is another site"
+        if origin is not None and path not in _PARTS_OF_PAGE and not self._is_own_origin(origin.lower(), host.lower()):
+            return f"the origin {origin!r} is another site; if it is a proxy of this gateway, name it with --advertise"
         is_link = method == "GET" and headers.get("sec-fetch-mode") == "navigate"
         if headers.get("sec-fetch-site") in ("cross-site", "same-site") and not is_link:
             return "another site has sent this request"
         return ""
+
+    def _is_own_origin(self, origin: str, host: str) -> bool:
+        return origin == self._origin or origin.partition("://")[2] == host
 
     def _is_own(self, host: str) -> bool:
         """Whether a request for this host is meant for this gateway. An address is: a foreign site has a name."""
@@ -216,7 +125,7 @@ class AccessControl:
 
     async def _right(self, headers: Headers, certificate: Any) -> Right:
         if self._passwords is None:
-            return Right.ADMINISTER  # Loopback, client certificates, or --insecure: see `names_and_protection`.
+            return Right.ADMINISTER  # Loopback, client certificates, or --insecure: see `check_protection`.
         user = self._users.get(common_name(certificate))
         if user is not None:
             return user.right
@@ -225,7 +134,7 @@ class AccessControl:
             return Right.NONE
         try:
             name, _, password = base64.b64decode(encoded, validate=True).decode().partition(":")
-        except (binascii.Error, UnicodeDecodeError):
+        except ValueError:  # Not ASCII, not base64, or not UTF-8.
             return Right.NONE
         return await self._passwords.right_of(name, password)
 
@@ -234,6 +143,11 @@ def common_name(certificate: Any) -> str:
     """Return the common name of a client's certificate, as the `ssl` module gives it; empty without one."""
     parts = {} if not certificate else {key: value for part in certificate["subject"] for key, value in part}
     return str(parts.get("commonName", ""))
+
+
+def _path(scope: Scope) -> str:
+    """Return the path of a request, without that at which a proxy shows the gateway."""
+    return str(scope["path"].removeprefix(scope.get("root_path", "")))
 
 
 def _without_port(host: str) -> str:
@@ -247,6 +161,11 @@ def own_names(config: Config, settings: Settings) -> set[str]:
     urls = [settings.advertise, *(node.http for node in config.nodes)]
     hosts = {_without_port(url.partition("://")[2].partition("/")[0]) for url in urls if url}
     return {"localhost", socket.gethostname(), settings.host, *hosts}
+
+
+def own_url(config: Config, settings: Settings) -> str | None:
+    """Return the URL by which others reach the gateway; None if neither an option nor its node tells it."""
+    return settings.advertise or next((node.http for node in config.nodes if node.id == settings.node), None)
 
 
 def check_protection(settings: Settings) -> None:

@@ -1,0 +1,135 @@
+"""The users of a gateway: their rights, the file that names them, and their passwords.
+
+The file has a line for each user:
+
+    NAME RIGHT HASH
+
+RIGHT is ``read``, ``write`` or ``administer``; ``zraft gateway --hash-password`` prints a HASH.
+"""
+
+import asyncio
+import hashlib
+import hmac
+import re
+import secrets
+from collections.abc import Mapping
+from enum import IntEnum
+from pathlib import Path
+from typing import NamedTuple
+
+from zraft.config.environment import read_text
+from zraft.errors import ConfigError, Unavailable
+
+PASSWORD_BYTES_MAX = 1_024
+CHECKS_MAX = 20
+"""How many different passwords may wait for their check: about a second of work."""
+_COST, _BLOCK, _PARALLEL = 1 << 14, 8, 1
+"""Parameters of scrypt: 16 MiB, and some 50 ms."""
+_KNOWN_MAX = 1_000
+"""How many passwords that were right are kept, as hashes with a key of this process, so that not every request takes these 50 ms."""
+_LINE = re.compile(r"(?P<name>[^\s:#]+)\s+(?P<right>read|write|administer)\s+(?P<hash>scrypt\$\S+)")
+
+
+class Right(IntEnum):
+    """What a user may do; each right includes those before it."""
+
+    NONE = 0
+    """Ask whether the gateway and its node work."""
+    READ = 1
+    WRITE = 2
+    """Change replicated data."""
+    ADMINISTER = 3
+    """Change the cluster: cut links, kill and pause nodes, move leadership."""
+
+
+class User(NamedTuple):
+    """One line of the file of users."""
+
+    right: Right
+    hash: str
+
+
+def hash_password(password: str) -> str:
+    """Return what the file of users has for this password."""
+    if not 0 < len(password.encode()) <= PASSWORD_BYTES_MAX:
+        raise ConfigError(f"a password has 1 to {PASSWORD_BYTES_MAX:,} bytes")
+    salt = secrets.token_bytes(16)
+    return f"scrypt${salt.hex()}${_scrypt(password, salt).hex()}"
+
+
+def read_users(path: Path) -> dict[str, User]:
+    """Read a file of users; raise `ConfigError` with all lines that are wrong."""
+    users: dict[str, User] = {}
+    mistakes = []
+    for number, line in enumerate(read_text(path, "the file of users").removeprefix("\ufeff").splitlines(), 1):
+        text = line.strip()
+        if not text or text.startswith("#"):
+            continue
+        match = _LINE.fullmatch(text)
+        if match is None or not _is_hash(match["hash"]):
+            mistakes.append(
+                f"{path}:{number}: must be NAME, then read, write or administer, then what --hash-password prints"
+            )
+        elif match["name"] in users:
+            mistakes.append(f"{path}:{number}: {match['name']} has a line already; remove one of them")
+        else:
+            users[match["name"]] = User(Right[match["right"].upper()], match["hash"])
+    if not users and not mistakes:
+        mistakes.append(f"{path}: has no user; add a line with NAME, RIGHT and HASH")
+    if mistakes:
+        raise ConfigError(*mistakes)
+    return users
+
+
+def _is_hash(text: str) -> bool:
+    return re.fullmatch(r"scrypt\$[0-9a-f]{32}\$[0-9a-f]{64}", text) is not None
+
+
+def _scrypt(password: str, salt: bytes) -> bytes:
+    return hashlib.scrypt(password.encode(), salt=salt, n=_COST, r=_BLOCK, p=_PARALLEL, dklen=32)
+
+
+class Passwords:
+    """Checks passwords, one at a time, in a thread."""
+
+    def __init__(self, users: Mapping[str, User]) -> None:
+        self._users = users
+        self._key = secrets.token_bytes(32)
+        self._known: dict[bytes, None] = {}
+        """Names and passwords that were right, as hashes."""
+        self._checks: dict[bytes, asyncio.Task[Right]] = {}
+        """The checks that run or wait, by the same hashes. All who give the same name and password share one."""
+        self._turn = asyncio.Lock()
+
+    async def right_of(self, name: str, password: str) -> Right:
+        """Return the right of a user; NONE if name or password are wrong, which takes as long.
+
+        Raises
+        ------
+        Unavailable
+            Too many other passwords wait for their check. One that was right before never waits.
+        """
+        user = self._users.get(name)
+        seen = hmac.digest(self._key, f"{name}\0{password}".encode(), "sha256")
+        if user is not None and seen in self._known:
+            return user.right
+        if seen not in self._checks:
+            if len(self._checks) >= CHECKS_MAX:
+                raise Unavailable(f"{CHECKS_MAX} passwords wait for their check already; try again")
+            self._checks[seen] = asyncio.create_task(self._check(user, password, seen))
+        return await asyncio.shield(self._checks[seen])
+
+    async def _check(self, user: User | None, password: str, seen: bytes) -> Right:
+        known = user or User(Right.NONE, f"scrypt${'0' * 32}${'0' * 64}")
+        _, salt, expected = known.hash.split("$")
+        try:
+            async with self._turn:
+                found = await asyncio.to_thread(_scrypt, password[:PASSWORD_BYTES_MAX], bytes.fromhex(salt))
+        finally:
+            del self._checks[seen]
+        if user is None or not hmac.compare_digest(found.hex(), expected):
+            return Right.NONE
+        if len(self._known) >= _KNOWN_MAX:
+            self._known.clear()
+        self._known[seen] = None
+        return user.right
