@@ -1,8 +1,11 @@
 """Limits of the gateway: large, slow and endless requests."""
 
 import asyncio
+import json
 import socket
+import subprocess
 import time
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -11,10 +14,13 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse
 from starlette.routing import Route
 
+from tests.cluster.cluster_rig import Clusters
+from tests.gateway.access_rig import basic
 from tests.gateway.asgi import ask
 from tests.gateway.gateway_rig import Gateway
 from zraft.gateway import connection, limits
 from zraft.gateway.connection import CONNECTIONS_MAX, HEADERS_BYTES_MAX, Connection
+from zraft.gateway.users import hash_password
 
 
 async def length(asked: Request) -> PlainTextResponse:
@@ -31,7 +37,7 @@ def test_body_up_to_the_limit_arrives() -> None:
 
 def test_larger_body_is_refused() -> None:
     answer = ask(APP, "POST", body=[b"x" * limits.BODY_BYTES_MAX, b"x"])
-    assert (answer.code, answer.body) == (413, b"the body has over 2,097,152 bytes")
+    assert (answer.code, answer.body) == (413, b"the body has over 3,145,728 bytes")
 
 
 def test_slow_body_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -44,6 +50,62 @@ def test_slow_body_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
         await APP(scope, stuck, send)
 
     assert ask(endless, "POST").code == 408
+
+
+def test_half_a_request_is_not_carried_out() -> None:
+    messages = [{"type": "http.request", "body": b"x", "more_body": True}, {"type": "http.disconnect"}]
+
+    async def receive() -> Any:
+        return messages.pop(0)
+
+    async def never(*_: Any) -> None:
+        pytest.fail("it was passed on")
+
+    asyncio.run(limits.Limits(never)({"type": "http", "headers": [], "state": {}}, receive, never))
+
+
+def test_route_without_a_body_refuses_a_large_one(gateway: Gateway) -> None:
+    """In its own envelope, and the client hears it although it sends on."""
+    before = gateway.get("/nodes/position").json
+    answer = gateway.post("/nodes/move?x=1", b"x" * limits.BODY_BYTES_MAX * 8, Connection="close")
+    assert (answer.code, answer.json["status"]) == (413, "413")
+    assert gateway.get("/nodes/position").json == before
+    assert gateway.ask("GET", "/version", b"x" * (limits.BODY_BYTES_MAX + 1)).code == 413
+
+
+# -- strangers ---------------------------------------------------------------------------------------------------------
+
+
+@pytest.fixture(scope="module")
+def guarded(cluster: Clusters, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Gateway]:
+    users = tmp_path_factory.mktemp("users") / "users"
+    users.write_text(f"rita read {hash_password('secret')}")
+    made = Gateway(cluster, "--users", str(users))
+    yield made
+    assert made.end() == 0
+    assert made.lines == [f"gateway: {made.url}"], "what clients do wrong is not logged"
+
+
+@pytest.mark.parametrize("expect", [b"", b"Expect: 100-continue\r\n"])
+def test_stranger_is_refused_before_the_body_arrives(guarded: Gateway, expect: bytes) -> None:
+    with socket.create_connection((guarded.host, guarded.port), timeout=20) as sock:
+        sock.sendall(b"POST /register_topic/ HTTP/1.1\r\nContent-Length: 2000000\r\n%b\r\n" % expect)
+        assert sock.recv(65_536).startswith(b"HTTP/1.1 401 ")
+
+
+@pytest.mark.parametrize("then", ["close", "keep-alive"])
+def test_stranger_who_sends_a_large_body_hears_the_refusal(guarded: Gateway, then: str) -> None:
+    assert guarded.post("/register_topic/", b"x" * (20 << 20), Connection=then).code == 401
+
+
+def test_probes_keep_no_large_body_of_a_stranger(guarded: Gateway) -> None:
+    body = b"x" * (limits.STRANGER_BODY_BYTES_MAX + 1)
+    assert guarded.ask("GET", "/livez", body).code == 413
+    assert guarded.ask("GET", "/livez", body, **basic("rita", "secret")).code == 200
+
+
+def test_password_beyond_ascii_is_wrong(guarded: Gateway) -> None:
+    assert guarded.get("/nodes", Authorization="Basic é").code == 401
 
 
 # -- connections -------------------------------------------------------------------------------------------------------
@@ -64,6 +126,32 @@ def test_endless_headers_are_refused(gateway: Gateway) -> None:
 def test_large_headers_in_one_piece_are_refused(gateway: Gateway) -> None:
     whole = b"GET /livez HTTP/1.1\r\nHost: localhost\r\nX: " + b"x" * HEADERS_BYTES_MAX + b"\r\n\r\n"
     assert answer_to(gateway, whole).startswith(b"HTTP/1.1 431 ")
+
+
+CHUNKED = b"POST /metadata_fetch/ HTTP/1.1\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n"
+CHUNKED += b'10\r\n{"timestamp": 1}\r\n0\r\n'
+
+
+def test_trailers_count_as_headers(gateway: Gateway) -> None:
+    trailer = b"X: " + b"x" * 1_000 + b"\r\n"
+    assert answer_to(gateway, CHUNKED + trailer * 60 + b"\r\n").startswith(b"HTTP/1.1 200 ")
+    assert answer_to(gateway, CHUNKED + trailer * 66 + b"\r\n").startswith(b"HTTP/1.1 431 ")
+
+
+def test_trailer_is_not_taken_for_a_header(gateway: Gateway) -> None:
+    assert answer_to(gateway, CHUNKED + b"Origin: http://other.example\r\n\r\n").startswith(b"HTTP/1.1 200 ")
+
+
+@pytest.mark.parametrize("more", [(), ("-H", "Transfer-Encoding: chunked"), ("-H", "Connection: close")])
+def test_offer_of_http2_loses_no_body(gateway: Gateway, more: tuple[str, ...]) -> None:
+    """Twice, so that the connection is used again."""
+    url, body = f"{gateway.url}/metadata_fetch/", json.dumps({"timestamp": 1})
+    words = ["curl", "-sS", "--noproxy", "*", "--http2", "-w", "%{stderr}%{http_code} ", *more, "-d", body, url, url]
+    assert subprocess.run(words, capture_output=True, text=True, timeout=20, check=True).stderr == "200 200 "
+
+
+def test_tunnel_is_refused(gateway: Gateway) -> None:
+    assert answer_to(gateway, b"CONNECT / HTTP/1.1\r\n\r\n").startswith(b"HTTP/1.1 400 ")
 
 
 def test_slow_body_does_not_take_time_from_the_cluster(gateway: Gateway) -> None:
@@ -170,6 +258,35 @@ def test_client_that_does_not_read_is_given_up(monkeypatch: pytest.MonkeyPatch, 
         return transport.closed
 
     assert asyncio.run(run()) is not reads
+
+
+@pytest.mark.parametrize(
+    "start", [CHUNKED + b"X: ", CHUNKED.removesuffix(b"\r\n") + b";", b"POST / HTTP/1.1\r\n\r\nPOST / HTTP/1.1\r\nX: "]
+)
+def test_endless_line_behind_the_headers_is_refused(start: bytes) -> None:
+    """A trailer, the extension of a chunk, and a header of a request that does not wait for the answer before it."""
+
+    async def run() -> bytes:
+        made, transport = connect()
+        for part in (start, *[b"x" * (HEADERS_BYTES_MAX // 2)] * 3):
+            made.data_received(part)
+        return transport.written
+
+    assert asyncio.run(run()).startswith(b"HTTP/1.1 431 ")
+
+
+@pytest.mark.parametrize("size", [1, 7, 1_000])
+def test_offer_of_http2_may_arrive_in_any_pieces(size: int) -> None:
+    offer = b"POST / HTTP/1.1\r\nConnection: Upgrade, close\r\nUpgrade: h2c\r\nContent-Length: 5\r\n\r\nhello"
+
+    async def run() -> bytes:
+        made, transport = connect()
+        for at in range(0, len(offer), size):
+            made.data_received(offer[at : at + size])
+        return await until_closed(transport)
+
+    written = asyncio.run(run())
+    assert (written.count(b"HTTP/1.1 "), written[-5:]) == (1, b"\r\n\r\n5")
 
 
 def test_connection_beyond_the_limit_is_refused() -> None:

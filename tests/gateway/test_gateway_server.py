@@ -2,10 +2,13 @@
 
 import signal
 import socket
+from pathlib import Path
 
 import pytest
 
+from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters
+from tests.gateway.access_rig import basic
 from tests.gateway.gateway_rig import Gateway
 
 
@@ -45,3 +48,26 @@ def test_signal_ends_it_with_open_connections(cluster: Clusters, number: int) ->
         idle.sendall(b"GET / HT")
         assert own.end(number) == 0
     assert own.lines == [f"gateway: {own.url}"]
+
+
+FAULT = """
+from zraft.gateway.access import AccessControl
+
+async def fail(self, headers, certificate):
+    given = headers["authorization"]
+    raise RuntimeError("planted" if given else "")
+
+AccessControl._right = fail
+"""
+
+
+@pytest.mark.processes
+def test_traceback_shows_no_values(cluster: Clusters, tmp_path: Path) -> None:
+    (tmp_path / "sitecustomize.py").write_text(FAULT)
+    own, header = Gateway(cluster, PYTHONPATH=str(tmp_path)), basic("rita", "secret")
+    try:
+        assert own.get("/nodes", **header).code == 500
+        eventually("the error is logged", lambda: "RuntimeError: planted" in own.lines)
+    finally:
+        own.end()
+    assert header["Authorization"].split()[1] not in "".join(own.lines)

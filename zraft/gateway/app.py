@@ -1,12 +1,13 @@
 """What the gateway offers: all routes, and how errors become answers."""
 
-from fastapi import FastAPI, Request
+from fastapi import Depends, FastAPI, Request
 from fastapi.responses import JSONResponse
 
 from zraft import __version__
 from zraft.errors import ZraftError
 from zraft.gateway import catalogapi, documentation, escortapi, faults, live, metrics, page, probes, raftapi
 from zraft.gateway.backend import Backend
+from zraft.gateway.limits import require_body_within_limits
 from zraft.gateway.problems import http_code
 from zraft.gateway.settings import Settings
 
@@ -23,6 +24,7 @@ def create_app(settings: Settings, backend: Backend) -> FastAPI:
         docs_url=None,  # Its page loads programs from elsewhere.
         redoc_url=None,
         root_path=variables.root_path,
+        dependencies=[Depends(require_body_within_limits)],
     )
     app.state.backend, app.state.settings = backend, settings
     app.add_exception_handler(ZraftError, answer_error)

@@ -1,23 +1,27 @@
 """One connection of the gateway: HTTP/1.1, with limits that a slow or endless sender meets before it costs anything.
 
-uvicorn does the protocol, but limits neither the size of headers nor the time that they may take.
+uvicorn does the protocol, but limits neither the size of headers nor the time that they may take, and it loses the body of a request that
+offers another protocol.
 """
 
 import asyncio
 from typing import Any
 
+import httptools
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
 CONNECTIONS_MAX = 2_000
 """How many connections the gateway has at most."""
 HEADERS_BYTES_MAX = 64 << 10
-"""Size of the first line and the headers of a request, together."""
+"""Size of the first line, the headers and the trailers of a request, together."""
 HEADERS_S = 10.0
 """How long they may take."""
 UNREAD_S = 30.0
 """How long a client may leave an answer unread before its connection is closed."""
 _TOO_LONG = f"the headers have over {HEADERS_BYTES_MAX:,} bytes"
+_INVALID = "this is no valid request of HTTP/1.1"
 _ANSWERS = {
+    400: b"400 Bad Request",
     408: b"408 Request Timeout",
     431: b"431 Request Header Fields Too Large",
     503: b"503 Service Unavailable",
@@ -32,7 +36,11 @@ class Connection(HttpToolsProtocol):
         self._timer: asyncio.TimerHandle | None = None
         """Runs until the headers of the next request are complete."""
         self._headers_bytes = 0
-        """How much of them has arrived."""
+        """The size of the headers and trailers of this request that are complete."""
+        self._pending_bytes = 0
+        """How much has arrived since the parser last had something for the application; it keeps a header until that is complete."""
+        self._is_in_body = False
+        """Whether a request has been passed on, and its end has not arrived."""
         self._unread: asyncio.TimerHandle | None = None
         """Runs while the client does not read what was sent."""
 
@@ -73,22 +81,71 @@ class Connection(HttpToolsProtocol):
         is_between = self.cycle is None or self.cycle.response_complete
         if is_between and self._timer is None:
             self._wait_for_headers()
-        if self._timer is not None:
-            self._headers_bytes += len(data)
-        super().data_received(data)
-        if self._timer is not None and self._headers_bytes > HEADERS_BYTES_MAX:
+        self._unset_keepalive_if_required()
+        self._pending_bytes += len(data)
+        self._parse(data)
+        if self._pending_bytes > HEADERS_BYTES_MAX:
             self._refuse(431, _TOO_LONG)
+
+    def _parse(self, data: bytes) -> None:
+        """Have the parser call the methods below.
+
+        It stops behind the headers of a request that offers another protocol, as ``curl --http2`` and Java do with ``Upgrade: h2c``. A new
+        parser then gets the same request without the offer.
+        """
+        while data and not self.transport.is_closing():
+            try:
+                self.parser.feed_data(data)
+                data = b""
+            except httptools.HttpParserUpgrade as stop:
+                method, version = self.parser.get_method(), self.parser.get_http_version().encode()
+                if method == b"CONNECT":  # It stops at this without any offer.
+                    self._refuse(400, _INVALID)
+                lines = [b"%b: %b\r\n" % header for header in self.headers if header[0] != b"upgrade"]
+                data = b"%b %b HTTP/%b\r\n%b\r\n%b" % (method, self.url, version, b"".join(lines), data[stop.args[0] :])
+                self.parser = httptools.HttpRequestParser(self)
+            except httptools.HttpParserError:
+                self._refuse(400, _INVALID)
+
+    def on_message_begin(self) -> None:
+        """Begin to count."""
+        self._headers_bytes = 0
+        super().on_message_begin()
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        """Count a header or a trailer. A trailer is dropped, since access was decided without it."""
+        self._headers_bytes += len(name) + len(value)
+        if not self._is_in_body:
+            super().on_header(name, value)
 
     def on_headers_complete(self) -> None:
-        """Pass the request on, unless large headers have arrived in one piece."""
-        self._stop_waiting()
-        if len(self.url) + sum(len(name) + len(value) for name, value in self.headers) > HEADERS_BYTES_MAX:
-            self._refuse(431, _TOO_LONG)
+        """Pass the request on, unless it is refused or will be parsed again."""
+        self._check_size()
+        if self.transport.is_closing() or self.parser.should_upgrade():
             return
+        self._stop_waiting()
         super().on_headers_complete()
+        self._pending_bytes, self._is_in_body = 0, True
+
+    def on_body(self, body: bytes) -> None:
+        """Pass a part of the body on."""
+        if self._is_in_body:
+            self._pending_bytes = 0
+            super().on_body(body)
+
+    def on_message_complete(self) -> None:
+        """Tell the application that the body is complete, unless its trailers are too large."""
+        self._check_size()
+        if self._is_in_body and not self.transport.is_closing():
+            self._pending_bytes, self._is_in_body = 0, False
+            super().on_message_complete()
+
+    def _check_size(self) -> None:
+        """Refuse large headers that have arrived in one piece with their end."""
+        if len(self.url) + self._headers_bytes > HEADERS_BYTES_MAX:
+            self._refuse(431, _TOO_LONG)
 
     def _wait_for_headers(self) -> None:
-        self._headers_bytes = 0
         self._timer = self.loop.call_later(
             HEADERS_S, self._refuse, 408, f"the headers were not complete after {HEADERS_S:g} s"
         )
@@ -102,6 +159,13 @@ class Connection(HttpToolsProtocol):
         """Answer without the application, and close the connection."""
         self._stop_waiting()
         if self.transport.is_closing():
+            return
+        if (
+            self.cycle is not None
+            and self.cycle.response_started
+            and (self._is_in_body or not self.cycle.response_complete)
+        ):
+            self.transport.close()  # This request has its answer already, or another answer is half sent.
             return
         text = f"{reason}\n".encode()
         head = b"HTTP/1.1 %b\r\ncontent-type: text/plain\r\ncontent-length: %d\r\nconnection: close\r\n\r\n"

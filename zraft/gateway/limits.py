@@ -1,12 +1,18 @@
 """Limits of the bodies of requests: how large they are, and how long they take."""
 
 import asyncio
+from contextlib import suppress
 
 from starlette.exceptions import HTTPException
+from starlette.requests import Request
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-BODY_BYTES_MAX = 2 << 20
-"""A request of etcd's API has up to 1.5 MiB, before its encoding."""
+from zraft.gateway.users import Right
+
+BODY_BYTES_MAX = 3 << 20
+"""A request of etcd's API has up to 1.5 MiB, which are 2 MiB in base64, and JSON around them."""
+STRANGER_BODY_BYTES_MAX = 16 << 10
+"""The limit for a request without any right, on the paths that need none."""
 BODY_S = 30.0
 """How long the body of a request may take."""
 
@@ -17,7 +23,8 @@ _OF_CURL = b"application/x-www-form-urlencoded"
 class Limits:
     """Holds requests to these limits, and passes each on when it is complete.
 
-    So the time limit of an answer does not include the time that the client takes to send. An object without a
+    So the time limit of an answer does not include the time that the client takes to send. It belongs behind `access.AccessControl`,
+    so that nothing is kept of a request that is refused there. An object without a
     type, or with the one that curl names for all data, is taken as JSON.
     """
 
@@ -30,13 +37,16 @@ class Limits:
             await self._app(scope, receive, send)
             return
         whole: Message | HTTPException | None
+        is_stranger = scope["state"].get("right") is Right.NONE
         try:
             async with asyncio.timeout(BODY_S):
-                whole = await _whole(receive)
+                whole = await _whole(receive, STRANGER_BODY_BYTES_MAX if is_stranger else BODY_BYTES_MAX)
         except TimeoutError:
             whole = HTTPException(408, f"the body was not complete after {BODY_S:g} s")
         except HTTPException as error:
             whole = error
+        if whole is None:
+            return  # Half a request is not carried out, and nobody waits for an answer.
 
         async def take() -> Message:
             nonlocal whole
@@ -52,13 +62,51 @@ class Limits:
         await self._app(scope, take, send)
 
 
-async def _whole(receive: Receive) -> Message:
-    """Return the body of a request as one message, or the message that its sender has gone."""
+async def require_body_within_limits(request: Request) -> None:
+    """Raise what `Limits` has found, also for a route that has no use for a body; all routes depend on this."""
+    await request.body()
+
+
+async def _whole(receive: Receive, bytes_max: int) -> Message | None:
+    """Return the body of a request as one message; None if its sender has gone."""
     body = bytearray()
     while (message := await receive())["type"] == "http.request":
         body += message.get("body", b"")
-        if len(body) > BODY_BYTES_MAX:
-            raise HTTPException(413, f"the body has over {BODY_BYTES_MAX:,} bytes")
+        if len(body) > bytes_max:
+            raise HTTPException(413, f"the body has over {bytes_max:,} bytes")
         if not message.get("more_body", False):
             return {"type": "http.request", "body": bytes(body), "more_body": False}
-    return message
+    return None
+
+
+class Lingering:
+    """Reads and drops the rest of a body whose request is answered already, for up to `BODY_S`.
+
+    Most clients look for the answer only when they have sent everything. If the connection were closed before, they would see a broken
+    pipe in place of the refusal.
+    """
+
+    def __init__(self, app: ASGIApp) -> None:
+        self._app = app
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Carry out one request."""
+        has_more = True
+
+        async def take() -> Message:
+            nonlocal has_more
+            message = await receive()
+            has_more = message.get("more_body", False)
+            return message
+
+        async def give(message: Message) -> None:
+            if has_more and message["type"] == "http.response.body" and not message.get("more_body", False):
+                await send({**message, "more_body": True})
+                with suppress(TimeoutError):  # `Connection` then ends it.
+                    async with asyncio.timeout(BODY_S):
+                        while has_more:
+                            await take()
+                message = {"type": "http.response.body"}
+            await send(message)
+
+        await self._app(scope, take, give)

@@ -6,6 +6,7 @@ import logging
 import signal
 import socket
 import ssl
+import sys
 from collections.abc import Callable, Iterator
 
 import uvicorn
@@ -14,11 +15,11 @@ from loguru import logger
 from zraft.client.status import ask_all
 from zraft.config import Config
 from zraft.errors import ConfigError
-from zraft.gateway.access import AccessControl, check_protection, own_names
+from zraft.gateway.access import AccessControl, check_protection, own_names, own_url
 from zraft.gateway.app import create_app
 from zraft.gateway.backend import Backend
 from zraft.gateway.connection import Connection
-from zraft.gateway.limits import Limits
+from zraft.gateway.limits import Limits, Lingering
 from zraft.gateway.settings import Settings
 from zraft.raft.types import NodeId
 
@@ -62,11 +63,20 @@ class _Server(uvicorn.Server):
 
 
 class _Forward(logging.Handler):
-    """Passes what uvicorn logs to the log of zraft; on a level below its own, since most of it is about clients."""
+    """Passes what uvicorn logs to the log of zraft."""
 
     def emit(self, record: logging.LogRecord) -> None:
-        level = "ERROR" if record.levelno >= logging.ERROR else "DEBUG"
-        logger.opt(exception=record.exc_info).log(level, "{}", record.getMessage())
+        logger.opt(exception=record.exc_info).error("{}", record.getMessage())
+
+
+def _set_up_log() -> None:
+    """Log to standard error. Of uvicorn only errors, since its warnings are about clients.
+
+    A traceback must not show the values of variables, as it does by default: they hold the passwords and the data of requests.
+    """
+    logger.remove()
+    logger.add(sys.stderr, level="INFO", diagnose=False, backtrace=False)
+    logging.getLogger("uvicorn").handlers = [_Forward(logging.ERROR)]
 
 
 def run(config: Config, settings: Settings, ready: Callable[[str], None]) -> int:
@@ -90,11 +100,11 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None]) -> int
     config = _with_node(config, settings.node)
     tls = _tls(settings)
     listener = listen(settings)
-    logging.getLogger("uvicorn").handlers = [_Forward()]
+    _set_up_log()
     backend = Backend(config, settings.node, settings.timeout_s)
     app = create_app(settings, backend)
     options = uvicorn.Config(
-        Limits(AccessControl(app, settings, own_names(config, settings))),
+        Lingering(AccessControl(Limits(app), settings, own_names(config, settings), own_url(config, settings))),
         loop="asyncio",
         http=Connection,
         ws="none",
