@@ -45,12 +45,13 @@ PROVEN = (
     "zraft secret add",
     "--nodes 3 --http",
     "curl -s http",
+    "/kv/app/colour",
     "zraft init --name",
     "kv put motto",
     "zraft token revoke",
     "a$ zraft cluster restart",
 )
-"""What tells the README's shell examples apart; each is run by a test: here, in `test_readme`, `test_replicated_page`, or in `test_gateway_manual`."""
+"""What tells the README's shell examples apart; each is run by a test: here, in `test_readme`, `test_replicated_page`, `test_gateway_kvapi`, or in `test_gateway_manual`."""
 WAIT_S = 30
 
 

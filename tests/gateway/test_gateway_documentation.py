@@ -8,7 +8,7 @@ from tests.gateway.gateway_rig import Gateway
 from zraft.gateway.catalogforms import BrokerRequest
 from zraft.gateway.documentation import PAGE, _policy
 
-TAGS = {"status of the node", "nodes, elections and escort", "catalog"}
+TAGS = {"keys", "status of the node", "nodes, elections and escort", "catalog"}
 METHODS = {"get", "post", "delete", "put", "patch"}
 
 

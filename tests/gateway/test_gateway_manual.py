@@ -11,7 +11,7 @@ PAGE = Path(__file__).parents[2] / "zraft" / "docs" / "gateway.md"
 
 
 def test_requests_of_the_page_are_answered(gateway: Gateway) -> None:
-    (commands,) = [block for block in re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL) if "curl" in block]
+    (commands,) = [block for block in re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL) if "/nodes" in block]
     answers = []
     for line in commands.splitlines():
         own = line.replace("curl -s http://127.0.0.1:2379", f"curl -sf {gateway.url}").partition("   #")[0]

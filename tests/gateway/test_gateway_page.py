@@ -31,6 +31,7 @@ def test_page_needs_nothing_from_elsewhere(gateway: Gateway) -> None:
         assert addresses <= {"http://www.w3.org/2000/svg"}, path
 
 
-def test_program_makes_no_markup_of_text(gateway: Gateway) -> None:
-    program = gateway.get("/page.js").text
+@pytest.mark.parametrize("path", [path for path in FILES if path.endswith(".js")])
+def test_program_makes_no_markup_of_text(gateway: Gateway, path: str) -> None:
+    program = gateway.get(path).text
     assert not re.search(r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|eval\(", program)

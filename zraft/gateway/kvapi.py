@@ -8,7 +8,6 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 
 from fastapi import APIRouter, HTTPException, Request, Response
 from starlette.convertors import PathConvertor, register_url_convertor
-from starlette.requests import ClientDisconnect
 
 from zraft.client.transactions import Delete, Put, raw
 from zraft.errors import EmptyKey, InvalidRequest, NotFound, TooLarge
@@ -138,19 +137,15 @@ async def _value_of(request: Request) -> bytes:
     """Return the body, unless it is something else than the whole value."""
     if "content-range" in request.headers:
         raise InvalidRequest("a part of a value cannot be set; send all of it, without Content-Range")
-    try:
-        return await request.body()
-    except ClientDisconnect:
-        raise InvalidRequest("the connection has ended before the body; nothing was changed") from None
+    return await request.body()
 
 
 async def _change(backend: Backend, conditions: Preconditions, step: Put | Delete) -> tuple[int, int]:
     """Do `step` if the conditions hold; return the key's mod revision before that, or 0, and the store's revision after it."""
-    key = raw(step.key)
+    key, limits = raw(step.key), backend.store.limits
     try:
         done = await backend.store.kv.transaction(then=[Range(key, keys_only=True), conditions.guard(key, step)])
     except TooLarge as error:
-        limits = backend.store.limits
         raise HTTPException(414 if limits and len(key) > limits.key_bytes_max else 413, str(error)) from error
     before = done.results[0]
     assert isinstance(before, Read), "the first step is a range"

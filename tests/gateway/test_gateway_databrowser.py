@@ -1,0 +1,265 @@
+"""The view of the data in a real browser, directly and behind nginx.
+
+With ``ZRAFT_SOAK=1`` the store has 100,000 keys. ``ZRAFT_PICTURES=DIR`` keeps pictures of the view there.
+"""
+
+import json
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.awaiting import eventually
+from tests.gateway.browser import PROGRAM, Browser, Tab, browsing
+from tests.gateway.data_rig import NGINX, Site, proxied, site_of
+from tests.gateway.gateway_rig import Gateway
+from tests.keys.keyed_cluster import keyed_cluster
+
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.skipif(PROGRAM is None, reason="there is no Chromium: apt-get install chromium"),
+]
+USERS = 100_000 if os.environ.get("ZRAFT_SOAK") == "1" else 2_000
+MARKUP = "<img src=x onerror=document.title='owned'>"
+SCRIPT = "document.title='owned'"
+ODD = {
+    MARKUP.encode(): f"</code></td><script>{SCRIPT}</script>".encode(),
+    b"/app//page.html": f"<!doctype html><script>{SCRIPT}</script>".encode(),
+    b"/app/logo.svg": f'<svg xmlns="http://www.w3.org/2000/svg" onload="{SCRIPT}"/>'.encode(),
+    b"/app/run.js": SCRIPT.encode(),
+    b"/app/empty": b"",
+    b"/app/image": bytes(range(256)) * 4_096,
+    b"/app/long/" + b"k" * 4_000: "Grüße, 世界. ".encode() * 50_000,
+    b"/app/\xff\n\xe2\x80\xaeodd": b'{\n  "replicas": 3\n}',
+}
+KEY_CODES = {"Enter": 13, "Tab": 9}
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with browsing() as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def site() -> Iterator[Site]:
+    with site_of(3) as made:
+        users = [(f"users/{each:06}", b'{"name": "<b>user %d</b>"}' % each) for each in range(USERS)]
+        for future in made.client.kv.submit_puts([*users, *ODD.items()]):
+            future.result()
+        yield made
+
+
+@pytest.fixture(params=["directly", "nginx"])
+def url(request: pytest.FixtureRequest, site: Site, tmp_path: Path) -> Iterator[str]:
+    if request.param == "directly":
+        yield f"{site.gateway.url}/"
+        return
+    if NGINX is None:
+        pytest.skip("there is no nginx: apt-get install nginx")
+    with proxied(site.gateway, tmp_path) as address:
+        yield address
+
+
+@contextmanager
+def opened(browser: Browser, url: str, **look: object) -> Iterator[Tab]:
+    tab = browser.open(url, **look)
+    try:
+        yield tab
+    finally:
+        tab.ask("Page.close")
+
+
+@contextmanager
+def contender(site: Site, name: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Yield a process that holds or awaits a lock."""
+    clusters = site.gateway.clusters
+    program = "import sys, zraft; client = zraft.Client(sys.argv[1]); (lock := client.lock(sys.argv[2], 2)).acquire(); input()"
+    words = [clusters.zraft[0], "-c", program, clusters.directory / "cluster.yaml", name]
+    with subprocess.Popen(words, cwd=clusters.place, env=clusters.environment, stdin=subprocess.PIPE) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def press(tab: Tab, key: str) -> None:
+    text = {"text": "\r"} if key == "Enter" else {}
+    tab.ask("Input.dispatchKeyEvent", type="keyDown", key=key, windowsVirtualKeyCode=KEY_CODES[key], **text)
+    tab.ask("Input.dispatchKeyEvent", type="keyUp", key=key, windowsVirtualKeyCode=KEY_CODES[key])
+
+
+def tab_to(tab: Tab, id: str) -> None:
+    for _ in range(8):
+        press(tab, "Tab")
+        if tab.run("document.activeElement.id") == id:
+            return
+    raise AssertionError(f"the key Tab does not lead to {id}")
+
+
+def test_keys_are_found_and_paged_with_the_keyboard(browser: Browser, site: Site, url: str) -> None:
+    with opened(browser, url) as tab:
+        tab.until("#level", "OK")
+        assert tab.run("performance.getEntriesByType('resource').filter((each) => /\\/data\\//.test(each.name))") == []
+        tab_to(tab, "to-data")
+        press(tab, "Enter")
+        tab.until("#range", "1 to 25 of ")
+        assert not tab.run("document.getElementById('ring').checkVisibility()")
+        tab_to(tab, "prefix")
+        tab.ask("Input.insertText", text="users/")
+        tab.until("#range", f"1 to 25 of {USERS:,} keys")
+        took_s = []
+        for button, first in (("previous", 0), ("next", 25), ("next", 50), ("last", USERS - 25), ("last", USERS - 25)):
+            if tab.run("document.activeElement.id") != button:
+                tab_to(tab, button)
+            began = time.monotonic()
+            press(tab, "Enter")
+            tab.until("#range", f"{first + 1:,} to {first + 25:,} of")
+            took_s.append(time.monotonic() - began)
+            assert f'users/{first:06}\n\t\n{{"name": "<b>user {first}</b>"}}' in tab.text("#keys tr")
+        print(f"{USERS:,} keys at {url}: turning a page takes {max(took_s) * 1_000:.0f} ms at most")
+        press(tab, "Tab")
+        key = f"users/{USERS - 25:06}"
+        revision = site.client.kv.put(key, site.client.kv.get(key))
+        tab.until("#keys tr", f"\t{revision:,}\t")
+        assert tab.run("document.activeElement.textContent") == key, "a row that changes keeps the focus"
+        tab.run("document.getElementById('previous').click()")
+        tab.until("#range", f"{USERS - 49:,} to ")
+        with opened(browser, tab.run("location.href")) as second:
+            second.until("#range", f"1 to 25 of {USERS:,} keys")
+            assert second.run("document.getElementById('prefix').value") == "users/"
+            second.run(r"location.hash = '#data?prefix=/app/\\xff'")
+            second.until("#keys", r"/app/\xff\n\u202eodd")
+            assert second.text("#range") == "1 key"
+            second.run("location.hash = '#data?prefix=nothing'")
+            second.until("#range", "No key begins so.")
+
+
+def test_markup_stays_text_in_every_look(browser: Browser, site: Site, url: str) -> None:
+    pictures = os.environ.get("ZRAFT_PICTURES")
+    with ExitStack() as stack:
+        stack.enter_context(site.client.lock(MARKUP))
+        election = site.client.election("scheduler")
+        election.campaign(b"<i>web1</i>:8080")
+        stack.callback(election.resign)
+        stack.enter_context(contender(site, MARKUP))
+        tab = stack.enter_context(opened(browser, f"{url}#data"))
+        site.client.escort.march(900, 300, every_ms=200)
+        stack.callback(site.client.escort.march, 0, 0, every_ms=1)
+        for selector, words in (
+            ("#locks", MARKUP),
+            ("#locks", "waits"),
+            ("#locks", "<i>web1</i>"),
+            ("#size", " of 1 GiB"),
+        ):
+            tab.until(selector, words)
+        for words in (MARKUP, "</code></td><script>", "binary 00 01 02", "1 MiB", "Grüße, 世界.", "empty"):
+            tab.until("#keys", words)
+        tab.until("#rates", "at most")
+        assert tab.run("document.querySelectorAll('body :is(img, i, script), #keys b').length") == 0
+        assert "owned" not in tab.run("document.title")
+        for width, scheme in ((1400, "light"), (1400, "dark"), (390, "light"), (390, "dark")):
+            tab.look(width, scheme=scheme)
+            assert tab.run("document.documentElement.scrollWidth") <= width
+            if pictures:
+                tab.photograph(Path(pictures) / f"{'nginx' if '/raft/' in url else 'directly'}-{width}-{scheme}.png")
+        links = tab.run("Object.fromEntries([...document.querySelectorAll('#keys a')].map((a) => [a.title, a.href]))")
+        loads = """new Promise((done) => document.head.append(Object.assign(document.createElement('link'),
+            {rel: 'modulepreload', href: %s, onload: () => done(true), onerror: () => done(false)})))"""
+        assert [tab.run(loads % json.dumps(each)) for each in (links["/app/run.js"], f"{url}keys.js")] == [False, True]
+        for key in (MARKUP, "/app//page.html", "/app/logo.svg"):
+            tab.ask("Page.navigate", url=links[key])
+            tab.until("body", ODD[key.encode()].decode())
+            assert "owned" not in tab.run("document.title")
+
+
+def test_lock_passes_on_when_its_holder_vanishes(browser: Browser, site: Site) -> None:
+    with opened(browser, f"{site.gateway.url}/#data?prefix=users/") as tab, contender(site, "job") as first:
+        tab.until("#locks", f"pid {first.pid} ")
+        with contender(site, "job") as second:
+            tab.until("#locks", f"pid {second.pid} ")
+            line = "[...document.querySelectorAll('#locks .name')].find((each) => each.innerText === 'job').nextSibling"
+            words = tab.run(f"{line}.innerText").split()
+            assert [*filter({"holds", "waits", str(first.pid), str(second.pid)}.__contains__, words)] == [
+                *("holds", str(first.pid), "waits", str(second.pid))
+            ]
+            first.send_signal(signal.SIGKILL)
+            eventually("the first has gone", lambda: f"pid {first.pid} " not in tab.text("#locks"))
+            assert tab.run(f"{line}.innerText").split()[::3][:2] == ["holds", str(second.pid)]
+        tab.until("#lock-count", "No program holds or awaits a lock.")
+
+
+def test_escort_is_drawn_as_it_moves_and_writes_are_known_from_before(browser: Browser, site: Site) -> None:
+    eventually("the escort rests", lambda: (march := site.client.escort.formation().march) is None or march.arrived)
+    with opened(browser, f"{site.gateway.url}/#data") as tab:
+        assert float(tab.until("#rates", "at most").split()[2].replace(",", "")) > 100, "the keys were put before"
+        tab.until("#positions .leader", "[0, 0]")
+        tab.run("""window.seen = new Set(); new MutationObserver(() => window.seen.add(
+            document.querySelector('#plane .leader').getAttribute('transform') + document.querySelector('.grid').getAttribute('d')
+        )).observe(document.getElementById('plane'), {childList: true})""")
+        site.client.escort.march(40, 0, every_ms=50)
+        tab.until("#march", "Marches to [40, 0]")
+        tab.until("#positions .leader", "[40, 0]")
+        assert tab.run("window.seen.size") > 10, "it glides between the answers"
+        site.client.escort.move(900_000, -5_000)
+        tab.until("#positions .leader", "[900040, -5000]")
+        inside = """[...document.querySelectorAll('#plane g')].filter((node) => {
+            const {e: x, f: y} = node.transform.baseVal[0].matrix; return x > 0 && x < 360 && y > 0 && y < 280; }).length"""
+        eventually("the picture follows", lambda: "900,040" in tab.run("document.getElementById('plane').textContent"))
+        eventually("all nodes are in it", lambda: tab.run(inside) == 3)
+        site.client.escort.move(-900_040, 5_000)
+
+
+def test_view_says_that_there_is_no_leader_and_goes_on(browser: Browser, site: Site) -> None:
+    clusters = site.gateway.clusters
+    with opened(browser, f"{site.gateway.url}/#data?prefix=users/000001") as tab:
+        tab.until("#keys", "user 1")
+        assert tab.text("#leaderless") == ""
+        for node in ("n1", "n2"):
+            clusters.say("stop", node)
+        tab.until("#level", "NO LEADER")
+        tab.until("#leaderless", "There is no leader")
+        assert "user 1" in tab.text("#keys")
+        if pictures := os.environ.get("ZRAFT_PICTURES"):
+            tab.photograph(Path(pictures) / "no-leader.png")
+        with ThreadPoolExecutor() as threads:
+            asked = [("GET", "/kv/a"), ("PUT", "/kv/a"), ("DELETE", "/kv/a"), ("GET", "/data/keys")]
+            answers = [*threads.map(lambda each: site.gateway.ask(*each), asked)]
+        assert [(each.code, [*each.json]) for each in answers] == [(503, ["error"])] * 4
+        for node in ("n1", "n2"):
+            clusters.say("start", node)
+        clusters.remember()
+        site.client.kv.put("users/000001", b"back again")
+        tab.until("#keys", "back again")
+        assert tab.text("#leaderless") == ""
+
+
+@pytest.mark.thorough
+def test_view_goes_as_far_as_the_key_of_the_gateway(browser: Browser) -> None:
+    with keyed_cluster() as cluster:
+        cluster.admin.kv.put("app/a", b"ours")
+        cluster.admin.kv.put("b", b"theirs")
+        monitor = Gateway(cluster.shell, "--config", str(cluster.file("monitor")))
+        confined = Gateway(cluster.shell, "--config", str(cluster.file("read", b"app/")))
+        cluster.shell.pids |= {monitor.process.pid, confined.process.pid}
+        with opened(browser, f"{monitor.url}/#data") as tab:
+            for part in ("keys", "locks", "writes", "escort"):
+                assert tab.until(f"#{part}-problem", "has the role monitor").startswith("Not allowed: ")
+            tab.until("#size", " of 1 GiB")
+            if pictures := os.environ.get("ZRAFT_PICTURES"):
+                tab.photograph(Path(pictures) / "monitor.png")
+        with opened(browser, f"{confined.url}/#data") as tab:
+            tab.until("#keys-problem", "app/")
+            tab.run("location.hash = '#data?prefix=app/'")
+            tab.until("#keys", "ours")
+            assert tab.text("#keys-problem") == ""
+        assert [monitor.get("/kv/b").code, confined.get("/kv/b").code, confined.ask("PUT", "/kv/app/a").code] == [
+            403
+        ] * 3
+        assert (confined.get("/kv/app/a").text, monitor.end(), confined.end()) == ("ours", 0, 0)
