@@ -5,6 +5,7 @@ With ``ZRAFT_SOAK=1`` the store has 100,000 keys. ``ZRAFT_PICTURES=DIR`` keeps p
 
 import json
 import os
+import re
 import signal
 import subprocess
 import time
@@ -50,13 +51,14 @@ def browser() -> Iterator[Browser]:
 @pytest.fixture(scope="module")
 def site() -> Iterator[Site]:
     with site_of(3) as made:
+        eventually("the gateway counts writes", lambda: made.gateway.get("/data/writes").json.get("revision"))
         users = [(f"users/{each:06}", b'{"name": "<b>user %d</b>"}' % each) for each in range(USERS)]
         for future in made.client.kv.submit_puts([*users, *ODD.items()]):
             future.result()
         yield made
 
 
-@pytest.fixture(params=["directly", "nginx"])
+@pytest.fixture(params=[pytest.param("directly", marks=pytest.mark.thorough), "nginx"])
 def url(request: pytest.FixtureRequest, site: Site, tmp_path: Path) -> Iterator[str]:
     if request.param == "directly":
         yield f"{site.gateway.url}/"
@@ -134,6 +136,9 @@ def test_keys_are_found_and_paged_with_the_keyboard(browser: Browser, site: Site
         with opened(browser, tab.run("location.href")) as second:
             second.until("#range", f"1 to 25 of {USERS:,} keys")
             assert second.run("document.getElementById('prefix').value") == "users/"
+            second.run("document.getElementById('to-cluster').click()")
+            second.until("#nodes", "LEADER")
+            assert second.run("document.getElementById('to-data').hash") == "#data?prefix=users%2F"
             second.run(r"location.hash = '#data?prefix=/app/\\xff'")
             second.until("#keys", r"/app/\xff\n\u202eodd")
             assert second.text("#range") == "1 key"
@@ -198,15 +203,18 @@ def test_lock_passes_on_when_its_holder_vanishes(browser: Browser, site: Site) -
 def test_escort_is_drawn_as_it_moves_and_writes_are_known_from_before(browser: Browser, site: Site) -> None:
     eventually("the escort rests", lambda: (march := site.client.escort.formation().march) is None or march.arrived)
     with opened(browser, f"{site.gateway.url}/#data") as tab:
-        assert float(tab.until("#rates", "at most").split()[2].replace(",", "")) > 100, "the keys were put before"
+        eventually("the puts of the keys", lambda: re.search(r"and [\d,]{3,} at most", tab.text("#rates")))
         tab.until("#positions .leader", "[0, 0]")
         tab.run("""window.seen = new Set(); new MutationObserver(() => window.seen.add(
             document.querySelector('#plane .leader').getAttribute('transform') + document.querySelector('.grid').getAttribute('d')
         )).observe(document.getElementById('plane'), {childList: true})""")
-        site.client.escort.march(40, 0, every_ms=50)
-        tab.until("#march", "Marches to [40, 0]")
+        site.client.escort.march(9_000, 0, every_ms=50)
+        tab.until("#march", "Marches to [9000, 0]")
+        answers = "performance.getEntriesByType('resource').filter((each) => each.name.includes('data/escort')).length"
+        eventually("it glides between the answers", lambda: tab.run(f"window.seen.size > 3 * {answers}"))
+        site.client.escort.march(40, 0, every_ms=1)
+        tab.until("#march", "Rests after")
         tab.until("#positions .leader", "[40, 0]")
-        assert tab.run("window.seen.size") > 10, "it glides between the answers"
         site.client.escort.move(900_000, -5_000)
         tab.until("#positions .leader", "[900040, -5000]")
         inside = """[...document.querySelectorAll('#plane g')].filter((node) => {
@@ -228,16 +236,38 @@ def test_view_says_that_there_is_no_leader_and_goes_on(browser: Browser, site: S
         assert "user 1" in tab.text("#keys")
         if pictures := os.environ.get("ZRAFT_PICTURES"):
             tab.photograph(Path(pictures) / "no-leader.png")
-        with ThreadPoolExecutor() as threads:
-            asked = [("GET", "/kv/a"), ("PUT", "/kv/a"), ("DELETE", "/kv/a"), ("GET", "/data/keys")]
-            answers = [*threads.map(lambda each: site.gateway.ask(*each), asked)]
-        assert [(each.code, [*each.json]) for each in answers] == [(503, ["error"])] * 4
         for node in ("n1", "n2"):
             clusters.say("start", node)
         clusters.remember()
         site.client.kv.put("users/000001", b"back again")
         tab.until("#keys", "back again")
         assert tab.text("#leaderless") == ""
+
+
+@pytest.mark.thorough
+def test_requests_without_a_leader_are_answered() -> None:
+    asked = [("GET", "/kv/a"), ("PUT", "/kv/a"), ("DELETE", "/kv/a"), ("GET", "/data/keys"), ("GET", "/data/locks")]
+    with site_of(3) as small, ThreadPoolExecutor(len(asked)) as threads:
+        for node in ("n1", "n2"):
+            small.gateway.clusters.say("stop", node)
+        answers = [*threads.map(lambda each: small.gateway.ask(*each), asked)]
+        assert [(each.code, [*each.json]) for each in answers] == [(503, ["error"])] * len(asked)
+        eventually("the rate is unknown", lambda: small.gateway.get("/data/writes").code == 503)
+
+
+@pytest.mark.skipif(USERS < 100_000, reason="only with ZRAFT_SOAK=1")
+def test_list_of_keys_costs_the_nodes_little(site: Site) -> None:
+    pids = [status.pid for status in site.client.status().values()]
+
+    def used_ms() -> float:
+        return sum(int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) for pid in pids) / 1e6
+
+    for what, starts in (("the same", [USERS // 2] * 200), ("other", range(0, USERS, USERS // 200))):
+        before = used_ms()
+        assert all(len(site.gateway.get(f"/data/keys?start=users/{at:06}").json["rows"]) == 25 for at in starts)
+        each_ms = (used_ms() - before) / len(starts)
+        print(f"a list of {what} keys takes the three nodes {each_ms:.1f} ms of processor time")
+        assert each_ms < 10
 
 
 @pytest.mark.thorough

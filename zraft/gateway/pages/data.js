@@ -29,7 +29,7 @@ export function tellData(news) {
 // -- size and writes --------------------------------------------------------------------------------------------------
 
 export function drawSize({size, share, is_bad: isBad}) {
-  const [figure, advice = 'Keys, leases and the catalog count. Nodes warn at the mark.'] = size.split('; ');
+  const [figure, advice = 'Nodes warn from the mark on.'] = size.split('; ');
   say('size', figure || '–');
   say('size-advice', size ? advice : 'No node tells its size.');
   byId('size-part').classList.toggle('bad', isBad);
@@ -50,7 +50,7 @@ function drawWrites({window_s: windowS, spans, revision}) {
   byId('area').setAttribute('d', runs.map((run) => `M${run[0][0]},${y(0)}L${run.join('L')}V${y(0)}Z`).join(''));
   say('rate', spans.length ? rounded(spans.at(-1)[2]) : '–');
   say('rates', spans.length ? `now, and ${rounded(highest)} at most` : 'known in a moment');
-  say('revision', revision === null ? '' : `the store is at revision ${number(revision)}`);
+  say('revision', revision === null ? '' : `revision ${number(revision)}`);
   say('window', `${windowS / 60} min ago`);
   return EVERY_MS.writes;
 }

@@ -15,7 +15,8 @@ export const keys = new Asking('keys', drawKeys, () => place);
 
 export function showPrefix(prefix) {
   if (prefix === place.prefix) return;
-  byId('prefix').value = prefix;
+  if (byId('prefix').value !== prefix) byId('prefix').value = prefix;
+  byId('to-data').href = `#data${prefix ? `?${new URLSearchParams({prefix})}` : ''}`;
   offer({});
   go({prefix, start: '', back: false});
 }
@@ -29,10 +30,8 @@ function takePrefix() {
   clearTimeout(typing);
   if (byId('data-view').hidden) return;
   const prefix = byId('prefix').value.toWellFormed();
-  const address = `#data${prefix ? `?${new URLSearchParams({prefix})}` : ''}`;
-  history.replaceState(null, '', address);
-  byId('to-data').href = address;
   showPrefix(prefix);
+  history.replaceState(null, '', byId('to-data').href);
 }
 
 // A button that leads nowhere is not `disabled`, since it would lose the focus.

@@ -308,6 +308,7 @@ function take({at_ms: atMs, ...parts}) {
   document.body.classList.remove('lost');
   Object.assign(scene, parts);
   byId('cluster').textContent = scene.cluster;
+  drawClock();
   byId('cluster-view').hidden = !byId('data-view').hidden;
   for (const [draw, names] of DRAWN_FROM) {
     if (wasLost || names.some((name) => name in parts)) draw();
