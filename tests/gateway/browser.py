@@ -16,7 +16,10 @@ from tests.awaiting import PATIENCE_S, eventually
 
 PROGRAM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
 """The browser; None if there is none."""
+NAME = "ops.test"
+"""A name for 127.0.0.1 that the browser does not trust as it trusts its own machine."""
 _OPTIONS = (
+    *(f"--host-resolver-rules=MAP {NAME} 127.0.0.1", "--no-proxy-server"),
     *("--headless=new", "--disable-gpu", "--remote-debugging-pipe", "--no-first-run"),
     *("--disable-background-networking", "--disable-component-update", "--disable-sync"),
     *(["--no-sandbox"] if os.geteuid() == 0 else []),  # Chromium does not start as root otherwise.

@@ -79,6 +79,20 @@ def test_page_of_another_site_cannot_move(gateway: Gateway, site: str, code: int
     assert answer.code == code
 
 
+@pytest.mark.parametrize(
+    ("headers", "code"),
+    [
+        ({"Referer": "http://other.example/"}, 403),
+        ({"User_Agent": "Mozilla/5.0", "Accept_Language": "en"}, 403),
+        ({"User_Agent": "Mozilla/5.0", "Accept_Language": "en", "Sec_Fetch_Site": "none"}, 200),
+        ({"User_Agent": "Mozilla/5.0 PowerShell/7.4.0"}, 200),
+        ({"User_Agent": "node", "Accept_Language": "*"}, 200),
+    ],
+)
+def test_browser_that_names_no_site_cannot_move(gateway: Gateway, headers: dict[str, str], code: int) -> None:
+    assert gateway.get("/nodes/move?x=0&y=0", **headers).code == code
+
+
 @pytest.mark.parametrize("path", ["/nodes/move?x=far", "/nodes/move?x=nan", "/elections?term=-1", "/logs?last=0"])
 def test_invalid_parameter_is_refused_in_envelope(gateway: Gateway, path: str) -> None:
     answer = gateway.get(path)

@@ -238,8 +238,14 @@ def _host_and_port(endpoint: str) -> tuple[str | None, int | None]:
 
 
 async def _same_origin(request: Request) -> None:
-    """Refuse a GET request that the page of another site has caused, as by an image or a link."""
-    if request.method == "GET" and request.headers.get("sec-fetch-site", "none") not in ("same-origin", "none"):
+    """Refuse a GET request that the page of another site has caused, as by an image or a link.
+
+    Over plain HTTP to another machine, a browser does not say which site that was, so it is refused whatever has caused it. A page can
+    leave out the referrer and choose ``Accept``, but it can neither rename the browser nor remove its languages.
+    """
+    headers = request.headers
+    is_browser = "referer" in headers or ("accept-language" in headers and "Mozilla/" in headers.get("user-agent", ""))
+    if headers.get("sec-fetch-site", "unknown" if is_browser else "none") not in ("same-origin", "none"):
         raise HTTPException(403, "a page of another site must not move the escort; send a POST request from a program")
 
 

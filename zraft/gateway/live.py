@@ -23,6 +23,7 @@ from zraft.config import Config
 from zraft.errors import AccessDenied
 from zraft.gateway.access import Right
 from zraft.gateway.picture import Picture
+from zraft.gateway.streaming import STREAM_HEADERS
 from zraft.monitor.feed import LiveFeed
 
 PAGES_MAX = 1_000
@@ -266,5 +267,4 @@ async def follow(request: Request) -> StreamingResponse:
         raise HTTPException(503, f"{PAGES_MAX} pages are open already", {"Retry-After": "10"})
     live.watcher.start()
     greeting = {"administers": request.state.right >= Right.ADMINISTER}
-    headers = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
-    return StreamingResponse(live.pages.follow(greeting), media_type="text/event-stream", headers=headers)
+    return StreamingResponse(live.pages.follow(greeting), media_type="text/event-stream", headers=STREAM_HEADERS)

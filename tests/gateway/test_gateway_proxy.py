@@ -1,0 +1,82 @@
+"""The gateway behind a real nginx, and in a real browser that knows it by a name."""
+
+import copy
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.cluster_rig import Clusters, lent
+from tests.gateway.browser import NAME, PROGRAM, Browser, browsing
+from tests.gateway.gateway_rig import Gateway
+from tests.gateway.proxy import needs_nginx, proxying
+from tests.gateway.stream import Stream
+from tests.ports import free_port
+
+pytestmark = pytest.mark.processes
+needs_browser = pytest.mark.skipif(PROGRAM is None, reason="there is no Chromium: apt-get install chromium")
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with browsing() as made:
+        yield made
+
+
+@needs_nginx
+def test_stream_flows_through_nginx(gateway: Gateway, tmp_path: Path) -> None:
+    """The greeting is far smaller than a buffer of nginx, and nothing fills one while the cluster is idle."""
+    proxy = copy.copy(gateway)
+    proxy.port = free_port()
+    with proxying(tmp_path, proxy.port, gateway.url), Stream(proxy) as stream:
+        assert [stream.next()[0] for _ in range(3)][:2] == ["hello", "scene"]
+    with Stream(gateway) as stream:
+        assert stream.answer.headers["X-Accel-Buffering"] == "no"
+
+
+@needs_nginx
+@needs_browser
+@pytest.mark.parametrize("host", ["127.0.0.1", NAME])
+def test_page_connects_through_an_unknown_proxy(browser: Browser, gateway: Gateway, tmp_path: Path, host: str) -> None:
+    port = free_port()
+    with proxying(tmp_path, port, gateway.url):
+        tab = browser.open(f"http://{host}:{port}/")
+        tab.until("#level", "OK")
+        tab.run("document.querySelector('#faults').open = true; document.querySelector('[data-verb=heal]').click()")
+        tab.until("#answer", "name it with --advertise")
+
+
+@needs_nginx
+@needs_browser
+def test_page_acts_and_updates_through_the_advertised_proxy(browser: Browser, tmp_path: Path) -> None:
+    port = free_port()
+    with lent("zp") as harmed:
+        harmed.say("up", "--nodes", "3", "--detach")
+        harmed.remember()
+        gateway = Gateway(harmed, "--advertise", f"http://{NAME}:{port}")
+        try:
+            with proxying(tmp_path, port, gateway.url):
+                tab = browser.open(f"http://{NAME}:{port}/")
+                tab.until("#level", "OK")
+                harmed.say("isolate", "n3")
+                tab.until("#nodes", "CUT OFF")
+                tab.run("document.querySelector('[data-verb=heal]').click()")
+                tab.until("#level", "OK")
+        finally:
+            assert gateway.end() == 0
+
+
+@needs_browser
+def test_other_site_cannot_move_the_escort_under_a_name(browser: Browser, cluster: Clusters) -> None:
+    """Over plain HTTP to a name, a browser sends no ``Sec-Fetch-Site``, and the page can leave out the referrer."""
+    gateway = Gateway(cluster, "--advertise", f"http://{NAME}:80")
+    try:
+        before = gateway.get("/nodes/position").json["data"]
+        tab = browser.open(f"{gateway.url}/version")
+        tab.until("body", "zraft")
+        url = f"http://{NAME}:{gateway.port}/nodes/move?x=1"
+        tab.run(f"fetch('{url}', {{mode: 'no-cors', referrerPolicy: 'no-referrer'}}).then(() => 1)")
+        tab.run(f"new Promise((done) => Object.assign(new Image(), {{onerror: () => done(1), src: '{url}'}}))")
+        assert gateway.get("/nodes/position").json["data"] == before
+    finally:
+        assert gateway.end() == 0
