@@ -2,17 +2,17 @@
 
 import json
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
-from tests.cluster.cluster_rig import Clusters
+from tests.awaiting import eventually
+from tests.cluster.cluster_rig import Clusters, lent
 from tests.gateway.gateway_rig import Gateway
+from tests.gateway.metrics_rig import needs_promtool, numbers, scrape
 from zraft.gateway.metrics import Reading, text_of
-from zraft.wire.counters import Counters
+from zraft.wire.counters import WATCH, Counters, RequestCounts
 from zraft.wire.requests import Status
 
 DASHBOARD = Path(__file__).parents[2] / "config" / "grafana" / "zraft.json"
@@ -26,34 +26,14 @@ OF_ETCD = {
     *("grpc_server_started_total", "grpc_server_handled_total", "grpc_server_handling_seconds_bucket"),
     "process_resident_memory_bytes",
 }
-"""What the dashboard and the alerts of etcd ask for. They also ask for a backend's commits and quota, which zraft does not have."""
+"""What the dashboard and the alerts of etcd ask for. They also ask for a backend's commits, which zraft does not have."""
 STATUS = Status("n1", "ipc://a", "follower", 3, "n2", "n2", 40, 39, 41, 5, 300, True, 9.5, 1)
-Numbers = dict[str, float]
-needs_promtool = pytest.mark.skipif(
-    shutil.which("promtool") is None, reason="promtool is not installed: apt-get install prometheus"
-)
-
-
-def numbers(text: str) -> Numbers:
-    """Return the sum over all labels of each metric."""
-    found: Numbers = {}
-    for family in text_string_to_metric_families(text):
-        for sample in family.samples:
-            found[sample.name] = found.get(sample.name, 0) + sample.value
-    return found
 
 
 def queries() -> list[str]:
     """Return the queries of the dashboard, with a value for Grafana's own variable."""
     panels = json.loads(DASHBOARD.read_text())["panels"]
     return [target["expr"].replace("$__rate_interval", "1m") for panel in panels for target in panel["targets"]]
-
-
-def scrape(gateway: Gateway) -> Numbers:
-    answer = gateway.get("/metrics")
-    assert answer.code == 200
-    assert answer.headers["content-type"].startswith("text/plain; version=")
-    return numbers(answer.text)
 
 
 @pytest.mark.processes
@@ -89,6 +69,34 @@ def test_metrics_are_those_of_the_chosen_node(cluster: Clusters) -> None:
     assert f'zraft_info{{node="{follower}"' in answer
     assert numbers(answer)["etcd_server_is_leader"] == 0
     assert gateway.end() == 0
+
+
+@pytest.mark.processes
+def test_every_gateway_tells_which_voters_answer() -> None:
+    def up(gateway: Gateway) -> str:
+        return "".join(re.findall(r'^zraft_voter_up{voter="n."} (.)', gateway.get("/metrics").text, re.MULTILINE))
+
+    with lent("zm") as harmed:
+        harmed.say("up", "--nodes", "3", "--detach")
+        harmed.remember()
+        gateway = Gateway(harmed, "--node", "n3")
+        try:
+            eventually("all answer", lambda: up(gateway) == "111")
+            harmed.say("kill", "n3")
+            eventually("its own node is missing", lambda: up(gateway) == "110")
+            harmed.say("down")
+            eventually("all are missing", lambda: up(gateway) == "000")
+        finally:
+            assert gateway.end() == 0
+
+
+def test_watches_are_streams_as_in_etcd() -> None:
+    """Its alert on slow requests looks at the unary ones."""
+    text = text_of(Reading(STATUS, Counters(requests={WATCH: RequestCounts(), "Queries": RequestCounts()}))).decode()
+    assert re.findall(r"^grpc_server_handling_seconds_count{(.*)}", text, re.MULTILINE) == [
+        'grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"',
+        'grpc_method="Queries",grpc_service="zraft",grpc_type="unary"',
+    ]
 
 
 @pytest.mark.processes

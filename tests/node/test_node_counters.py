@@ -14,13 +14,14 @@ from tests.awaiting import eventually
 from tests.node.node_rig import NodeRig
 from tests.wire.wires import Ends, hello
 from zraft.linux import open_descriptors
+from zraft.machines.kv.commands import CHANGES
 from zraft.node import counters
 from zraft.node.connectionlimit import ConnectionLimit, RareWarning
 from zraft.node.counters import ClientRequests, Durations, LeaderChanges, NodeCounters, drops
 from zraft.raft.messages import Heartbeat, HeartbeatResponse
 from zraft.wire.counters import Counters
 from zraft.wire.events import Event
-from zraft.wire.requests import Batch, Commands, CountersRequest, Outcome, Reply, StatusRequest
+from zraft.wire.requests import QUERY_WATCHES, Batch, Commands, CountersRequest, Outcome, Queries, Reply, StatusRequest
 
 SILENCE_S = 0.5
 
@@ -64,6 +65,15 @@ def test_requests_are_counted_by_kind_and_outcome(clock: list[float]) -> None:
     assert seen["requests"]["StatusRequest"].outcomes == {}
     assert (seen["proposals_waiting"], seen["proposals_failed"]) == (1, 2)
     assert (seen["from_clients"].messages, seen["from_clients"].bytes) == (6, 550)
+
+
+def test_queries_that_wait_are_a_kind_of_their_own() -> None:
+    requests = ClientRequests("n1")
+    for number, machine in enumerate(["kv", CHANGES, QUERY_WATCHES]):
+        requests.received(b"a", Queries(number, machine, []), 1)
+        requests.answered(b"a", Reply(number, Outcome.DONE))
+    timed = {kind: sum(counts.duration.counts) for kind, counts in requests.view()["requests"].items()}
+    assert timed == {"Queries": 1, "Watch": 2}
 
 
 def test_requests_without_answers_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -112,9 +112,7 @@ def judge(
         For how long there has been no leader, if that is known.
     """
     known = {name: status for name, status in statuses.items() if status is not None}
-    reported: Iterable[NodeId] = next(iter(newest(known.values())), statuses)
-    counted = list(members) or list(reported)
-    voters = [name for name in counted if name not in known or known[name].role != Role.LEARNER]
+    voters = voters_of(statuses, members)
     is_supervised = any(name in (processes or ()) for name in voters if name not in known)  # Else they run elsewhere.
     nodes = _Nodes(voters, known, processes if processes and is_supervised else {})
     leader = elected(known, len(voters))
@@ -124,6 +122,14 @@ def judge(
     who = f"{leader.leader} leads{_for(told.role_s)}{f' ({before} before)' if before else ''}."
     verdict = _paused(told, who) or _failing(nodes, told) or _with_addresses(_serving(nodes, told, who), nodes)
     return _with_differences(verdict, nodes)
+
+
+def voters_of(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId] = ()) -> list[NodeId]:
+    """Return the members, without those that say that they have no vote; see `judge` for the parameters."""
+    known = {name: status for name, status in statuses.items() if status is not None}
+    reported: Iterable[NodeId] = next(iter(newest(known.values())), statuses)
+    counted = list(members) or list(reported)
+    return [name for name in counted if name not in known or known[name].role != Role.LEARNER]
 
 
 def _serving(nodes: _Nodes, leader: Status, who: str) -> Verdict:

@@ -15,20 +15,23 @@ from typing import NamedTuple, TypeVar
 import msgspec
 from fastapi import APIRouter
 from fastapi.responses import Response
-from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_latest
+from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from zraft.client.status import TIMEOUT_S, StoreUse, survey
 from zraft.client.status import differences as known_differences
+from zraft.client.verdict import voters_of
 from zraft.errors import AccessDenied, Unavailable
-from zraft.gateway.backend import FRESH_S, Backend
+from zraft.gateway.backend import FRESH_S, Backend, Statuses
 from zraft.gateway.shared import Shared
-from zraft.raft.types import Role
+from zraft.raft.types import NodeId, Role
 from zraft.wire.comparison import Difference
-from zraft.wire.counters import Counters, Histogram
+from zraft.wire.counters import WATCH, Counters, Histogram
 from zraft.wire.requests import CountersRequest, Reply, Status
 
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+"""The version of the format that every Prometheus reads. The library names the newest one that it knows."""
 GRPC_CODES = {
     "done": "OK",
     "refused": "Unavailable",
@@ -50,6 +53,8 @@ class Reading(NamedTuple):
     """None also if its version does not count."""
     differences: Sequence[Difference] | None = None
     """Those of the whole cluster, since a gateway may speak for the leader alone; None if no node answers."""
+    voters: Mapping[NodeId, bool] | None = None
+    """Whether each voter of the cluster answers; None if they cannot be asked."""
 
 
 Key = TypeVar("Key", bound=tuple[str, ...])
@@ -133,7 +138,7 @@ class _Collected(Collector):
         self._reading = reading
 
     def collect(self) -> Iterator[Metric]:
-        status, counters, differences = self._reading
+        status, counters, differences, voters = self._reading
         yield GaugeMetricFamily("zraft_up", "Whether the node answers.", status is not None)
         has_leader = status is not None and status.leader is not None
         yield GaugeMetricFamily("etcd_server_has_leader", "Whether this node knows a leader.", has_leader)
@@ -144,6 +149,11 @@ class _Collected(Collector):
             yield from _from_counters(counters)
         if differences is not None:
             yield from _from_differences(differences)
+        if voters is not None:
+            up = GaugeMetricFamily("zraft_voter_up", "Whether each voter answers this gateway.", labels=["voter"])
+            for name, answers in voters.items():
+                up.add_metric([name], answers)
+            yield up
 
 
 def _from_differences(differences: Sequence[Difference]) -> Iterator[Metric]:
@@ -227,7 +237,7 @@ def _peers(counters: Counters) -> Iterator[Metric]:
 
 def _requests(counters: Counters) -> Iterator[Metric]:
     labels = ["grpc_type", "grpc_service", "grpc_method"]
-    requests = {("unary", "zraft", kind): counts for kind, counts in counters.requests.items()}
+    requests = {_method(kind): counts for kind, counts in counters.requests.items()}
     started = {kind: counts.received for kind, counts in requests.items()}
     yield _counter("grpc_server_started", "Requests of clients.", labels, started)
     handled = {
@@ -238,6 +248,11 @@ def _requests(counters: Counters) -> Iterator[Metric]:
     yield _counter("grpc_server_handled", "Answered requests of clients.", [*labels, "grpc_code"], handled)
     durations = {kind: counts.duration for kind, counts in requests.items()}
     yield _histogram("grpc_server_handling_seconds", "Time until a request was answered.", labels, durations)
+
+
+def _method(kind: str) -> tuple[str, str, str]:
+    """Return the labels of a kind of requests. Watches have those of etcd's, which its alert on slow requests leaves out."""
+    return ("bidi_stream", "etcdserverpb.Watch", "Watch") if kind == WATCH else ("unary", "zraft", kind)
 
 
 def _scripts(counters: Counters) -> Iterator[Metric]:
@@ -273,17 +288,20 @@ def _buckets(histogram: Histogram) -> list[tuple[str, float]]:
 
 
 async def read(backend: Backend) -> Reading:
-    """Ask the node for which the gateway speaks, and all nodes for their differences."""
-    own, found = await asyncio.gather(_read_own(backend), _read_differences(backend))
-    return own._replace(differences=found)
+    """Ask the node for which the gateway speaks, and all nodes for their status."""
+    own, statuses = await asyncio.gather(_read_own(backend), _read_all(backend))
+    if statuses is None:
+        return own
+    differences = known_differences(statuses.values()) if any(statuses.values()) else None
+    voters = {name: statuses.get(name) is not None for name in voters_of(statuses)}
+    return own._replace(differences=differences, voters=voters)
 
 
-async def _read_differences(backend: Backend) -> Sequence[Difference] | None:
+async def _read_all(backend: Backend) -> Statuses | None:
     try:
-        statuses = (await backend.statuses()).values()
+        return await backend.statuses()
     except (Unavailable, AccessDenied):
         return None
-    return known_differences(statuses) if any(statuses) else None
 
 
 async def _read_own(backend: Backend) -> Reading:
@@ -321,6 +339,6 @@ def routes(backend: Backend) -> APIRouter:
         responses={200: {"content": {"text/plain": {}}}},
     )
     async def metrics() -> Response:
-        return Response(await reading.answer(), media_type=CONTENT_TYPE_LATEST)
+        return Response(await reading.answer(), media_type=CONTENT_TYPE)
 
     return router

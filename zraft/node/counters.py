@@ -12,14 +12,25 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
+from zraft.machines.kv.commands import CHANGES
 from zraft.raft.messages import Heartbeat, HeartbeatResponse
 from zraft.raft.types import NodeId, Term
 from zraft.system.descriptors import open_descriptors
 from zraft.system.resources import memory_bytes
 from zraft.wire.codec import REQUEST_KINDS
-from zraft.wire.counters import Counters, Histogram, ProcessUse, RequestCounts, Traffic
+from zraft.wire.counters import WATCH, Counters, Histogram, ProcessUse, RequestCounts, Traffic
 from zraft.wire.events import Event
-from zraft.wire.requests import CloseSession, Commands, HooksPause, MembershipChange, OpenSession, Outcome, Reply
+from zraft.wire.requests import (
+    QUERY_WATCHES,
+    CloseSession,
+    Commands,
+    HooksPause,
+    MembershipChange,
+    OpenSession,
+    Outcome,
+    Queries,
+    Reply,
+)
 from zraft.wire.scriptlease import PeerMessage
 
 SHORT_S = tuple(0.0001 * 2**power for power in range(17))
@@ -30,8 +41,10 @@ PEERS_MAX = 200
 """How many peers are counted by name; the others together have an empty name. Guests choose their names themselves."""
 OPEN_MAX = 65_536
 """How many requests may be unanswered; a node refuses more than a quarter of that."""
-PROPOSING = (Commands, OpenSession, CloseSession, HooksPause, MembershipChange)
+PROPOSING = tuple(kind.__name__ for kind in (Commands, OpenSession, CloseSession, HooksPause, MembershipChange))
 """Requests that become an entry of the log."""
+_WAITING = frozenset((CHANGES, QUERY_WATCHES))
+"""What queries name in place of a machine if they wait for a change."""
 _OUTCOMES = (*(outcome.name.lower() for outcome in Outcome), "redirected")
 _REDIRECTED = len(Outcome)
 Value = TypeVar("Value")
@@ -152,15 +165,15 @@ class ClientRequests:
 
     def __init__(self, me: NodeId) -> None:
         self._me = me
-        self._kinds: dict[type, _Kind] = {kind: _Kind() for kind in REQUEST_KINDS.values()}
-        self._open: dict[tuple[bytes, int], tuple[type, float]] = {}
+        self._kinds: dict[str, _Kind] = {kind.__name__: _Kind() for kind in REQUEST_KINDS.values()} | {WATCH: _Kind()}
+        self._open: dict[tuple[bytes, int], tuple[str, float]] = {}
         """Kind and time of each request without an answer, by client and number."""
         self.from_clients = Flow()
         self.to_clients = Flow()
 
     def received(self, client: bytes, request: Any, size: int) -> None:
         """Count a request."""
-        kind = type(request)
+        kind = WATCH if type(request) is Queries and request.machine in _WAITING else type(request).__name__
         self._kinds[kind].received += 1
         self.from_clients.add(size)
         if len(self._open) >= OPEN_MAX:
@@ -181,7 +194,7 @@ class ClientRequests:
         """Return the fields of `Counters` for clients."""
         failed = [self._kinds[kind].outcomes for kind in PROPOSING]
         return {
-            "requests": {kind.__name__: counts.view() for kind, counts in self._kinds.items() if counts.received},
+            "requests": {kind: counts.view() for kind, counts in self._kinds.items() if counts.received},
             "from_clients": self.from_clients.view(),
             "to_clients": self.to_clients.view(),
             "proposals_waiting": sum(kind in PROPOSING for kind, _ in self._open.values()),

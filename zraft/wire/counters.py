@@ -8,6 +8,9 @@ import msgspec
 
 from zraft.raft.types import NodeId
 
+WATCH = "Watch"
+"""In `Counters.requests`, the queries that wait for a change. Their time says nothing of the speed of the node."""
+
 
 class Histogram(msgspec.Struct, frozen=True):
     """How often something took how long."""
@@ -64,7 +67,7 @@ class Counters(msgspec.Struct, frozen=True):
     log_writes: Histogram = Histogram()
     """Time to write a batch of entries to the log and sync it (fdatasync)."""
     requests: dict[str, RequestCounts] = {}
-    """By the name of the request's class in `requests`."""
+    """By the name of the request's class in `requests`, or `WATCH`."""
     from_clients: Traffic = Traffic()
     to_clients: Traffic = Traffic()
     from_peers: dict[NodeId, Traffic] = {}

@@ -1,0 +1,97 @@
+# Alerts for zraft: name this file under rule_files in prometheus.yml.
+# Scrape /metrics of all gateways of a cluster as one job, with "zraft" in its name.
+groups:
+  - name: zraft
+    rules:
+      # Each gateway asks all nodes, so this also sees a machine that is gone together with its gateway.
+      - alert: ZraftNodeDown
+        expr: max by (job, voter) (zraft_voter_up) == 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.voter }} answers no gateway. zraft status says how many more nodes may fail."
+
+      - alert: ZraftTooFewMembers
+        expr: avg by (job) (max by (job, voter) (zraft_voter_up)) <= 0.5
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No majority of the nodes answers, so nothing can be written. Start the others.
+
+      # "and zraft_up" leaves out servers of etcd, whose metrics have the same names.
+      - alert: ZraftNoLeader
+        expr: max by (job) (etcd_server_has_leader and zraft_up) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No node knows a leader, so nothing can be written. zraft status says why.
+
+      - alert: ZraftNodeCutOff
+        expr: etcd_server_has_leader == 0 and zraft_up == 1 and on (job) etcd_server_has_leader == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "The node of {{ $labels.instance }} does not hear the leader. Check the network between the nodes."
+
+      - alert: ZraftNodeNotHealthy
+        expr: zraft_healthy == 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Event loop, disk or guard of the node of {{ $labels.instance }} are late. zraft status NODE says which."
+
+      - alert: ZraftMetricsMissing
+        expr: up{job=~".*zraft.*"} == 0 or zraft_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer, or its node does not answer it."
+
+      # The term is the same on all nodes and survives restarts, unlike the counters of one node.
+      - alert: ZraftFrequentElections
+        expr: max by (job) (zraft_term) - min_over_time(max by (job) (zraft_term)[15m:1m]) >= 4
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} elections within 15 minutes. zraft leaders says why each leader ended."
+
+      - alert: ZraftNodesDiffer
+        expr: max by (job) (zraft_machines_differing) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Nodes have different states. zraft status names them, and the cure.
+
+      - alert: ZraftStoreNearlyFull
+        expr: max by (job) (zraft_store_nearly_full) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The store has 80 % of its quota. Delete keys, or raise the quota.
+
+      - alert: ZraftStoreFull
+        expr: max by (job) (zraft_store_size_bytes / zraft_store_quota_bytes) > 0.95
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The store has over 95 % of its quota; at 100 %, writes are refused. Delete keys, or raise the quota.
+
+      - alert: ZraftSlowDisk
+        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.5 and zraft_up
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The node of {{ $labels.instance }} often takes over half a second to write to its log."
+
+      - alert: ZraftSnapshotsFail
+        expr: sum without (outcome) (increase(zraft_snapshots_total{outcome="failed"}[30m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The node of {{ $labels.instance }} could not write a snapshot. Its log says why."
+
+      # A node keeps the outcome of its last run, also when another one leads.
+      - alert: ZraftLeaderScriptFails
+        expr: zraft_leader_script_failed == 1 and etcd_server_is_leader == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The leader script fails at the node of {{ $labels.instance }}. zraft status shows what it has printed."
