@@ -64,6 +64,16 @@ def test_half_a_request_is_not_carried_out() -> None:
     asyncio.run(limits.Limits(never)({"type": "http", "headers": [], "state": {}}, receive, never))
 
 
+def test_rest_of_a_refused_body_is_not_awaited_forever(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "BODY_S", 0.05)
+
+    async def stuck(scope: Any, receive: Any, send: Any) -> None:
+        async with asyncio.timeout(10):
+            await limits.Lingering(PlainTextResponse("no", 401))(scope, asyncio.Event().wait, send)
+
+    assert ask(stuck, "POST")[::2] == (401, b"no")
+
+
 def test_route_without_a_body_refuses_a_large_one(gateway: Gateway) -> None:
     """In its own envelope, and the client hears it although it sends on."""
     before = gateway.get("/nodes/position").json
@@ -148,6 +158,21 @@ def test_offer_of_http2_loses_no_body(gateway: Gateway, more: tuple[str, ...]) -
     url, body = f"{gateway.url}/metadata_fetch/", json.dumps({"timestamp": 1})
     words = ["curl", "-sS", "--noproxy", "*", "--http2", "-w", "%{stderr}%{http_code} ", *more, "-d", body, url, url]
     assert subprocess.run(words, capture_output=True, text=True, timeout=20, check=True).stderr == "200 200 "
+
+
+def test_each_request_of_a_connection_may_have_large_headers(gateway: Gateway) -> None:
+    large = b"GET /version HTTP/1.1\r\nX: " + b"x" * (HEADERS_BYTES_MAX // 2) + b"\r\n"
+    answers = answer_to(gateway, (large + b"\r\n") * 2 + large + b"Connection: close\r\n\r\n")
+    assert answers.count(b"HTTP/1.1 200 ") == 3
+
+
+def test_refused_request_gets_no_second_answer(guarded: Gateway) -> None:
+    with socket.create_connection((guarded.host, guarded.port), timeout=20) as sock:
+        sock.sendall(CHUNKED)
+        first = sock.recv(65_536)
+        sock.sendall(b"no trailer\r\n\r\n")
+        answers = first + b"".join(iter(lambda: sock.recv(65_536), b""))
+    assert (answers[:13], answers.count(b"HTTP/1.1 ")) == (b"HTTP/1.1 401 ", 1)
 
 
 def test_tunnel_is_refused(gateway: Gateway) -> None:

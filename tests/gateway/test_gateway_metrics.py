@@ -5,12 +5,14 @@ import re
 import subprocess
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters, lent
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.metrics_rig import needs_promtool, numbers, scrape
+from zraft.client.verdict import voters_of
 from zraft.gateway.metrics import Reading, text_of
 from zraft.wire.counters import WATCH, Counters, RequestCounts
 from zraft.wire.requests import Status
@@ -82,12 +84,18 @@ def test_every_gateway_tells_which_voters_answer() -> None:
         gateway = Gateway(harmed, "--node", "n3")
         try:
             eventually("all answer", lambda: up(gateway) == "111")
-            harmed.say("kill", "n3")
+            harmed.say("pause", "n3")
             eventually("its own node is missing", lambda: up(gateway) == "110")
+            harmed.say("resume", "n3")
             harmed.say("down")
             eventually("all are missing", lambda: up(gateway) == "000")
         finally:
             assert gateway.end() == 0
+
+
+def test_learner_is_no_voter() -> None:
+    statuses = {"n1": STATUS, "n2": None, "n3": msgspec.structs.replace(STATUS, node="n3", role="learner")}
+    assert voters_of(statuses) == ["n1", "n2"]
 
 
 def test_watches_are_streams_as_in_etcd() -> None:

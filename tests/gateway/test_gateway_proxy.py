@@ -1,11 +1,14 @@
 """The gateway behind a real nginx, and in a real browser that knows it by a name."""
 
-import copy
+import socket
 from collections.abc import Iterator
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
 
+from tests.awaiting import PATIENCE_S
 from tests.cluster.cluster_rig import Clusters, lent
 from tests.gateway.browser import NAME, PROGRAM, Browser, browsing
 from tests.gateway.gateway_rig import Gateway
@@ -24,14 +27,20 @@ def browser() -> Iterator[Browser]:
 
 
 @needs_nginx
-def test_stream_flows_through_nginx(gateway: Gateway, tmp_path: Path) -> None:
-    """The greeting is far smaller than a buffer of nginx, and nothing fills one while the cluster is idle."""
-    proxy = copy.copy(gateway)
-    proxy.port = free_port()
-    with proxying(tmp_path, proxy.port, gateway.url), Stream(proxy) as stream:
-        assert [stream.next()[0] for _ in range(3)][:2] == ["hello", "scene"]
+def test_smallest_piece_of_a_stream_passes_nginx(gateway: Gateway, tmp_path: Path) -> None:
+    """With the headers of ``/live``, whose own messages would soon fill the buffer of nginx and so hide that it waits."""
     with Stream(gateway) as stream:
-        assert stream.answer.headers["X-Accel-Buffering"] == "no"
+        head = "".join(f"{name}: {value}\r\n" for name, value in stream.answer.getheaders())
+    port = free_port()
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        proxying(tmp_path, port, f"http://127.0.0.1:{server.getsockname()[1]}"),
+        closing(HTTPConnection("127.0.0.1", port, timeout=PATIENCE_S)) as client,
+    ):
+        client.request("GET", "/live")
+        with server.accept()[0] as upstream:
+            upstream.sendall(f"HTTP/1.1 200 OK\r\n{head}\r\n1\r\nx\r\n".encode())
+            assert client.getresponse().read(1) == b"x"
 
 
 @needs_nginx
