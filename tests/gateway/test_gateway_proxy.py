@@ -1,6 +1,7 @@
 """The gateway behind a real nginx, and in a real browser that knows it by a name."""
 
 import socket
+import zlib
 from collections.abc import Iterator
 from contextlib import closing
 from http.client import HTTPConnection
@@ -27,20 +28,24 @@ def browser() -> Iterator[Browser]:
 
 
 @needs_nginx
-def test_smallest_piece_of_a_stream_passes_nginx(gateway: Gateway, tmp_path: Path) -> None:
+@pytest.mark.parametrize("settings", ["", "gzip on; gzip_types *;"])
+def test_smallest_piece_of_a_stream_passes_nginx(gateway: Gateway, tmp_path: Path, settings: str) -> None:
     """With the headers of ``/live``, whose own messages would soon fill the buffer of nginx and so hide that it waits."""
     with Stream(gateway) as stream:
         head = "".join(f"{name}: {value}\r\n" for name, value in stream.answer.getheaders())
     port = free_port()
     with (
         socket.create_server(("127.0.0.1", 0)) as server,
-        proxying(tmp_path, port, f"http://127.0.0.1:{server.getsockname()[1]}"),
+        proxying(tmp_path, port, f"http://127.0.0.1:{server.getsockname()[1]}", settings),
         closing(HTTPConnection("127.0.0.1", port, timeout=PATIENCE_S)) as client,
     ):
-        client.request("GET", "/live")
+        client.request("GET", "/live", headers={"Accept-Encoding": "gzip"})
         with server.accept()[0] as upstream:
             upstream.sendall(f"HTTP/1.1 200 OK\r\n{head}\r\n1\r\nx\r\n".encode())
-            assert client.getresponse().read(1) == b"x"
+            answer, piece, unpack = client.getresponse(), b"", zlib.decompressobj(wbits=31).decompress
+            while not piece and (part := answer.read1()):
+                piece = unpack(part) if settings else part
+            assert piece == b"x"
 
 
 @needs_nginx
