@@ -18,9 +18,11 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.gateway.browser import PROGRAM, Browser, Tab, browsing
-from tests.gateway.data_rig import NGINX, Site, proxied, site_of
+from tests.gateway.data_rig import Site, site_of
 from tests.gateway.gateway_rig import Gateway
+from tests.gateway.proxy import needs_nginx, proxying
 from tests.keys.keyed_cluster import keyed_cluster
+from tests.ports import free_port
 
 pytestmark = [
     pytest.mark.processes,
@@ -58,15 +60,14 @@ def site() -> Iterator[Site]:
         yield made
 
 
-@pytest.fixture(params=[pytest.param("directly", marks=pytest.mark.thorough), "nginx"])
+@pytest.fixture(params=[pytest.param("directly", marks=pytest.mark.thorough), pytest.param("nginx", marks=needs_nginx)])
 def url(request: pytest.FixtureRequest, site: Site, tmp_path: Path) -> Iterator[str]:
     if request.param == "directly":
         yield f"{site.gateway.url}/"
         return
-    if NGINX is None:
-        pytest.skip("there is no nginx: apt-get install nginx")
-    with proxied(site.gateway, tmp_path) as address:
-        yield address
+    port = free_port()
+    with proxying(tmp_path, port, f"{site.gateway.url}/", path="/raft/"):
+        yield f"http://127.0.0.1:{port}/raft/"
 
 
 @contextmanager
@@ -167,6 +168,9 @@ def test_markup_stays_text_in_every_look(browser: Browser, site: Site, url: str)
         for words in (MARKUP, "</code></td><script>", "binary 00 01 02", "1 MiB", "Grüße, 世界.", "empty"):
             tab.until("#keys", words)
         tab.until("#rates", "at most")
+        status = next(iter(site.client.status().values()))
+        gauge = tab.run("parseFloat(document.getElementById('used').style.width)")
+        assert gauge == pytest.approx(100 * status.store_bytes / status.store_bytes_max, abs=0.1) != 0
         assert tab.run("document.querySelectorAll('body :is(img, i, script), #keys b').length") == 0
         assert "owned" not in tab.run("document.title")
         for width, scheme in ((1400, "light"), (1400, "dark"), (390, "light"), (390, "dark")):
@@ -184,6 +188,27 @@ def test_markup_stays_text_in_every_look(browser: Browser, site: Site, url: str)
             assert "owned" not in tab.run("document.title")
 
 
+def test_view_stops_asking_while_it_is_not_seen(browser: Browser, site: Site) -> None:
+    with opened(browser, site.gateway.url) as tab:
+        tab.until("#level", "OK")
+        tab.run("""window.asked = []; const real = fetch;
+            window.fetch = (address, options) => { asked.push([address.split('?')[0], options.signal]); return real(address, options); };
+            window.hide = (value) => {
+                Object.defineProperty(document, 'hidden', {value, configurable: true});
+                document.dispatchEvent(new Event('visibilitychange'));
+            }""")
+        going = "new Set(asked.filter(([, signal]) => !signal.aborted).map(([address]) => address)).size"
+        for step, parts in (
+            ("location.hash = '#data'", 4),
+            ("hide(true)", 0),
+            ("hide(false)", 4),
+            ("history.back()", 0),
+        ):
+            tab.run(step)
+            eventually(step, lambda: tab.run(going) == parts, 10)  # noqa: B023 - a signal ends by itself after 20 s
+
+
+@pytest.mark.thorough
 def test_lock_passes_on_when_its_holder_vanishes(browser: Browser, site: Site) -> None:
     with opened(browser, f"{site.gateway.url}/#data?prefix=users/") as tab, contender(site, "job") as first:
         tab.until("#locks", f"pid {first.pid} ")

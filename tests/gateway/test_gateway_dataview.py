@@ -153,6 +153,10 @@ def test_long_values_are_read_once_and_few_at_a_time(site: Site, monkeypatch: py
             monkeypatch.setattr(keylist, "KEPT_MAX", 2)
             assert [await known(), await known()] == ["abcd", "abcd"]
             assert sum(sizes) > MIB, "a and b were forgotten"
+            for prefix, reads in ((b"c", 0), (b"b", 1), (b"c", 0), (b"d", 1)):  # What is looked at stays.
+                sizes.clear()
+                await keys.page(prefix, b"", back=False)
+                assert len(sizes) == reads, prefix
 
     asyncio.run(look())
 

@@ -1,7 +1,7 @@
 """The keys under a prefix as the page lists them: a few at a time, each with the beginning of its value.
 
 A node can leave values out, but cannot shorten them. So the keys are read without values, and a value is read only if it has changed
-since it was last shown. An open page thus costs the leader the same for any number of keys, and for values of any size.
+since it was last shown. An open page thus costs the leader little for any number of keys, and for long values that stay.
 """
 
 import codecs
