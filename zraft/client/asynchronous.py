@@ -8,8 +8,8 @@ import asyncio
 import functools
 import threading
 import weakref
-from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable
-from contextlib import suppress
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator, Iterable
+from contextlib import aclosing, suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Concatenate, Self, cast
@@ -24,10 +24,10 @@ from zraft.client.operations import Parameters, Result, Wait, Work, described
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
 from zraft.client.querywatch import Following
 from zraft.client.session import Call
-from zraft.client.watches import Watch
+from zraft.client.watches import Revisions, Watch
 from zraft.config import Config, Limits
 from zraft.errors import InvalidRequest
-from zraft.machines.kv.commands import Change
+from zraft.machines.kv.commands import Change, KeyValue
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Header, Status
 
@@ -266,6 +266,21 @@ class AsyncWatch:
                 raise StopAsyncIteration
             await self._news.wait()
 
+    async def wait(self, timeout_s: float | None = None) -> bool:
+        """Wait until there is a change to take, or the watch has ended; return False if the time is over first."""
+        watch = await self._begun()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                self._news.clear()
+                while not watch.has_news:
+                    await self._news.wait()
+                    self._news.clear()
+        return watch.has_news
+
+    async def take_revisions(self, until: int | None = None) -> Revisions:
+        """Return the changes that have arrived, in whole revisions, as `Watch.take_revisions` does."""
+        return (await self._begun()).take_revisions(until)
+
     async def progress(self) -> int:
         """Return a revision up to which all changes have arrived, as `Watch.progress` does."""
         return await _call((await self._begun()).progress)
@@ -429,17 +444,24 @@ class AsyncElection(_AsyncCandidate):
     proclaim = _awaited(Election.proclaim)
     resign = _awaited(Election.resign)
     leader = _awaited(Election.leader)
+    first = _awaited(Election.first)
 
     async def observe(self) -> AsyncIterator[bytes | None]:
         """Yield the value of the program that leads, now and after each change."""
+        async with aclosing(self.leaders()) as leaders:
+            async for entry, _ in leaders:
+                yield None if entry is None else entry.value
+
+    async def leaders(self) -> AsyncGenerator[tuple[KeyValue | None, int], None]:
+        """Do the same with what `first` returns: the whole entry, and the revision at which it led."""
         entry, revision = await _call(self._part.first)
-        yield None if entry is None else entry.value
+        yield entry, revision
         async with AsyncWatch(functools.partial(_call, self._part.changes, revision + 1)) as changes:
             async for change in changes:
                 revision = max(revision, change.entry.mod_revision)
                 before, (entry, revision) = entry, await _call(self._part.first, revision)
                 if entry != before:
-                    yield None if entry is None else entry.value
+                    yield entry, revision
 
 
 class _Awaited:

@@ -51,6 +51,16 @@ class LeaseClient:
         return LeaseView(number, found.seconds, left_ms // 1_000, found.keys)
 
     @operation
+    def renew(self, number: int) -> Call[int]:
+        """Give a lease its full time again, and return that in seconds; 0 if there is no such lease."""
+
+        def read(result: bytes) -> int:
+            (left_ms,) = commands.decode_times(result)
+            return max(0, round(left_ms / 1_000))
+
+        return Call(LEASE_TIMES, encode(KeepAlive([number_of(number)])), read, From.LEADER)
+
+    @operation
     def grant(self, ttl_s: float) -> Program[Lease]:
         """Return a new lease that is kept alive."""
         keeper, number, sent_ms = self._caller.keeper, _new_number(), boot_ms()

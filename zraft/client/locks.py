@@ -45,6 +45,19 @@ _STRANGER = (
 _log = logging.getLogger(__name__)
 
 
+def key_in_line(name: bytes, lease: int) -> bytes:
+    """Return the key with which the holder of a lease stands in a line."""
+    return b"%b/%x" % (name, lease)
+
+
+def look_at_line(name: bytes, token: int) -> Range:
+    """Return the query for the key that was created in revision `token`, and the one before it in the line."""
+    line = name + b"/"
+    return Range(
+        line, end_of_prefix(line), limit=2, order=Field.CREATED, descending=True, keys_only=True, created=(0, token)
+    )
+
+
 class Place(ABC):
     """A place in the line for `name`: what to ask the store, and what its answers mean.
 
@@ -60,7 +73,7 @@ class Place(ABC):
     def __init__(self, name: str | bytes, lease: Lease) -> None:
         self.lease = lease
         self.line = raw(name) + b"/"
-        self.key = self.line + b"%x" % lease.number
+        self.key = key_in_line(raw(name), lease.number)
         self.token = 0
         self.behind = b""
         """The key that was before this one last."""
@@ -84,10 +97,7 @@ class Place(ABC):
 
     def looking(self) -> Range:
         """Return the query for this program's key and the one before it."""
-        end = end_of_prefix(self.line)
-        return Range(
-            self.line, end, limit=2, order=Field.CREATED, descending=True, keys_only=True, created=(0, self.token)
-        )
+        return look_at_line(self.line[:-1], self.token)
 
     def has_turn(self, found: Found, now_ms: float) -> bool:
         """Return whether the answer to `looking` gives this program its turn; if so, begin to watch its key.

@@ -21,7 +21,7 @@ from functools import partial
 from math import inf
 from random import SystemRandom
 from types import TracebackType
-from typing import Any, Protocol, Self
+from typing import Any, NamedTuple, Protocol, Self
 
 import msgspec
 
@@ -52,6 +52,8 @@ QUERY_BYTES_MAX = 1 << 20
 """The keys of a query have so many bytes at most."""
 BEHIND_MAX, BEHIND_BYTES_MAX = 10_000, 16 << 20
 """So many changes, or changes of this size, may wait to be read; then a watch pauses until half of them are."""
+TAKEN_BYTES_MAX = 1 << 20
+"""`Watch.take_revisions` ends with the revision that reaches this size."""
 REGROUP_SHARE = 8
 """Closed watches stay in the query until they and the changes since are an eighth of its watches: forming it costs by all."""
 _encode = commands.encode
@@ -72,6 +74,14 @@ class Driver(Protocol):
 
     def catch_up(self, watch: "Watch") -> Program[int]:
         """Do what `Watch.progress` says."""
+
+
+class Revisions(NamedTuple):
+    """The result of `Watch.take_revisions`."""
+
+    changes: list[Change]
+    revision: int
+    """All changes up to this revision have been taken; a new watch could go on after it."""
 
 
 class Watch:
@@ -177,12 +187,45 @@ class Watch:
                     raise self._failure
                 return None
             change = self._waiting.popleft()
-            self._waiting_bytes -= _size(change)
-            resumes = self.is_full and 2 * self._fullness() <= 1
-            self.is_full = self.is_full and not resumes
+            resumes = self._has_taken(_size(change))
         if resumes:
             self._watcher.wake()
         return change
+
+    @property
+    def has_news(self) -> bool:
+        """Whether changes wait to be read, or the watch has ended."""
+        return bool(self._waiting) or self.is_closed
+
+    def take_revisions(self, until: int | None = None) -> Revisions:
+        """Return at once the changes that have arrived, in whole revisions: about 1 MiB of them, and none after `until`.
+
+        After the last change it raises `Compacted` as ``next`` does, or `Unavailable` if the watch was closed.
+        """
+        self._check_process()
+        changes: list[Change] = []
+        with self._changed:
+            waiting, size = self._waiting, 0
+            if not waiting and self.is_closed:
+                raise self._failure or Unavailable("this watch is closed")
+            reached = self.next - 1 if until is None else min(until, self.next - 1)
+            while waiting and (revision := waiting[0].entry.mod_revision) <= reached:
+                if size >= TAKEN_BYTES_MAX and revision != changes[-1].entry.mod_revision:
+                    reached = revision - 1
+                    break
+                changes.append(waiting.popleft())
+                size += _size(changes[-1])
+            resumes = self._has_taken(size)
+        if resumes:
+            self._watcher.wake()
+        return Revisions(changes, reached)
+
+    def _has_taken(self, size: int) -> bool:
+        """Count changes of this size as read; return whether that ends a pause."""
+        self._waiting_bytes -= size
+        resumes = self.is_full and 2 * self._fullness() <= 1
+        self.is_full = self.is_full and not resumes
+        return resumes
 
     def close(self) -> None:
         """Stop watching; what has not been read is forgotten."""

@@ -21,8 +21,8 @@ Reading order:
     ``zraft cluster add`` and ``remove``; ``restart`` of all nodes; ``partition``, ``isolate`` and ``heal``.
 `machine`, `firstnode`, `joining`
     ``zraft init`` and ``zraft join``: a run directory with one node of a cluster on several machines.
-`recovery`
-    A new cluster from a backup, or from one surviving data directory after the loss of a quorum.
+`backup`, `recovery`
+    A backup for etcd's clients. A new cluster from a backup, or from one surviving data directory after the loss of a quorum.
 
 No process is left behind when a cluster ends:
 

@@ -111,8 +111,8 @@ class Backend:
         self.config = msgspec.structs.replace(whole, nodes=nodes)
         return answers
 
-    async def own_status(self) -> Status:
-        """Return the status of the node for which the gateway speaks.
+    async def own_status(self, *, is_fresh: bool = False) -> Status:
+        """Return the status of the node for which the gateway speaks; with `is_fresh`, none that has come before the call.
 
         Raises
         ------
@@ -120,13 +120,13 @@ class Backend:
             It does not answer; or the gateway speaks for the leader, and there is none.
         """
         if self.node is None:
-            answers = await self.statuses()
+            answers = await self._statuses.answer(is_fresh=is_fresh)
             known = {name: status for name, status in answers.items() if status is not None}
             leader = elected(known, len(answers))
             if leader is None:
                 raise Unavailable("there is no leader; zraft status says why")
             return known[leader.leader]
-        status = await self._own.answer()
+        status = await self._own.answer(is_fresh=is_fresh)
         if status is None:
             raise Unavailable(f"{self.node} does not answer")
         return status

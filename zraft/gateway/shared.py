@@ -25,9 +25,9 @@ class Shared(Generic[Answer]):
         self._task: asyncio.Task[Answer] | None = None
         self._answered_at = 0.0
 
-    async def answer(self) -> Answer:
-        """Return the answer. If a caller is cancelled, the others still get it."""
-        if self._task is None or (self._task.done() and not self._is_fresh(self._task)):
+    async def answer(self, *, is_fresh: bool = False) -> Answer:
+        """Return the answer; with `is_fresh`, none that has come before. If a caller is cancelled, the others still get it."""
+        if self._task is None or (self._task.done() and (is_fresh or not self._is_fresh(self._task))):
             self._task = asyncio.create_task(self._ask())
             self._task.add_done_callback(self._note)
         return await asyncio.shield(self._task)

@@ -50,6 +50,8 @@ _VERSION = 1
 _HEAD = struct.Struct("<8sIIQQQQQ32sI")
 """Magic, version, CRC, cluster id, term, index, time_ms, size, SHA-256, length of the membership."""
 _CRC_OFFSET = 12
+_BOLT_MAGIC, _BOLT_OFFSET = struct.pack("<II", 0xED0CDAED, 2), 16
+"""How etcd's database begins: magic and version of bbolt, after the header of a page."""
 _MEMBERSHIP_BYTES_MAX = 1 << 24
 
 
@@ -65,8 +67,11 @@ def encode_head(cluster_id: int, snapshot: Snapshot) -> bytes:
     return bytes(head)
 
 
-def read_head(file: File) -> tuple[int, Snapshot]:
-    """Return the cluster id, and which snapshot `file` holds; raise ValueError if it is damaged or too short."""
+def read_head(file: File, *, may_have_trailer: bool = False) -> tuple[int, Snapshot]:
+    """Return the cluster id, and which snapshot `file` holds; raise ValueError if it is damaged or too short.
+
+    What ``etcdctl snapshot save`` has written has a trailer: zeros up to a whole sector, and the SHA-256 of all before.
+    """
     first = file.pread(SECTOR_BYTES, 0)
     if len(first) < SECTOR_BYTES:
         raise ValueError("too short for a snapshot")
@@ -79,13 +84,23 @@ def read_head(file: File) -> tuple[int, Snapshot]:
     head[_CRC_OFFSET : _CRC_OFFSET + 4] = bytes(4)
     if zlib.crc32(head) != crc:
         raise ValueError("the checksum of its head does not match")
-    if file.size() != len(head) + size:
+    if may_have_trailer and file.size() == _padded(len(head) + size) + len(sha256):
+        _check_trailer(file, _padded(len(head) + size))
+    elif file.size() != len(head) + size:
         raise ValueError(f"{file.size()} bytes instead of {len(head) + size}")
     try:
         membership = decode_membership(bytes(head[SECTOR_BYTES : SECTOR_BYTES + length]))
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise ValueError(f"an unreadable membership: {error}") from error
     return cluster_id, Snapshot(EntryId(term, index), time_ms, membership, size, sha256)
+
+
+def _check_trailer(file: File, length: int) -> None:
+    digest = hashlib.sha256()
+    for offset in range(0, length, PIECE_BYTES):
+        digest.update(file.pread(min(PIECE_BYTES, length - offset), offset))
+    if digest.digest() != file.pread(digest.digest_size, length):
+        raise ValueError("the SHA-256 at its end does not match")
 
 
 def data_offset(membership: Membership) -> int:
@@ -107,9 +122,9 @@ def pieces(file: File, snapshot: Snapshot) -> Iterator[bytes]:
         yield file.pread(min(PIECE_BYTES, snapshot.size - offset), start + offset)
 
 
-def examine(file: File) -> tuple[int, Snapshot]:
+def examine(file: File, *, may_have_trailer: bool = False) -> tuple[int, Snapshot]:
     """Read all of `file`; return the cluster id and which snapshot it is. Raise ValueError if it is damaged."""
-    cluster_id, snapshot = read_head(file)
+    cluster_id, snapshot = read_head(file, may_have_trailer=may_have_trailer)
     digest = hashlib.sha256()
     for piece in pieces(file, snapshot):
         digest.update(piece)
@@ -255,8 +270,10 @@ def opened(path: Path) -> Iterator[SavedFile]:
 
 
 def _examine_saved(path: Path, file: File) -> tuple[int, Snapshot]:
+    if file.pread(len(_BOLT_MAGIC), _BOLT_OFFSET) == _BOLT_MAGIC:
+        raise StorageError(f"{path}: is a snapshot of etcd itself; to move its data, see zraft help etcd")
     try:
-        return examine(file)
+        return examine(file, may_have_trailer=True)
     except ValueError as error:
         raise StorageError(f"{path}: damaged: {error}; use another copy, or save the cluster again") from error
 

@@ -1,0 +1,109 @@
+"""The service Cluster: lists the members. Clients replace their endpoints by the ``clientURLs`` of that list."""
+
+import asyncio
+from contextlib import suppress
+from ipaddress import ip_address
+from urllib.parse import urlsplit
+
+from grpc import StatusCode as Code
+
+from zraft.errors import Unavailable
+from zraft.gateway.etcd import messages_pb2 as pb
+from zraft.gateway.etcd.failures import refusal, unimplemented
+from zraft.gateway.etcd.member import LEADER_S, Member
+from zraft.gateway.etcd.service import Call, Service
+from zraft.gateway.users import Right
+
+service = Service("etcdserverpb.Cluster")
+service.lacks("MemberAdd", "cluster/member/add", "use zraft join, zraft cluster add or zraft member add")
+
+
+@service.method("MemberList", "cluster/member/list", pb.MemberListRequest, Right.READ)
+async def list_members(call: Call, request: pb.MemberListRequest) -> pb.MemberListResponse:
+    """List the members, each with the URL of its gateway."""
+    member = call.member
+    found = await members(member, is_linearizable=request.linearizable)
+    if any(not each.clientURLs for each in found if each.name != member.node):  # Their own files may have it.
+        statuses = await member.backend.statuses()
+        for each in found:
+            if not each.clientURLs and (status := statuses.get(each.name)) is not None and status.http:
+                each.clientURLs.append(status.http)
+    own = f"{member.settings.scheme}://{call.reached_at}"
+    for each in found:
+        urls = [_reachable(url, each.peerURLs[0] if each.peerURLs else "", own) for url in each.clientURLs]
+        if each.name == member.node and member.backend.node is None:
+            urls.insert(0, member.settings.advertise or own)
+        elif each.name == member.node:
+            urls = [member.settings.advertise] if member.settings.advertise else urls or [own]
+        each.clientURLs[:] = dict.fromkeys(urls)
+    return pb.MemberListResponse(header=member.header(0), members=found)
+
+
+def _declare_change(name: str, instead: str) -> None:
+    @service.method(f"Member{name}", f"cluster/member/{name.lower()}", pb.MemberRequest, Right.READ)
+    async def refuse(call: Call, request: pb.MemberRequest) -> None:
+        if request.ID and request.ID not in [each.ID for each in await members(call.member)]:
+            raise refusal(Code.NOT_FOUND, "member not found")
+        raise unimplemented(instead)
+
+
+_declare_change("Remove", "use zraft member remove")
+_declare_change("Update", "use zraft member add --replaces, with a node at the new address")
+_declare_change("Promote", "use zraft member promote")
+
+
+async def members(member: Member, *, is_linearizable: bool = False) -> list[pb.Member]:
+    """Return the members as the leader sees them. Without a leader the configuration will do, unless `is_linearizable`."""
+    backend, known = member.backend, None
+    if is_linearizable:
+        known = await backend.run(backend.client.members.list)
+    else:
+        with suppress(TimeoutError, Unavailable):
+            async with asyncio.timeout(LEADER_S):
+                known = await backend.share("members", lambda: backend.run(backend.client.members.list))
+    if known is None:
+        return [_member(member, node.id, node.peer, node.http) for node in backend.config.nodes]
+    member.meet(known.leader, known.term)
+    urls = {node.id: node.http for node in backend.config.nodes}
+    return [
+        _member(
+            member,
+            each.node,
+            None if each.endpoints is None else each.endpoints.peer,
+            each.http or urls.get(each.node),
+            is_learner=each.role == "learner",
+        )
+        for each in known.members
+    ]
+
+
+def _member(member: Member, node: str, peer: str | None, http: str | None, *, is_learner: bool = False) -> pb.Member:
+    return pb.Member(
+        ID=member.id_of(node),
+        name=node,
+        peerURLs=[peer] if peer else [],
+        clientURLs=[http] if http else [],
+        isLearner=is_learner,
+    )
+
+
+def _reachable(url: str, peer: str, own: str) -> str:
+    """Return the URL of a gateway. One that listens at every address is named by that of its node, or else of this gateway."""
+    place = urlsplit(url)
+    if not _is_every_address(place.hostname or ""):
+        return url
+    node = urlsplit(peer)
+    is_elsewhere = node.scheme == "tcp" and not _is_every_address(node.hostname or "") and not _is_loopback(node.hostname)
+    host = (node if is_elsewhere else urlsplit(own)).hostname or ""
+    return f"{place.scheme}://{f'[{host}]' if ':' in host else host}:{place.port}"
+
+
+def _is_every_address(host: str) -> bool:
+    return host in ("*", "0.0.0.0", "::")  # noqa: S104 - compared, not bound
+
+
+def _is_loopback(host: str | None) -> bool:
+    try:
+        return host == "localhost" or ip_address(host or "").is_loopback
+    except ValueError:
+        return False

@@ -1,0 +1,226 @@
+"""The service KV: ranges, puts, deletes, transactions and compaction."""
+
+from collections.abc import Iterable
+from typing import Any
+
+from grpc import StatusCode as Code
+
+from zraft.client.transactions import Compare, Delete, Nested, Put, Step
+from zraft.errors import EmptyKey, LeaseNotFound
+from zraft.gateway.etcd import messages_pb2 as pb
+from zraft.gateway.etcd.failures import Failure, refusal
+from zraft.gateway.etcd.service import Call, Service
+from zraft.gateway.users import Right
+from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, Removed, TransactionResult, Written
+
+service = Service("etcdserverpb.KV")
+service.lacks("RangeStream", "", "read the range in pages")
+
+_ORDERS = {
+    pb.RangeRequest.KEY: Field.KEY,
+    pb.RangeRequest.VERSION: Field.VERSION,
+    pb.RangeRequest.CREATE: Field.CREATED,
+    pb.RangeRequest.MOD: Field.CHANGED,
+    pb.RangeRequest.VALUE: Field.VALUE,
+}
+_SORT_ORDERS = frozenset(pb.RangeRequest.SortOrder.values())
+_TARGETS = {
+    pb.Compare.VERSION: "version",
+    pb.Compare.CREATE: "create_revision",
+    pb.Compare.MOD: "mod_revision",
+    pb.Compare.VALUE: "value",
+    pb.Compare.LEASE: "lease",
+}
+"""The names of these fields are the same in `Compare` and in etcd's message."""
+_RELATIONS = {pb.Compare.EQUAL: "=", pb.Compare.GREATER: ">", pb.Compare.LESS: "<", pb.Compare.NOT_EQUAL: "!="}
+_NO_REVISION = (2, 1)
+"""Bounds between which nothing lies."""
+
+
+@service.method("Range", "kv/range", pb.RangeRequest, Right.READ)
+async def read(call: Call, request: pb.RangeRequest) -> pb.RangeResponse:
+    """Read a range of keys."""
+    member, query = call.member, _range(request)
+    found = await (member.read_own(query) if request.serializable else member.store.kv.read(query))
+    return _range_answer(found, member.header(found.revision, found.term))
+
+
+@service.method("Put", "kv/put", pb.PutRequest, Right.WRITE)
+async def put(call: Call, request: pb.PutRequest) -> pb.PutResponse:
+    """Set a key."""
+    member, step = call.member, _put(request)
+    if not (step.lease or step.previous or step.keep_value or step.keep_lease):  # That costs a node less.
+        return pb.PutResponse(header=member.header(await member.store.kv.put(step.key, step.value)))
+    result = await member.store.kv.transaction(then=[step])
+    (written,) = result.results
+    assert isinstance(written, Written), "a transaction answers each operation in turn"
+    return _put_answer(written, member.header(result.revision, result.term))
+
+
+@service.method("DeleteRange", "kv/deleterange", pb.DeleteRangeRequest, Right.WRITE)
+async def delete(call: Call, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse:
+    """Remove a range of keys."""
+    result = await call.member.store.kv.transaction(then=[_delete(request)])
+    (removed,) = result.results
+    assert isinstance(removed, Removed), "a transaction answers each operation in turn"
+    return _delete_answer(removed, call.member.header(result.revision, result.term))
+
+
+@service.method("Txn", "kv/txn", pb.TxnRequest, Right.READ)
+async def transact(call: Call, request: pb.TxnRequest) -> pb.TxnResponse:
+    """Compare, and carry out one of two lists of operations."""
+    when, then, otherwise = whole = _nested(request)
+    if _writes(whole):
+        call.needs(Right.WRITE)
+    result = await call.member.store.kv.transaction(when=when, then=then, otherwise=otherwise)
+    return _transaction_answer(result, call.member.header(result.revision, result.term))
+
+
+@service.method("Compact", "kv/compaction", pb.CompactionRequest, Right.ADMINISTER)
+async def compact(call: Call, request: pb.CompactionRequest) -> pb.Done:
+    """Forget the history before a revision."""
+    await call.member.store.kv.compact(max(0, request.revision))
+    return pb.Done(header=call.member.header())
+
+
+# -- requests ----------------------------------------------------------------------------------------------------------
+
+
+def end_of(range_end: bytes) -> bytes | None:
+    """Return the end of a range as the store has it: None for the key alone, and empty for no end."""
+    return b"" if range_end == b"\0" else range_end or None
+
+
+def lease_of(number: int) -> int:
+    """Return the number of a lease that is to be used; none is negative."""
+    if number < 0:
+        raise LeaseNotFound(f"there is no lease {number:x}")
+    return number
+
+
+def _key(key: bytes) -> bytes:
+    if not key:
+        raise EmptyKey("the key is empty")
+    return key
+
+
+def _range(request: pb.RangeRequest) -> Range:
+    key = _key(request.key)
+    if request.sort_target not in _ORDERS or request.sort_order not in _SORT_ORDERS:
+        raise refusal(Code.INVALID_ARGUMENT, "invalid sort option")
+    return Range(
+        key,
+        end_of(request.range_end),
+        revision=max(0, request.revision),
+        limit=max(0, request.limit),
+        order=_ORDERS[request.sort_target],
+        descending=request.sort_order == pb.RangeRequest.DESCEND,
+        keys_only=request.keys_only,
+        count_only=request.count_only,
+        changed=_bounds(request.min_mod_revision, request.max_mod_revision),
+        created=_bounds(request.min_create_revision, request.max_create_revision),
+    )
+
+
+def _bounds(lowest: int, highest: int) -> tuple[int, int]:
+    return _NO_REVISION if highest < 0 else (max(0, lowest), highest)
+
+
+def _put(request: pb.PutRequest) -> Put:
+    key, value = _key(request.key), request.value
+    if request.ignore_value and value:
+        raise refusal(Code.INVALID_ARGUMENT, "value is provided")
+    if request.ignore_lease and request.lease:
+        raise refusal(Code.INVALID_ARGUMENT, "lease is provided")
+    return Put(key, value, lease_of(request.lease), request.prev_kv, request.ignore_value, request.ignore_lease)
+
+
+def _delete(request: pb.DeleteRangeRequest) -> Delete:
+    return Delete(_key(request.key), previous=request.prev_kv, end=end_of(request.range_end))
+
+
+def _conditions(compare: pb.Compare) -> list[Compare]:
+    """Return the condition; none for one that always holds, since no field is negative."""
+    key, end = _key(compare.key), end_of(compare.range_end)
+    if compare.target not in _TARGETS or compare.result not in _RELATIONS:
+        raise Failure(Code.INVALID_ARGUMENT, "zraft: a compare has an unknown target or result")
+    field, relation = _TARGETS[compare.target], _RELATIONS[compare.result]
+    operand = getattr(compare, field)
+    if isinstance(operand, int) and operand < 0:
+        return [] if relation in (">", "!=") else [Compare(key, field, "<", 0)]
+    return [Compare(key, field, relation, operand, end=end)]
+
+
+def _nested(request: pb.TxnRequest) -> Nested:
+    when = [condition for compare in request.compare for condition in _conditions(compare)]
+    return Nested(when, [*map(_step, request.success)], [*map(_step, request.failure)])
+
+
+def _step(operation: pb.RequestOp) -> Step:
+    match operation.WhichOneof("request"):
+        case "request_range":
+            return _range(operation.request_range)
+        case "request_put":
+            return _put(operation.request_put)
+        case "request_delete_range":
+            return _delete(operation.request_delete_range)
+        case "request_txn":
+            return _nested(operation.request_txn)
+    raise refusal(Code.INVALID_ARGUMENT, "key not found")
+
+
+def _writes(step: Step) -> bool:
+    """Return whether any branch would change something."""
+    if isinstance(step, Nested):
+        return any(map(_writes, (*step.then, *step.otherwise)))
+    return not isinstance(step, Range)
+
+
+# -- answers -----------------------------------------------------------------------------------------------------------
+
+
+def entry_of(entry: KeyValue | None) -> pb.KeyValue | None:
+    """Return an entry as etcd's message."""
+    if entry is None:
+        return None
+    return pb.KeyValue(
+        key=entry.key,
+        create_revision=entry.create_revision,
+        mod_revision=entry.mod_revision,
+        version=entry.version,
+        value=entry.value,
+        lease=entry.lease,
+    )
+
+
+def _entries(entries: Iterable[KeyValue]) -> Iterable[Any]:
+    return map(entry_of, entries)
+
+
+def _range_answer(found: Found, header: pb.ResponseHeader) -> pb.RangeResponse:
+    return pb.RangeResponse(header=header, kvs=_entries(found.entries), more=found.more, count=found.count)
+
+
+def _put_answer(written: Written, header: pb.ResponseHeader) -> pb.PutResponse:
+    return pb.PutResponse(header=header, prev_kv=entry_of(written.previous))
+
+
+def _delete_answer(removed: Removed, header: pb.ResponseHeader) -> pb.DeleteRangeResponse:
+    return pb.DeleteRangeResponse(header=header, deleted=removed.count, prev_kvs=_entries(removed.previous))
+
+
+def _transaction_answer(result: TransactionResult, header: pb.ResponseHeader) -> pb.TxnResponse:
+    return pb.TxnResponse(header=header, succeeded=result.succeeded, responses=map(_step_answer, result.results))
+
+
+def _step_answer(result: Written | Removed | Read | TransactionResult) -> pb.ResponseOp:
+    """Return the answer to one operation. Its header has only the revision, and that of a nested transaction nothing."""
+    if isinstance(result, TransactionResult):
+        return pb.ResponseOp(response_txn=_transaction_answer(result, pb.ResponseHeader()))
+    if isinstance(result, Read):
+        header = pb.ResponseHeader(revision=result.found.revision)
+        return pb.ResponseOp(response_range=_range_answer(result.found, header))
+    header = pb.ResponseHeader(revision=result.revision)
+    if isinstance(result, Written):
+        return pb.ResponseOp(response_put=_put_answer(result, header))
+    return pb.ResponseOp(response_delete_range=_delete_answer(result, header))

@@ -1,0 +1,108 @@
+"""Waits in the line of a lock or an election, for a client whose lease holds the place.
+
+It is the line of `zraft.client.locks`, and of etcd's own clients: a key for each, and the oldest has its turn.
+"""
+
+import asyncio
+from collections import Counter
+from contextlib import suppress
+from typing import NamedTuple
+
+from grpc import StatusCode as Code
+
+from zraft.client.asynchronous import AsyncClient
+from zraft.client.locks import key_in_line, look_at_line
+from zraft.client.transactions import Compare, Delete, Get, Put
+from zraft.errors import Compacted, InvalidRequest
+from zraft.gateway.etcd.failures import Failure
+from zraft.gateway.etcd.kv import lease_of
+from zraft.machines.kv.commands import Read
+
+LEASE_S = 60
+"""The time of the lease for a client that names none."""
+
+
+class Place(NamedTuple):
+    """A place in a line."""
+
+    key: bytes
+    lease: int
+    token: int
+    """The revision in which its key was created."""
+    joined_at: int
+    """The store's revision when this call had joined."""
+    is_new: bool
+    """Whether this call has created the key."""
+
+
+class Lines:
+    """The calls of one gateway that wait for their turns."""
+
+    def __init__(self, store: AsyncClient) -> None:
+        self._store = store
+        self._calls: Counter[bytes] = Counter()
+        """By key. A client that repeats its call has two for a moment, and the end of the first must leave the key."""
+        self._told: set[bytes] = set()
+        """Those of these keys for which a call has returned a turn."""
+
+    async def take_turn(self, name: bytes, lease: int, value: bytes | None = None) -> tuple[Place, int]:
+        """Join a line, and return the place and the store's revision once all before it have gone.
+
+        A call that ends before that leaves the line. With a `value`, that replaces the one of an earlier call.
+        """
+        if not name:
+            raise InvalidRequest("the name is empty")
+        lease = lease_of(lease) or (await self._store.leases.create(LEASE_S))[0]
+        key = key_in_line(name, lease)
+        self._calls[key] += 1
+        joining, has_waited = asyncio.create_task(self._join(key, lease, value)), False
+        try:
+            place = await asyncio.shield(joining)
+            while True:
+                found = await self._store.kv.read(look_at_line(name, place.token))
+                own, *before = [entry.key for entry in found.entries] or [b""]
+                if own != key:
+                    raise Failure(Code.UNKNOWN, "mutex: session is expired")
+                if not before:
+                    self._told.add(key)
+                    return place, found.revision
+                has_waited = True
+                await self._until_removed(name, {key, *before}, found.revision + 1)
+        except BaseException:
+            await asyncio.shield(self._leave(joining, has_waited=has_waited))
+            raise
+        finally:
+            self._calls[key] -= 1
+            if not self._calls[key]:
+                del self._calls[key]
+                self._told.discard(key)
+
+    async def _join(self, key: bytes, lease: int, value: bytes | None) -> Place:
+        kv, put = self._store.kv, Put(key, value or b"", lease)
+        result = await kv.transaction(when=[Compare(key, "create_revision", "=", 0)], then=[put], otherwise=[Get(key)])
+        if result.succeeded:
+            return Place(key, lease, result.revision, result.revision, is_new=True)
+        (known,) = result.results
+        assert isinstance(known, Read), "a transaction answers each operation in turn"
+        (entry,) = known.found.entries
+        if value is not None and value != entry.value:
+            result = await kv.transaction(when=[still_there(key, entry.create_revision)], then=[put])
+        return Place(key, lease, entry.create_revision, result.revision, is_new=False)
+
+    async def _until_removed(self, name: bytes, keys: set[bytes], first: int) -> None:
+        with suppress(Compacted):  # The caller looks again.
+            async with self._store.kv.watch(prefix=name + b"/", start_revision=first, puts=False) as removals:
+                async for removal in removals:
+                    if removal.entry.key in keys:
+                        return
+
+    async def _leave(self, joining: asyncio.Task[Place], *, has_waited: bool) -> None:
+        """Remove the key of a call that has failed, unless its client has the turn from another call, or still waits."""
+        place = await joining
+        if (place.is_new or has_waited) and self._calls[place.key] <= 1 and place.key not in self._told:
+            await self._store.kv.transaction(when=[still_there(place.key, place.token)], then=[Delete(place.key)])
+
+
+def still_there(key: bytes, token: int) -> Compare:
+    """Return the condition that a place has not been lost. No place has the token 0, which a missing key would match."""
+    return Compare(key, "create_revision", "=" if token > 0 else "<", max(0, token))

@@ -1,0 +1,24 @@
+"""The service Lock, for clients that do not stand in line by themselves."""
+
+from zraft.errors import EmptyKey
+from zraft.gateway.etcd import messages_pb2 as pb
+from zraft.gateway.etcd.service import Call, Kind, Service
+from zraft.gateway.users import Right
+
+service = Service("v3lockpb.Lock")
+
+
+@service.method("Lock", "lock/lock", pb.LockRequest, Right.WRITE, Kind.WAITING)
+async def lock(call: Call, request: pb.LockRequest) -> pb.LockResponse:
+    """Wait for a lock, and return the key that holds it."""
+    place, revision = await call.api.lines.take_turn(request.name, request.lease)
+    return pb.LockResponse(header=call.member.header(revision), key=place.key)
+
+
+@service.method("Unlock", "lock/unlock", pb.UnlockRequest, Right.WRITE)
+async def unlock(call: Call, request: pb.UnlockRequest) -> pb.Done:
+    """Give a lock to the next in line."""
+    if not request.key:
+        raise EmptyKey("the key is empty")
+    await call.member.store.kv.delete(request.key)
+    return pb.Done(header=call.member.header())

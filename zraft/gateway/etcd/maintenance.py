@@ -1,0 +1,153 @@
+"""The service Maintenance: status, alarms, hashes, snapshots, and moving the leader."""
+
+import asyncio
+import hashlib
+import tempfile
+from typing import IO
+
+from grpc import StatusCode as Code
+
+from zraft.client.leader import transfer
+from zraft.client.verification import verify
+from zraft.cluster.backup import write_padded
+from zraft.errors import Compacted, Unavailable
+from zraft.gateway.etcd import messages_pb2 as pb
+from zraft.gateway.etcd.cluster import members
+from zraft.gateway.etcd.failures import Failure, no_leader, refusal, too_many, unimplemented
+from zraft.gateway.etcd.member import Member
+from zraft.gateway.etcd.service import Call, Kind, Send, Service
+from zraft.gateway.probes import ETCD_SERVER
+from zraft.gateway.users import Right
+from zraft.machines.kv.commands import MACHINE, REVISION, Range
+from zraft.raft.types import Role
+
+VERIFY_S = 60.0
+"""How long the nodes may take to compute their digests."""
+BLOB_BYTES = 32 << 10
+SPOOLED_BYTES_MAX = 32 << 20
+"""A larger snapshot waits in a temporary file until it is sent."""
+
+service = Service("etcdserverpb.Maintenance")
+service.lacks("Downgrade", "maintenance/downgrade", "see zraft help upgrading")
+
+
+@service.method("Status", "maintenance/status", pb.Empty, Right.READ)
+async def status(call: Call, request: pb.Empty) -> pb.StatusResponse:
+    """Say what the node knows of itself; that needs no leader."""
+    member = call.member
+    own, found = await member.status(), await member.read_own(REVISION)
+    errors = [] if own.leader else [no_leader().message]
+    errors += [f"memberID:{each.memberID} alarm:{pb.AlarmType.Name(each.alarm)} " for each in call.api.alarms.of(own)]
+    size = max(1, own.store_bytes or 0)  # JSON leaves out 0, and clients count on this field.
+    return pb.StatusResponse(
+        header=member.header(found.revision),
+        version=ETCD_SERVER,
+        dbSize=size,
+        dbSizeInUse=size,
+        dbSizeQuota=own.store_bytes_max,
+        leader=member.id_of(own.leader) if own.leader else 0,
+        raftIndex=own.commit_index,
+        raftAppliedIndex=own.last_applied,
+        raftTerm=own.term,
+        errors=errors,
+        isLearner=own.role == Role.LEARNER,
+    )
+
+
+@service.method("Alarm", "maintenance/alarm", pb.AlarmRequest, Right.READ)
+async def alarm(call: Call, request: pb.AlarmRequest) -> pb.AlarmResponse:
+    """List the alarms, or end one."""
+    member, alarms = call.member, call.api.alarms
+    if request.action == pb.AlarmRequest.GET:
+        found = [each for each in alarms.of(await member.status()) if request.alarm in (pb.NONE, each.alarm)]
+    elif request.action == pb.AlarmRequest.DEACTIVATE:
+        call.needs(Right.ADMINISTER)
+        found = alarms.disarm(await member.status(), pb.AlarmMember(memberID=request.memberID, alarm=request.alarm))
+    else:
+        raise unimplemented("an alarm comes only from its cause, which zraft status shows")
+    return pb.AlarmResponse(header=member.header(await member.revision()), alarms=found)
+
+
+@service.method("Defragment", "maintenance/defragment", pb.Empty, Right.ADMINISTER)
+async def defragment(call: Call, request: pb.Empty) -> pb.Done:
+    """Answer if the node does. Its store is in memory, and its files are written in one piece, so nothing is fragmented."""
+    await call.member.status()
+    return pb.Done()
+
+
+@service.method("Hash", "maintenance/hash", pb.Empty, Right.ADMINISTER, Kind.WAITING)
+async def hash_all(call: Call, request: pb.Empty) -> pb.HashResponse:
+    """Return a hash of the node's store."""
+    number = await _hash(call.member)
+    return pb.HashResponse(header=call.member.header(await call.member.revision()), hash=number)
+
+
+@service.method("HashKV", "maintenance/hashkv", pb.HashKVRequest, Right.ADMINISTER, Kind.WAITING)
+async def hash_keys(call: Call, request: pb.HashKVRequest) -> pb.HashKVResponse:
+    """Do the same, and say how far the history reaches."""
+    member, wanted, compacted = call.member, max(0, request.revision), -1
+    before = (await member.store.kv.read(Range(b"\0", revision=wanted, count_only=True))).revision
+    number = await _hash(member)
+    try:
+        await member.store.kv.read(Range(b"\0", revision=1, count_only=True))
+    except Compacted as error:
+        compacted = error.revision
+    revision = await member.store.kv.revision()
+    if wanted and not wanted == before == revision:
+        raise unimplemented("only the present revision has a hash; zraft verify compares the nodes at one log entry")
+    return pb.HashKVResponse(header=member.header(revision), hash=number, compact_revision=compacted)
+
+
+async def _hash(member: Member) -> int:
+    """Return the first 32 bits of the digest that ``zraft verify`` shows."""
+    backend, node = member.backend, (await member.status()).node
+    compared = await backend.run(verify, backend.config, VERIFY_S)
+    digest = compared.digests.get(MACHINE, {}).get(node)
+    if digest is None:
+        raise Failure(Code.UNAVAILABLE, f"zraft: {node} has no digest: {compared.not_compared.get(node, 'no member')}")
+    return int(digest[:8], 16)
+
+
+@service.method("MoveLeader", "maintenance/transfer-leadership", pb.MoveLeaderRequest, Right.ADMINISTER)
+async def move_leader(call: Call, request: pb.MoveLeaderRequest) -> pb.Done:
+    """Transfer leadership, and answer once the other node leads."""
+    member, backend = call.member, call.member.backend
+    if (await member.status()).role != Role.LEADER:
+        raise refusal(Code.FAILED_PRECONDITION, "not leader")
+    voters = {each.ID: each.name for each in await members(member, is_linearizable=True) if not each.isLearner}
+    if request.targetID not in voters:
+        raise refusal(Code.FAILED_PRECONDITION, "bad leader transferee")
+    leader = await backend.run(transfer, backend.config, voters[request.targetID], member.settings.timeout_s)
+    member.meet(leader.node, leader.term)
+    return pb.Done()
+
+
+@service.method("Snapshot", "maintenance/snapshot", pb.Empty, Right.ADMINISTER, Kind.STREAM)
+async def snapshot(call: Call, request: pb.Empty, send: Send) -> None:
+    """Send a backup from the node, and then its SHA-256; ``zraft snapshot restore`` takes both as one file.
+
+    The whole backup is fetched first: its head has its checksum, and a slow client then costs the node nothing.
+    """
+    if call.api.snapshots.locked():
+        raise too_many()
+    backend, timeout_s = call.member.backend, call.member.settings.timeout_s
+    async with call.api.snapshots:
+        try:
+            with tempfile.SpooledTemporaryFile(SPOOLED_BYTES_MAX) as file:
+                size = await backend.run(write_padded, backend.config, file, node=backend.node, timeout_s=timeout_s)
+                await _send_file(file, size, send)
+        except Unavailable as error:
+            raise Failure(Code.UNAVAILABLE, f"zraft: {error}") from error
+        except OSError as error:
+            reason = f"the gateway cannot keep the snapshot in a temporary file ({error}); give it a TMPDIR with room"
+            raise Failure(Code.RESOURCE_EXHAUSTED, f"zraft: {reason}") from error
+
+
+async def _send_file(file: IO[bytes], size: int, send: Send) -> None:
+    digest = hashlib.sha256()
+    file.seek(0)
+    while blob := await asyncio.to_thread(file.read, BLOB_BYTES):
+        digest.update(blob)
+        size -= len(blob)
+        await send(pb.SnapshotResponse(blob=blob, remaining_bytes=size))
+    await send(pb.SnapshotResponse(blob=digest.digest()))

@@ -1,0 +1,121 @@
+"""The gateway as a member of an etcd cluster: it speaks for one node, or for the leader."""
+
+import asyncio
+import functools
+import hashlib
+from contextlib import suppress
+
+from zraft.client.asynchronous import AsyncClient
+from zraft.errors import FutureRevision, Unavailable
+from zraft.gateway.backend import Backend
+from zraft.gateway.etcd import messages_pb2 as pb
+from zraft.gateway.etcd.failures import no_leader
+from zraft.gateway.settings import Settings
+from zraft.gateway.shared import Shared
+from zraft.machines.kv.commands import REVISION, Found, Range
+from zraft.raft.types import NodeId
+from zraft.wire.requests import Header, Status
+
+LEADER_S = 0.5
+"""How long to wait for the leader where the node's own knowledge will do."""
+LOOK_S = 1.0
+"""How often to look whether there is a leader, for streams that need one."""
+
+
+@functools.lru_cache(maxsize=1_024)
+def member_id(cluster_id: int, node: NodeId) -> int:
+    """Return etcd's number for a node: the same at every gateway, and never 0."""
+    return int.from_bytes(hashlib.sha256(f"{cluster_id}/{node}".encode()).digest()[:8]) or 1
+
+
+class Member:
+    """What all services share.
+
+    Attributes
+    ----------
+    store : AsyncClient
+        For all that goes through the leader, and for watches.
+    node : NodeId
+        The node for which it speaks. If that is the leader: the last one that it has seen.
+    """
+
+    def __init__(self, backend: Backend, settings: Settings) -> None:
+        self.backend, self.settings, self.store = backend, settings, backend.store
+        self.node = backend.node or backend.config.nodes[0].id
+        self._cluster_id = backend.config.cluster_id
+        self._own = self.store
+        """For what the node says from its own state."""
+        if backend.node is not None:
+            self._own = AsyncClient(backend.config, timeout_s=settings.timeout_s, node=backend.node)
+        self._term = 1
+        self._leader_answers = Shared(self.store.kv.revision, LOOK_S)
+
+    async def close(self) -> None:
+        """Release what the backend does not."""
+        if self._own is not self.store:
+            await self._own.close()
+
+    def id_of(self, node: NodeId) -> int:
+        """Return etcd's number for a node of this cluster."""
+        return member_id(self._cluster_id, node)
+
+    def header(self, revision: int | None = None, term: int = 0) -> pb.ResponseHeader:
+        """Return the header of an answer; without `revision`, that of the cluster's newest answer.
+
+        Its term never goes back, since Patroni then takes the member for an outdated one.
+        """
+        newest = self._newest
+        self._term = max(self._term, term, newest.term)
+        return pb.ResponseHeader(
+            cluster_id=self._cluster_id,
+            member_id=self.id_of(self.node),
+            revision=newest.revision if revision is None else revision,
+            raft_term=self._term,
+        )
+
+    @property
+    def _newest(self) -> Header:
+        return self.store.header or Header(0, 0)
+
+    def meet(self, leader: NodeId, term: int) -> None:
+        """Note a term, and its leader if the gateway speaks for that."""
+        self.node, self._term = self.backend.node or leader, max(self._term, term)
+
+    async def status(self) -> Status:
+        """Return what the node says of itself now."""
+        status = await self.backend.own_status(is_fresh=True)
+        self.meet(status.node, status.term)
+        return status
+
+    async def read_own(self, query: Range) -> Found:
+        """Read from the node's own state, which needs no leader.
+
+        A member of etcd has applied each write that it has answered. So a node that is behind this gateway gets a moment
+        to catch up.
+        """
+        answered = self._newest.revision
+        with suppress(FutureRevision):
+            found = await self._own.kv.read(query, stale=True)
+            if found.revision >= answered:
+                return found
+        with suppress(TimeoutError, Unavailable):
+            async with asyncio.timeout(LEADER_S):
+                return await self._own.kv.read(query, from_follower=True)
+        return await self._own.kv.read(query, stale=True)
+
+    async def revision(self) -> int:
+        """Return the store's revision; without a leader, the one that any node has come to."""
+        with suppress(TimeoutError, Unavailable):
+            async with asyncio.timeout(LEADER_S):
+                return await self.store.kv.revision()
+        answered = self._newest.revision
+        return max(answered, (await self.store.kv.read(REVISION, stale=True)).revision)
+
+    async def need_leader(self) -> None:
+        """Wait until no leader has answered for the time that a request may take; then raise a `Failure`."""
+        while True:
+            try:
+                await self._leader_answers.answer()
+            except Unavailable as error:
+                raise no_leader() from error
+            await asyncio.sleep(LOOK_S)  # No node tells of a quorum that is lost.

@@ -1,0 +1,93 @@
+"""How a service declares its methods, once for both encodings."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+from google.protobuf.message import Message
+
+from zraft.gateway.etcd import messages_pb2 as pb
+from zraft.gateway.etcd.failures import denied, unimplemented
+from zraft.gateway.users import Right
+
+if TYPE_CHECKING:
+    from zraft.gateway.etcd.api import Api
+    from zraft.gateway.etcd.member import Member
+
+Handler = TypeVar("Handler", bound=Callable[..., Awaitable[Any]])
+Send = Callable[[Message], Awaitable[None]]
+"""Sends one answer of a stream; it waits while the client does not read."""
+Requests = AsyncIterator[Any]
+
+
+class Call(NamedTuple):
+    """Who calls a method, and where."""
+
+    api: "Api"
+    right: Right
+    reached_at: str
+    """The gateway's host and port, as this client has reached it."""
+    needs_leader: bool
+    """Whether the client has sent the metadata ``hasleader``."""
+
+    @property
+    def member(self) -> "Member":
+        """The member that is called."""
+        return self.api.member
+
+    def needs(self, right: Right) -> None:
+        """Raise a `Failure` unless the caller has this right."""
+        if self.right < right:
+            raise denied()
+
+
+class Kind(Enum):
+    """What the handler of a method takes after the `Call`, and how long it may last."""
+
+    UNARY = auto()
+    """A request; it returns the answer."""
+    WAITING = auto()
+    """The same, but the answer may take any time."""
+    STREAM = auto()
+    """A request and a `Send`."""
+    DIALOGUE = auto()
+    """`Requests` and a `Send`."""
+
+
+class Method(NamedTuple):
+    """One method of the API."""
+
+    name: str
+    """Its path in gRPC."""
+    paths: tuple[str, ...]
+    """Its paths for JSON, after ``/v3/``."""
+    request: type[Message]
+    right: Right
+    kind: Kind
+    handle: Callable[..., Awaitable[Any]]
+
+
+class Service:
+    """Collects the methods of the service with this name."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self.methods: list[Method] = []
+
+    def method(
+        self, name: str, paths: str, request: type[Message], right: Right, kind: Kind = Kind.UNARY
+    ) -> Callable[[Handler], Handler]:
+        """Return the decorator for the handler of a method; blanks separate the `paths`."""
+
+        def add(handle: Handler) -> Handler:
+            self.methods.append(Method(f"/{self._name}/{name}", tuple(paths.split()), request, right, kind, handle))
+            return handle
+
+        return add
+
+    def lacks(self, name: str, paths: str, instead: str) -> None:
+        """Add a method that only says what to do instead."""
+
+        @self.method(name, paths, pb.Empty, Right.READ)
+        async def refuse(call: Call, request: pb.Empty) -> None:
+            raise unimplemented(instead)
