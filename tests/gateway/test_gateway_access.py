@@ -10,7 +10,8 @@ import pytest
 from tests.gateway.access_rig import basic, control, show_right
 from tests.gateway.asgi import ask, request
 from zraft.errors import ConfigError
-from zraft.gateway.access import OPEN_PATHS, AccessControl, check_protection, common_name
+from zraft.gateway.access import OPEN_PATHS, AccessControl, check_protection
+from zraft.gateway.logins import common_name
 from zraft.gateway.settings import Settings
 from zraft.gateway.users import CHECKS_MAX, Passwords, Right, hash_password, read_users
 

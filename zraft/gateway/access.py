@@ -18,12 +18,14 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from zraft.config import Config
 from zraft.errors import ConfigError, Unavailable
 from zraft.gateway import page, raftapi
+from zraft.gateway.logins import Logins
 from zraft.gateway.settings import Settings
-from zraft.gateway.users import Passwords, read_users
 from zraft.gateway.users import Right as Right  # noqa: PLC0414 - routes take it from here, with `needs`
 
 OPEN_PATHS = frozenset(("/livez", "/readyz", "/health", "/version"))
 """Paths that need no right and no known host name, because probes have neither. They tell nothing but whether it works."""
+ETCD_PREFIXES = ("/v3/", "/v3beta/", "/v3alpha/")
+"""The paths of etcd's API. It refuses a request without a right by itself, in the words that its clients know."""
 _PARTS_OF_PAGE = frozenset(page.FILES) - {"/"}
 """Paths that are the same in every gateway, and that every origin may ask for.
 
@@ -56,16 +58,23 @@ class AccessControl:
         The host names by which it can be reached.
     url
         The URL by which browsers reach it, if that is known. A proxy passes on their origin, but puts another host in their requests.
+    logins
+        By default those of the file of users.
     """
 
-    def __init__(self, app: ASGIApp, settings: Settings, names: Collection[str], url: str | None = None) -> None:
+    def __init__(
+        self,
+        app: ASGIApp,
+        settings: Settings,
+        names: Collection[str],
+        url: str | None = None,
+        logins: Logins | None = None,
+    ) -> None:
         self._app = app
         self._settings = settings
         self._names = {name.lower().rstrip(".") for name in names}
         self._origin = url and url.lower().removesuffix(_USUAL_PORTS[url.partition(":")[0]])
-        users = {} if settings.users is None else read_users(settings.users)
-        self._users = users
-        self._passwords = Passwords(users) if users else None
+        self._logins = logins or Logins.of(settings)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Carry out one request, or refuse it."""
@@ -73,7 +82,7 @@ class AccessControl:
             await self._app(scope, receive, send)
             return
         headers = Headers(scope=scope)
-        path = _path(scope)
+        path = path_of(scope)
         refusal = self._foreign(scope["method"], path, headers)
         if refusal:
             await self._refusal(scope, 403, refusal)(scope, receive, send)
@@ -86,23 +95,25 @@ class AccessControl:
                 return
             right = Right.NONE
         scope["state"]["right"] = right
-        if right is Right.NONE and path not in OPEN_PATHS:
+        if right is Right.NONE and path not in OPEN_PATHS and not path.startswith(ETCD_PREFIXES):
             asks = {"WWW-Authenticate": 'Basic realm="zraft", charset="UTF-8"'}
             await self._refusal(scope, 401, "name and password are missing or wrong", asks)(scope, receive, send)
             return
         await self._app(scope, receive, send)
 
     def _refusal(self, scope: Scope, code: int, reason: str, headers: Mapping[str, str] | None = None) -> JSONResponse:
-        is_enveloped = f"{_path(scope)}/".startswith(f"{self._settings.variables.prefix}/v1/raft/")
+        is_enveloped = f"{path_of(scope)}/".startswith(f"{self._settings.variables.prefix}/v1/raft/")
         body = raftapi.refusal(self._settings, code, reason) if is_enveloped else {"error": reason}
         return JSONResponse(body, code, headers)
 
     def _foreign(self, method: str, path: str, headers: Headers) -> str:
         """Return why a request is refused that a page of another site may have sent; empty if it is not."""
-        host = headers.get("host", "")
-        if path not in OPEN_PATHS and not self._is_own(_without_port(host)):
+        host, origin = headers.get("host", ""), headers.get("origin")
+        is_of_etcd_client = (
+            origin is None and method == "POST" and path.startswith(ETCD_PREFIXES)
+        )  # A browser names one.
+        if path not in OPEN_PATHS and not is_of_etcd_client and not self._is_own(_without_port(host)):
             return f"{host!r} is no name of this gateway; name it with --advertise"
-        origin = headers.get("origin")
         if origin is not None and path not in _PARTS_OF_PAGE and not self._is_own_origin(origin.lower(), host.lower()):
             return f"the origin {origin!r} is another site; if it is a proxy of this gateway, name it with --advertise"
         is_link = method == "GET" and headers.get("sec-fetch-mode") == "navigate"
@@ -124,28 +135,18 @@ class AccessControl:
         return True
 
     async def _right(self, headers: Headers, certificate: Any) -> Right:
-        if self._passwords is None:
-            return Right.ADMINISTER  # Loopback, client certificates, or --insecure: see `check_protection`.
-        user = self._users.get(common_name(certificate))
-        if user is not None:
-            return user.right
-        kind, _, encoded = headers.get("authorization", "").partition(" ")
-        if kind.lower() != "basic":
-            return Right.NONE
+        kind, blank, encoded = headers.get("authorization", "").partition(" ")
+        right = self._logins.right_of(certificate, token="" if blank else kind)
+        if right is not Right.NONE or kind.lower() != "basic":
+            return right
         try:
             name, _, password = base64.b64decode(encoded, validate=True).decode().partition(":")
         except ValueError:  # Not ASCII, not base64, or not UTF-8.
             return Right.NONE
-        return await self._passwords.right_of(name, password)
+        return await self._logins.passwords.right_of(name, password)
 
 
-def common_name(certificate: Any) -> str:
-    """Return the common name of a client's certificate, as the `ssl` module gives it; empty without one."""
-    parts = {} if not certificate else {key: value for part in certificate["subject"] for key, value in part}
-    return str(parts.get("commonName", ""))
-
-
-def _path(scope: Scope) -> str:
+def path_of(scope: Scope) -> str:
     """Return the path of a request, without that at which a proxy shows the gateway."""
     return str(scope["path"].removeprefix(scope.get("root_path", "")))
 

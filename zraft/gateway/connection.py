@@ -1,7 +1,7 @@
 """One connection of the gateway: HTTP/1.1, with limits that a slow or endless sender meets before it costs anything.
 
 uvicorn does the protocol, but limits neither the size of headers nor the time that they may take, and it loses the body of a request that
-offers another protocol.
+offers another protocol. A connection that begins as HTTP/2 does is one of gRPC, and is passed on.
 """
 
 import asyncio
@@ -9,6 +9,8 @@ from typing import Any
 
 import httptools
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
+
+from zraft.gateway.etcd.tunnel import Tunnels
 
 CONNECTIONS_MAX = 2_000
 """How many connections the gateway has at most."""
@@ -18,6 +20,7 @@ HEADERS_S = 10.0
 """How long they may take."""
 UNREAD_S = 30.0
 """How long a client may leave an answer unread before its connection is closed."""
+_HTTP2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _TOO_LONG = f"the headers have over {HEADERS_BYTES_MAX:,} bytes"
 _INVALID = "this is no valid request of HTTP/1.1"
 _ANSWERS = {
@@ -31,8 +34,12 @@ _ANSWERS = {
 class Connection(HttpToolsProtocol):
     """Refuses a connection beyond the limit, and one whose headers are too large or too slow."""
 
-    def __init__(self, *arguments: Any, **named: Any) -> None:
+    def __init__(self, *arguments: Any, tunnels: Tunnels | None = None, **named: Any) -> None:
         super().__init__(*arguments, **named)
+        self._tunnels = tunnels
+        """None once it is clear that the connection speaks HTTP/1.1."""
+        self._first = b""
+        """What has arrived until then."""
         self._timer: asyncio.TimerHandle | None = None
         """Runs until the headers of the next request are complete."""
         self._headers_bytes = 0
@@ -48,7 +55,7 @@ class Connection(HttpToolsProtocol):
         """Begin to wait for the first request."""
         super().connection_made(transport)
         self.app_state = {**self.app_state, "certificate": transport.get_extra_info("peercert")}
-        if len(self.connections) > CONNECTIONS_MAX:
+        if len(self.connections) + (0 if self._tunnels is None else len(self._tunnels.peers)) > CONNECTIONS_MAX:
             self._refuse(503, "too many connections; try again later")
             return
         self._wait_for_headers()
@@ -78,6 +85,15 @@ class Connection(HttpToolsProtocol):
         """Take in what has arrived, within the limits."""
         if self.transport.is_closing():
             return
+        if self._tunnels is not None:
+            data = self._first = self._first + data
+            if data.startswith(_HTTP2):
+                self._stop_waiting()
+                self.connections.discard(self)
+                self._tunnels.take_over(self.transport, data)
+            if _HTTP2.startswith(data[: len(_HTTP2)]):
+                return
+            self._tunnels, self._first = None, b""
         is_between = self.cycle is None or self.cycle.response_complete
         if is_between and self._timer is None:
             self._wait_for_headers()

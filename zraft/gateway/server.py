@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import functools
 import logging
 import signal
 import socket
@@ -19,7 +20,12 @@ from zraft.gateway.access import AccessControl, check_protection, own_names, own
 from zraft.gateway.app import create_app
 from zraft.gateway.backend import Backend
 from zraft.gateway.connection import Connection
+from zraft.gateway.etcd.api import Api
+from zraft.gateway.etcd.overgrpc import GrpcServer
+from zraft.gateway.etcd.overjson import EtcdJson
+from zraft.gateway.etcd.tunnel import Tunnels
 from zraft.gateway.limits import Limits, Lingering
+from zraft.gateway.logins import Logins
 from zraft.gateway.settings import Settings
 from zraft.raft.types import NodeId
 
@@ -36,23 +42,28 @@ class _Server(uvicorn.Server):
     ----------
     config
         The options of uvicorn.
+    grpc
+        Runs as long as uvicorn does.
     ready
         Called once connections are accepted.
     end_streams
         Ends the answers that have no end, such as that of `live`, so that they are complete when the process ends.
     """
 
-    def __init__(self, config: uvicorn.Config, ready: Callable[[], None], end_streams: Callable[[], None]) -> None:
+    def __init__(
+        self, config: uvicorn.Config, grpc: GrpcServer, ready: Callable[[], None], end_streams: Callable[[], None]
+    ) -> None:
         super().__init__(config)
-        self._ready, self._end_streams = ready, end_streams
+        self._grpc, self._ready, self._end_streams = grpc, ready, end_streams
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
+        await self._grpc.start()
         await super().startup(sockets)
         self._ready()
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
         self._end_streams()
-        await super().shutdown(sockets)
+        await asyncio.gather(super().shutdown(sockets), self._grpc.stop(ENDING_S))
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
@@ -98,15 +109,16 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None]) -> int
     """
     check_protection(settings)
     config = _with_node(config, settings.node)
-    tls = _tls(settings)
+    tls, logins = _tls(settings), Logins.of(settings, config)
     listener = listen(settings)
     _set_up_log()
     backend = Backend(config, settings.node, settings.timeout_s)
-    app = create_app(settings, backend)
+    app, api, tunnels = create_app(settings, backend), Api(backend, settings, logins), Tunnels()
+    names, own = own_names(config, settings), own_url(config, settings)
     options = uvicorn.Config(
-        Lingering(AccessControl(Limits(app), settings, own_names(config, settings), own_url(config, settings))),
+        Lingering(AccessControl(Limits(EtcdJson(app, api)), settings, names, own, logins)),
         loop="asyncio",
-        http=Connection,
+        http=functools.partial(Connection, tunnels=tunnels),  # type: ignore[arg-type]
         ws="none",
         log_config=None,
         access_log=False,
@@ -120,11 +132,14 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None]) -> int
 
     def end_streams() -> None:
         app.state.live.pages.end()
+        api.end_streams()
 
     try:
         url = f"{settings.scheme}://{_name(*listener.getsockname()[:2])}"
-        _Server(options, lambda: ready(url), end_streams).run([listener])
+        _Server(options, GrpcServer(api, tunnels), lambda: ready(url), end_streams).run([listener])
     finally:
+        tunnels.close()
+        asyncio.run(api.member.close())
         backend.close()
     return 0
 
@@ -161,6 +176,7 @@ def _tls(settings: Settings) -> ssl.SSLContext | None:
     if settings.certificate is None:
         return None
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.set_alpn_protocols(["http/1.1", "h2"])  # So only clients of gRPC, which offer nothing else, get HTTP/2.
     try:
         context.load_cert_chain(settings.certificate, settings.key, _refuse_passphrase)
     except ssl.SSLError as error:

@@ -31,9 +31,9 @@ for _name, _path in _LACKING.items():
 @service.method("Authenticate", "auth/authenticate", pb.AuthenticateRequest, Right.NONE)
 async def authenticate(call: Call, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
     """Return a token for name and password."""
-    if not call.api.users.names:
+    if not call.api.logins.names:
         raise refusal(Code.FAILED_PRECONDITION, "authentication is not enabled")
-    token = await call.api.users.log_in(request.name, request.password)
+    token = await call.api.logins.log_in(request.name, request.password)
     if token is None:
         raise refusal(Code.INVALID_ARGUMENT, "authentication failed, invalid user ID or password")
     return pb.AuthenticateResponse(header=call.member.header(), token=token)
@@ -43,18 +43,18 @@ async def authenticate(call: Call, request: pb.AuthenticateRequest) -> pb.Authen
 async def status(call: Call, request: pb.Empty) -> pb.AuthStatusResponse:
     """Say whether the gateway has users."""
     header = call.member.header(await call.member.revision())
-    return pb.AuthStatusResponse(header=header, enabled=bool(call.api.users.names), authRevision=1)
+    return pb.AuthStatusResponse(header=header, enabled=bool(call.api.logins.names), authRevision=1)
 
 
 @service.method("UserList", "auth/user/list", pb.Empty, Right.ADMINISTER)
 async def list_users(call: Call, request: pb.Empty) -> pb.AuthUserListResponse:
     """List the users."""
     header = call.member.header(await call.member.revision())
-    return pb.AuthUserListResponse(header=header, users=sorted(call.api.users.names))
+    return pb.AuthUserListResponse(header=header, users=sorted(call.api.logins.names))
 
 
 @service.method("RoleList", "auth/role/list", pb.Empty, Right.ADMINISTER)
 async def list_roles(call: Call, request: pb.Empty) -> pb.AuthRoleListResponse:
     """List the rights that users can have, if there are users."""
-    roles = [right.name.lower() for right in Right if right and call.api.users.names]
+    roles = [right.name.lower() for right in Right if right and call.api.logins.names]
     return pb.AuthRoleListResponse(header=call.member.header(await call.member.revision()), roles=roles)

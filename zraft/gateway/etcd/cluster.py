@@ -93,7 +93,9 @@ def _reachable(url: str, peer: str, own: str) -> str:
     if not _is_every_address(place.hostname or ""):
         return url
     node = urlsplit(peer)
-    is_elsewhere = node.scheme == "tcp" and not _is_every_address(node.hostname or "") and not _is_loopback(node.hostname)
+    is_elsewhere = (
+        node.scheme == "tcp" and not _is_every_address(node.hostname or "") and not _is_loopback(node.hostname)
+    )
     host = (node if is_elsewhere else urlsplit(own)).hostname or ""
     return f"{place.scheme}://{f'[{host}]' if ':' in host else host}:{place.port}"
 

@@ -1,0 +1,124 @@
+"""Leads a connection that speaks HTTP/2 to grpcio, which can listen only on a socket of its own.
+
+That is a Unix socket. The near end of each tunnel has a name, by which a call finds who has connected. A call from any other
+name is refused, so this socket lets nobody past TLS or the users.
+"""
+
+import asyncio
+import secrets
+import socket
+import sys
+import tempfile
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import Any, NamedTuple, cast
+
+from loguru import logger
+
+IS_ABSTRACT = sys.platform == "linux"
+"""Whether the names are in no directory. A gateway then needs none to write to, and leaves nothing behind."""
+
+
+class Peer(NamedTuple):
+    """The client of a tunnel."""
+
+    certificate: Any
+    reached_at: str
+
+
+class Tunnels:
+    """The tunnels of one gateway.
+
+    Attributes
+    ----------
+    target : str
+        Where grpcio must listen.
+    peers : dict
+        By the name that grpcio gives as the peer of a call.
+    """
+
+    def __init__(self) -> None:
+        self._directory = ExitStack()
+        self._place = "zraft-" if IS_ABSTRACT else f"{self._directory.enter_context(tempfile.TemporaryDirectory())}/"
+        self._address, self.target = self._new_name()
+        self.peers: dict[str, Peer] = {}
+        self._opening: set[asyncio.Task[None]] = set()
+
+    def _new_name(self) -> tuple[str, str]:
+        """Return an address for a socket, and how grpcio writes it."""
+        name = self._place + secrets.token_hex(8)
+        return (f"\0{name}", f"unix-abstract:{name}") if IS_ABSTRACT else (name, f"unix:{name}")
+
+    def take_over(self, outer: asyncio.Transport, first: bytes) -> None:
+        """Take a connection from its protocol, with the bytes that have arrived."""
+        address, name = self._new_name()
+        host, port, *_ = outer.get_extra_info("sockname")
+        self.peers[name] = Peer(
+            outer.get_extra_info("peercert"), f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        )
+        half = _Half(None, on_end=lambda: self.peers.pop(name))
+        outer.pause_reading()
+        outer.set_protocol(half)
+        task = asyncio.create_task(self._open(outer, half, address, first))
+        self._opening.add(task)
+        task.add_done_callback(self._opening.remove)
+
+    async def _open(self, outer: asyncio.Transport, half: "_Half", address: str, first: bytes) -> None:
+        try:
+            inner, _ = await asyncio.get_running_loop().create_unix_connection(
+                lambda: _Half(outer), sock=self._connected(address)
+            )
+        except OSError as error:
+            logger.warning("a connection for gRPC is refused: {}", error)
+            outer.abort()
+            return
+        if outer.is_closing():
+            inner.close()
+            return
+        half.other = inner
+        inner.write(first)
+        outer.resume_reading()
+
+    def _connected(self, address: str) -> socket.socket:
+        with ExitStack() as on_error:
+            end = on_error.enter_context(socket.socket(socket.AF_UNIX))
+            end.setblocking(False)
+            end.bind(address)
+            end.connect(self._address)
+            on_error.pop_all()
+        return end
+
+    def close(self) -> None:
+        """Remove the directory of the names, if there is one."""
+        self._directory.close()
+
+
+class _Half(asyncio.BufferedProtocol):
+    """Writes what it reads to the other side, and has that side wait while its own is slow."""
+
+    _buffer = memoryview(bytearray(256 << 10))
+    """For all connections: each read is passed on before the next. Otherwise asyncio would allocate one for each read."""
+
+    def __init__(self, other: asyncio.Transport | None, on_end: Callable[[], object] | None = None) -> None:
+        self.other, self._on_end = other, on_end
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self._buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        if not (other := cast(asyncio.Transport, self.other)).is_closing():
+            other.write(bytes(self._buffer[:nbytes]))
+
+    def pause_writing(self) -> None:
+        if self.other is not None and not self.other.is_closing():
+            self.other.pause_reading()
+
+    def resume_writing(self) -> None:
+        if self.other is not None and not self.other.is_closing():
+            self.other.resume_reading()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if self.other is not None:
+            self.other.close()
+        if self._on_end is not None:
+            self._on_end()

@@ -1,0 +1,94 @@
+"""The ways in which a user proves who it is: a certificate, a password, or a token that etcd's clients get for a password.
+
+Clients log in at one gateway and call all. So a token is not stored but signed, with the hash of the user's password and the
+gateway's key for the cluster. Gateways with the same file of users and the same secret accept each other's tokens, and a new
+password ends them. Who can read that file, and has that key or a cluster without encryption, could make a token; but they
+could ask the nodes without any gateway, too.
+"""
+
+import hmac
+import time
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from zraft.config import Config
+from zraft.config.secret import keyring_of
+from zraft.gateway.settings import Settings
+from zraft.gateway.users import Passwords, Right, User, read_users
+
+TOKEN_S = 3_600
+"""A token lasts this long from its making, and at each gateway from its last use there."""
+_USED_MAX = 10_000
+"""Of how many tokens the last use is kept."""
+
+
+class Logins:
+    """Finds the right of whoever sends a request. Without users, all who can connect have every right.
+
+    Parameters
+    ----------
+    users
+        By name.
+    secret
+        Signs tokens, together with the hash of each user.
+    """
+
+    def __init__(self, users: Mapping[str, User], secret: bytes = b"") -> None:
+        self._users, self._secret = users, secret
+        self.passwords = Passwords(users)
+        self._used: dict[str, float] = {}
+        """By token: when it was used last; the oldest first."""
+
+    @classmethod
+    def of(cls, settings: Settings, config: Config | None = None) -> "Logins":
+        """Read the file of users; raise `ConfigError` if it is wrong."""
+        if settings.users is None:
+            return cls({})
+        keyring = None if config is None else keyring_of(config)
+        secret = f"{config and config.cluster_id} {keyring and keyring.own.secret}"
+        return cls(read_users(settings.users), secret.encode())
+
+    @property
+    def names(self) -> Collection[str]:
+        """The names of all users."""
+        return self._users.keys()
+
+    def right_of(self, certificate: Any, token: str = "") -> Right:
+        """Return the right of a token if there is one, or else of a certificate as the `ssl` module gives it."""
+        if not self._users:
+            return Right.ADMINISTER  # Loopback, client certificates, or --insecure: see `access.check_protection`.
+        user = self._owner(token) if token else self._users.get(common_name(certificate))
+        return Right.NONE if user is None else user.right
+
+    async def log_in(self, name: str, password: str) -> str | None:
+        """Return a token; None if name or password are wrong. Raises like `Passwords.right_of`."""
+        if await self.passwords.right_of(name, password) is Right.NONE:
+            return None
+        return self._token(name, int(time.time()))
+
+    def _token(self, name: str, made_at: int) -> str:
+        text = f"{name.encode().hex()}.{made_at}"
+        key = self._secret + self._users[name].hash.encode()
+        return f"{text}.{hmac.digest(key, text.encode(), 'sha256').hex()}"
+
+    def _owner(self, token: str) -> User | None:
+        try:
+            encoded, seconds, _ = token.split(".")
+            name, made_at = bytes.fromhex(encoded).decode(), int(seconds)
+        except ValueError:
+            return None
+        if name not in self._users or not token.isascii() or not hmac.compare_digest(token, self._token(name, made_at)):
+            return None
+        now = time.time()
+        if now > self._used.pop(token, made_at) + TOKEN_S:
+            return None
+        if len(self._used) >= _USED_MAX:
+            del self._used[next(iter(self._used))]
+        self._used[token] = now
+        return self._users[name]
+
+
+def common_name(certificate: Any) -> str:
+    """Return the common name of a client's certificate; empty without one."""
+    parts = {} if not certificate else {key: value for part in certificate["subject"] for key, value in part}
+    return str(parts.get("commonName", ""))
