@@ -9,11 +9,13 @@ A load is OPERATION:IN_FLIGHT or OPERATION:IN_FLIGHT:TOTAL; the operation is put
 medians of all rounds, but CPU is their mean. It is the processor time for one request: of the client, the nodes, and the processes that write
 their snapshots. Short rounds see few snapshots, and so flatter zraft.
 
-`--against etcd` needs etcd, etcdctl, and Go with etcd's client library, to build the program that loads it. On Debian:
+`--against etcd` also measures etcd's API at a gateway of zraft's leader, over gRPC and as JSON, with the program that loads etcd; the
+gateway's processor time then counts too. That needs the extra gateway, etcd, etcdctl, and Go with etcd's client library. On Debian:
 apt install etcd-server etcd-client golang-go golang-etcd-server-dev
 """
 
 import argparse
+import functools
 import json
 import os
 import socket
@@ -36,6 +38,8 @@ from zraft.client.load import Load, Speed
 BAR_LENGTH = 40
 LOADER = Path(__file__).with_name("etcd_load.go")
 ETCD_STARTS_S = 20
+ENCODINGS = ("gRPC", "JSON")
+COMPARED = (("zraft", "etcd gRPC"), ("zraft gRPC", "etcd gRPC"), ("zraft JSON", "etcd JSON"))
 
 
 class System(NamedTuple):
@@ -60,9 +64,16 @@ def main() -> None:
     args = parser.parse_args()
     loads, value = [load.parse(each) for each in args.loads], b"v" * args.val
     with ExitStack() as stack:
-        systems = [stack.enter_context(zraft(args.config, args.nodes, value))]
+        config, own = stack.enter_context(zraft(args.config, args.nodes, value))
+        systems = [own]
         if args.against:
-            systems.append(stack.enter_context(etcd(args.nodes)))
+            loader = stack.enter_context(built_loader())
+            servers = {"zraft": gateway(config, own.pids), "etcd": etcd(args.nodes)}
+            for name, server in servers.items():
+                endpoint, pids = stack.enter_context(server)
+                for encoding in ENCODINGS:
+                    measure = functools.partial(measure_api, loader, endpoint, encoding)
+                    systems.append(System(f"{name} {encoding}", pids, measure))
         found: dict[tuple[Load, str], list[tuple[Speed, float]]] = {}
         for _ in range(args.rounds):
             for each in loads:
@@ -97,21 +108,21 @@ def report(
             cpu = statistics.mean(cost for _, cost in results[name])
             bar = "#" * max(1, round(speed.per_second / highest * BAR_LENGTH))
             yield (
-                f"  {name:6}{speed.per_second:>9,.0f}/s  median {speed.median_ms:7.2f} ms  99 % {speed.slow_ms:7.2f} ms"
+                f"  {name:11}{speed.per_second:>9,.0f}/s  median {speed.median_ms:7.2f} ms  99 % {speed.slow_ms:7.2f} ms"
                 f"  CPU {cpu:6.3f} ms  {bar}"
             )
-        if len(names) > 1:
-            ours, theirs = (speeds[name] for name in names)
+        for name, other in COMPARED if len(names) > 1 else ():
+            ours, theirs = speeds[name], speeds[other]
             faster, slower = ours.per_second / theirs.per_second, ours.median_ms / theirs.median_ms
-            yield f"  {names[0]} answers {faster:.2f} times as many, with {slower:.2f} times the median"
+            yield f"  {name} answers {faster:.2f} times as many as {other}, with {slower:.2f} times the median"
 
 
 # -- zraft ---------------------------------------------------------------------------------------------------------------
 
 
 @contextmanager
-def zraft(config: str | None, nodes: int, value: bytes) -> Iterator[System]:
-    """Give the cluster of a configuration, or one in a temporary directory."""
+def zraft(config: str | None, nodes: int, value: bytes) -> Iterator[tuple[str, System]]:
+    """Give the cluster of a configuration, or one in a temporary directory; first the path of its configuration."""
     with tempfile.TemporaryDirectory(prefix="zb-") as place, ExitStack() as stack:
         pids: list[int] = []
         if config is None:
@@ -122,9 +133,23 @@ def zraft(config: str | None, nodes: int, value: bytes) -> Iterator[System]:
         with Client(config=config, timeout_s=30) as client:
             load.prepare(client, value)
             try:
-                yield System("zraft", pids, lambda each, seconds, value: load.measure(client, each, seconds, value))
+                yield config, System("zraft", pids, functools.partial(load.measure, client))
             finally:
                 load.clean_up(client)
+
+
+@contextmanager
+def gateway(config: str, pids: list[int]) -> Iterator[tuple[str, list[int]]]:
+    """Run a gateway for the leader; give its endpoint, and its process with those of the nodes."""
+    command = [sys.executable, "-m", "zraft", "gateway", "--config", config, "--listen", "127.0.0.1:0"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:  # noqa: S603
+        try:
+            line = process.stdout.readline() if process.stdout else ""
+            if not line:
+                raise SystemExit("the gateway has not started")
+            yield line.strip().rpartition("//")[2], [*pids, process.pid]
+        finally:
+            process.terminate()
 
 
 def run(place: str, *words: str) -> str:
@@ -138,12 +163,27 @@ def run(place: str, *words: str) -> str:
 
 
 @contextmanager
-def etcd(count: int) -> Iterator[System]:
-    """Run as many nodes of etcd, with its default settings, which are durable."""
+def built_loader() -> Iterator[str]:
+    """Build the program that loads etcd's API, and give its path."""
+    with tempfile.TemporaryDirectory(prefix="zb-") as place:
+        environment = os.environ | {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode"}
+        subprocess.run(["go", "build", "-o", f"{place}/load", str(LOADER)], env=environment, check=True)  # noqa: S603, S607
+        yield f"{place}/load"
+
+
+def measure_api(loader: str, endpoint: str, encoding: str, each: Load, seconds: float, value: bytes) -> Speed:  # noqa: PLR0917
+    """Measure etcd's API at an endpoint."""
+    words = {"endpoint": endpoint, "operation": each.operation, "in-flight": each.in_flight, "seconds": seconds}
+    words |= {"value-bytes": len(value), "json": encoding == "JSON"}
+    options = [f"-{name}={text}" for name, text in words.items()]
+    done = subprocess.run([loader, *options], stdout=subprocess.PIPE, text=True, check=True)  # noqa: S603
+    return Speed(*map(float, done.stdout.split()))
+
+
+@contextmanager
+def etcd(count: int) -> Iterator[tuple[str, list[int]]]:
+    """Run as many nodes of etcd, with its default settings, which are durable; give the leader's endpoint, and the processes."""
     with tempfile.TemporaryDirectory(prefix="zb-") as place, ExitStack() as stack:
-        built = f"{place}/load"
-        environment = os.environ | {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode", "GOCACHE": f"{place}/go"}
-        subprocess.run(["go", "build", "-o", built, str(LOADER)], env=environment, check=True)  # noqa: S603, S607
         urls = [f"http://127.0.0.1:{port}" for port in free_ports(2 * count)]
         members = ",".join(f"n{number}={url}" for number, url in enumerate(urls[:count]))
         nodes = []
@@ -158,15 +198,7 @@ def etcd(count: int) -> Iterator[System]:
             stack.callback(node.wait)
             stack.callback(node.terminate)
             nodes.append(node)
-        leader = etcd_leader(",".join(urls[count:]))
-
-        def measure(each: Load, seconds: float, value: bytes) -> Speed:
-            words = {"endpoint": leader, "operation": each.operation, "in-flight": each.in_flight, "seconds": seconds}
-            options = [f"-{name}={text}" for name, text in {**words, "value-bytes": len(value)}.items()]
-            done = subprocess.run([built, *options], stdout=subprocess.PIPE, text=True, check=True)  # noqa: S603
-            return Speed(*map(float, done.stdout.split()))
-
-        yield System("etcd", [node.pid for node in nodes], measure)
+        yield etcd_leader(",".join(urls[count:])), [node.pid for node in nodes]
 
 
 def etcd_leader(endpoints: str) -> str:

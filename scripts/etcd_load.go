@@ -1,13 +1,19 @@
-// Keeps a number of requests to etcd under way, as `zraft bench` does with zraft, and prints requests per second, the
+// Keeps a number of requests to etcd's API under way, as `zraft bench` does with zraft, and prints requests per second, the
 // median in milliseconds, and what 99 of 100 took less than.
 //
 //	etcd_load -endpoint 127.0.0.1:2379 -operation put -in-flight 256 -seconds 1
+//
+// It uses etcd's own client, or with -json a connection of HTTP/1.1 for each request that is under way.
 package main
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"flag"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"sort"
 	"strings"
@@ -26,6 +32,7 @@ func main() {
 	inFlight := flag.Int("in-flight", 1, "requests at a time")
 	seconds := flag.Float64("seconds", 1, "how long")
 	size := flag.Int("value-bytes", 256, "size of a value")
+	asJSON := flag.Bool("json", false, "send JSON in place of gRPC")
 	flag.Parse()
 	value := strings.Repeat("v", *size)
 
@@ -38,6 +45,7 @@ func main() {
 		connections = append(connections, client)
 	}
 
+	web := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: *inFlight}}
 	took := make([][]time.Duration, *inFlight)
 	var all sync.WaitGroup
 	began := time.Now()
@@ -51,7 +59,11 @@ func main() {
 				key := fmt.Sprintf("zraft-bench/%04d", number%1000)
 				start := time.Now()
 				var err error
-				if *operation == "put" {
+				if *asJSON && *operation == "put" {
+					err = post(web, *endpoint, "put", map[string][]byte{"key": []byte(key), "value": []byte(value)})
+				} else if *asJSON {
+					err = post(web, *endpoint, "range", map[string][]byte{"key": []byte(key)})
+				} else if *operation == "put" {
 					_, err = client.Put(context.Background(), key, value)
 				} else {
 					_, err = client.Get(context.Background(), key)
@@ -71,6 +83,23 @@ func main() {
 	sort.Slice(ranked, func(a, b int) bool { return ranked[a] < ranked[b] })
 	ms := func(at int) float64 { return ranked[at].Seconds() * 1000 }
 	fmt.Println(float64(len(ranked))/elapsed.Seconds(), ms(len(ranked)/2), ms(len(ranked)*99/100))
+}
+
+func post(web *http.Client, endpoint, method string, request map[string][]byte) error {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	answer, err := web.Post("http://"+endpoint+"/v3/kv/"+method, "application/json", bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	text, err := io.ReadAll(answer.Body)
+	if err == nil && answer.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s: %s", answer.Status, text)
+	}
+	return err
 }
 
 func check(err error) {

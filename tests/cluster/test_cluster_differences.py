@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from threading import Event, Thread
@@ -11,6 +10,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters
+from tests.cluster.faulty_store import plant_bug
 from zraft import Client, config
 from zraft.errors import Unavailable
 from zraft.gateway import metrics
@@ -19,26 +19,12 @@ from zraft.gateway.picture import Picture
 from zraft.monitor.feed import LiveFeed
 
 pytestmark = pytest.mark.processes
-BUG = """
-import os, sys
-
-if os.path.exists("faulty") and "--id n1" in " ".join(sys.orig_argv):
-    from zraft.machines.kv.keyspace import KeySpace
-
-    replace = KeySpace._replace
-    KeySpace._replace = lambda self, key, value, *others: replace(
-        self, b"lost" if key == b"loud" else key, b"wrong" if key == b"quiet" else value, *others
-    )
-"""
-"""Stores the key ``loud`` under another name, which shows in the answer to its removal, and ``quiet`` with another value."""
 
 
 @pytest.fixture
 def faulty(clusters: Clusters) -> Clusters:
     """Start three nodes, of which n1 has the bug and leads."""
-    (clusters.place / "faulty").touch()
-    (clusters.place / "sitecustomize.py").write_text(BUG)
-    clusters.environment["PYTHONPATH"] += f"{os.pathsep}{clusters.place}"
+    plant_bug(clusters)
     clusters.environment["ZRAFT_STORAGE_SNAPSHOT_BYTES"] = str(1 << 20)
     clusters.say("up", "--nodes", "3", "--detach")
     clusters.remember()

@@ -19,8 +19,10 @@ THIRD = "235df60"
 """Version 0.3.0; its data format is number 3."""
 FOURTH = "232baa3"
 """Version 0.6.0; its data format is number 4."""
-LATEST = "8664eba"
+FIFTH = "8664eba"
 """Version 0.8.0; its data format is number 5."""
+LATEST = "1f5234e"
+"""Version 0.9.0; its data format is number 6."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 

@@ -5,12 +5,12 @@ import json
 import pytest
 
 from tests.awaiting import eventually
-from tests.compatibility.released_versions import LATEST, NEW, THIRD, mount_tally, old_cluster
+from tests.compatibility.released_versions import FIFTH, NEW, THIRD, mount_tally, old_cluster
 from zraft import Client, InvalidRequest, MachineFailed
 
 
 @pytest.mark.processes
-@pytest.mark.parametrize("commit", [THIRD, pytest.param(LATEST, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("commit", [THIRD, pytest.param(FIFTH, marks=pytest.mark.thorough)])
 def test_data_of_a_class_with_four_methods_opens(commit: str) -> None:
     with old_cluster("zo", commit) as (cluster, _):
         cluster.run("cluster", "down")

@@ -13,7 +13,17 @@ import yaml
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters
-from tests.compatibility.released_versions import FIRST, LATEST, NEW, ROOT, SECOND, THIRD, mount_tally, old_cluster
+from tests.compatibility.released_versions import (
+    FIFTH,
+    FIRST,
+    LATEST,
+    NEW,
+    ROOT,
+    SECOND,
+    THIRD,
+    mount_tally,
+    old_cluster,
+)
 from zraft import Client, config, errors
 from zraft.gateway import metrics
 from zraft.gateway.backend import Backend
@@ -133,7 +143,7 @@ def await_healthy(cluster: Clusters, node: str) -> None:
         (FIRST, "requires-zraft-0.2"),
         pytest.param(SECOND, "has feature level 5", marks=pytest.mark.thorough),
         (THIRD, "has feature level 5"),
-        (LATEST, "has feature level 5"),
+        (FIFTH, "has feature level 5"),
     ],
 )
 def test_upgrade_node_by_node(commit: str, last_words: str) -> None:
@@ -197,7 +207,7 @@ def check_no_alarm(cluster: Clusters) -> None:
 
 def check_last_node_is_named(cluster: Clusters, config: Path, commit: str) -> None:
     eventually("n1 leads", lambda: cluster.run("leader", "--transfer", "n1", code=None, **NEW).returncode == 0)
-    if commit == LATEST:
+    if commit == FIFTH:
         assert cluster.run("verify", **NEW).stdout.startswith("all 3 nodes agree")
         return
     with Client(config, timeout_s=30) as client, pytest.raises(errors.InvalidRequest, match="needs zraft 0.8 .*n3$"):

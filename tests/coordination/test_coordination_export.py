@@ -14,9 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.awaiting import eventually
 from tests.cluster.cluster_rig import ZRAFT, Clusters, lent
-from tests.ports import free_port
+from tests.etcd.etcd_rig import real_etcd
 from zraft import Client
 from zraft.cli import kvtransfer
 from zraft.client.transactions import Delete, Put
@@ -187,21 +186,12 @@ def test_delete_with_a_prefix_takes_any_number_of_keys_in_one_revision(app: Clus
 
 
 @pytest.fixture
-def etcd(tmp_path: Path) -> Iterator[str]:
+def etcd() -> Iterator[str]:
     """Start an etcd; give its address."""
     if not (shutil.which("etcd") and shutil.which("etcdctl")):
         pytest.skip("etcd and etcdctl are not installed")
-    address, peer = f"127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
-    words = ["etcd", f"--data-dir={tmp_path / 'etcd'}", f"--initial-cluster=default={peer}"]
-    words += [f"--{name}-client-urls=http://{address}" for name in ("listen", "advertise")]
-    words += [f"--{name}-peer-urls={peer}" for name in ("listen", "initial-advertise")]
-    health = ["etcdctl", f"--endpoints={address}", "endpoint", "health"]
-    with (tmp_path / "etcd.log").open("w") as log, subprocess.Popen(words, stdout=log, stderr=log) as server:
-        try:
-            eventually("etcd serves", lambda: subprocess.run(health, capture_output=True, check=False).returncode == 0)
-            yield address
-        finally:
-            server.kill()
+    with real_etcd() as address:
+        yield address
 
 
 def mixed_values(count: int) -> dict[bytes, bytes]:

@@ -87,7 +87,7 @@ class Stream:
             found += self.next()["events"]
         return found
 
-    def __enter__(self) -> "Stream":
+    def __enter__(self) -> typing.Self:
         return self
 
     def __exit__(self, *error: object) -> None:

@@ -2,42 +2,22 @@
 
 import http.client
 import ssl
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.awaiting import PATIENCE_S
 from tests.cluster.cluster_rig import Clusters
+from tests.gateway.certificates import authority, openssl
 from tests.gateway.gateway_rig import Gateway
 
 pytestmark = pytest.mark.processes
 
 
-def openssl(*words: object) -> None:
-    subprocess.run(["openssl", *map(str, words)], check=True, capture_output=True, timeout=60)
-
-
-def signed(place: Path, name: str) -> tuple[Path, Path]:
-    """Make a certificate for `name` that the authority in `place` has signed; return it and its key."""
-    key, request, certificate = (place / f"{name}.{end}" for end in ("key", "csr", "crt"))
-    openssl("req", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}", "-keyout", key, "-out", request)
-    extra = place / f"{name}.ext"
-    extra.write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\n")
-    authority = ("-CA", place / "ca.crt", "-CAkey", place / "ca.key", "-CAcreateserial")
-    openssl("x509", "-req", "-in", request, *authority, "-days", 2, "-extfile", extra, "-out", certificate)
-    return certificate, key
-
-
 @pytest.fixture(scope="module")
 def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a directory with an authority, and certificates for the gateway and for the client `walter`."""
-    place = tmp_path_factory.mktemp("tls")
-    ca = ("-keyout", place / "ca.key", "-out", place / "ca.crt")
-    openssl("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", 2, "-subj", "/CN=zraft test authority", *ca)
-    signed(place, "gateway")
-    signed(place, "walter")
-    return place
+    return authority(tmp_path_factory.mktemp("tls"), "gateway", "walter")
 
 
 def get(gateway: Gateway, place: Path, client: str | None) -> int:

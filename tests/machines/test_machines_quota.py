@@ -79,6 +79,17 @@ def test_full_store_can_shrink_and_then_grow() -> None:
     assert log.kinds(*same_size, Put(b"b", b""), Revoke(1), Delete(b"c"), Put(b"e", bytes(1_000))) == [DONE] * 6
 
 
+def test_store_counts_as_full_until_the_refused_write_fits_or_another_has() -> None:
+    log = limited(2 * ENTRY + 100)
+    quota = log.store.quota
+    assert log.kinds(Put(b"a", bytes(90))) == [DONE] and not quota.is_full
+    assert log.kinds(Put(b"b", bytes(20)), Put(b"a", bytes(81))) == [FULL, DONE] and quota.is_full
+    assert log.kinds(Put(b"a", bytes(80))) == [DONE] and not quota.is_full
+    assert log.kinds(Put(b"b", bytes(1_000))) == [FULL] and quota.is_full
+    assert log.kinds(Put(b"b", bytes(19))) == [DONE] and not quota.is_full
+    assert log.kinds(Put(b"b", bytes(20))) == [DONE] and quota.is_full, "not one byte is left"
+
+
 def test_catalog_shares_the_quota() -> None:
     log = limited(2_000)
     topics = [catalog.RegisterTopic(name) for name in "abc"]

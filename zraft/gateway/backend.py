@@ -95,12 +95,12 @@ class Backend:
         answer: Result = await shared.answer()
         return answer
 
-    async def statuses(self) -> Statuses:
-        """Return what each node says of itself, or has said within `FRESH_S`; None for a node that does not answer.
+    async def statuses(self, *, is_fresh: bool = False) -> Statuses:
+        """Return what each node says of itself, or has said within `FRESH_S` unless `is_fresh`; None for a node that does not answer.
 
         So many programs cost the nodes no more than one.
         """
-        return await self._statuses.answer()
+        return await self._statuses.answer(is_fresh=is_fresh)
 
     async def _ask_all(self) -> Statuses:
         whole, answers = await self.run(ask_all, self.config)
@@ -120,7 +120,7 @@ class Backend:
             It does not answer; or the gateway speaks for the leader, and there is none.
         """
         if self.node is None:
-            answers = await self._statuses.answer(is_fresh=is_fresh)
+            answers = await self.statuses(is_fresh=is_fresh)
             known = {name: status for name, status in answers.items() if status is not None}
             leader = elected(known, len(answers))
             if leader is None:

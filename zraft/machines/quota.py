@@ -21,6 +21,8 @@ class Quota:
         """The quota in force; 0 while there is none."""
         self.inherited_bytes = 0
         """The size when feature level 3 began; 0 once the quota is not waived."""
+        self._refused_bytes = 0
+        """How much the last refused command has needed; 0 once the data has grown again. It decides nothing."""
         self._sizes: list[Callable[[], int]] = []
 
     def include(self, size: Callable[[], int]) -> None:
@@ -31,6 +33,11 @@ class Quota:
     def used_bytes(self) -> int:
         """The size of all data."""
         return sum([size() for size in self._sizes])
+
+    @property
+    def is_full(self) -> bool:
+        """Whether there is no room at all, or still none for what was refused last."""
+        return 0 < self.bytes_max < self.used_bytes + max(1, self._refused_bytes) and not self.inherited_bytes
 
     def limit_to(self, bytes_max: int) -> None:
         """Put a quota into force."""
@@ -45,11 +52,14 @@ class Quota:
         used = self.used_bytes
         if used <= self.bytes_max:
             self.inherited_bytes = 0
+        if growth > 0 and used + growth <= self.bytes_max:
+            self._refused_bytes = 0
         return growth <= 0 or used + growth <= self.bytes_max or bool(self.inherited_bytes)
 
     def check(self, growth: int) -> None:
         """Raise `StoreFull` unless the data may grow by so many bytes."""
         if not self.has_room(growth):
+            self._refused_bytes = growth
             raise StoreFull(
                 f"the store is full: it has {self.used_bytes:,} of {self.bytes_max:,} bytes, and this needs {growth:,} more;"
                 " nothing was changed; delete keys, revoke leases, or raise limits.store_bytes_max on all nodes"

@@ -511,6 +511,7 @@ class Replica:
             lost_data=sorted(role.reconfiguration.lost) if isinstance(role, Leader) else [],
             store_bytes=self._machines.quota.used_bytes,
             store_bytes_max=self._machines.quota.bytes_max or None,
+            store_is_full=self._machines.quota.is_full,
             machines=self._machines.own.views(),
             **self._host.health(),
         )

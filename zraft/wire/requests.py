@@ -469,6 +469,8 @@ class Status(msgspec.Struct, frozen=True):
     """The fingerprints of the secrets that it accepts, first the one with which it listens; empty in plain text."""
     machines: dict[str, MachineView] = {}
     """The users' machines that it has, by name."""
+    store_is_full: bool = False
+    """Whether the quota still has no room for the last write that it has refused. Not part of ``zraft status --json``."""
 
 
 class Member(msgspec.Struct, frozen=True):

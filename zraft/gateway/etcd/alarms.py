@@ -1,5 +1,7 @@
 """etcd's alarms. zraft stores none: each lasts as long as its cause."""
 
+from collections.abc import Collection
+
 from grpc import StatusCode as Code
 
 from zraft.gateway.etcd import messages_pb2 as pb
@@ -7,40 +9,29 @@ from zraft.gateway.etcd.failures import Failure
 from zraft.gateway.etcd.member import Member
 from zraft.wire.requests import Status
 
-FULL_FROM = 0.99
-"""The share of the quota from which the store counts as full, though this gateway has seen no write refused."""
+_CURES = {
+    pb.NOSPACE: "the store is still full; delete keys, or raise limits.store_bytes_max on all nodes",
+    pb.CORRUPT: "the node still differs from the others; zraft verify names the cure",
+}
 
 
-class Alarms:
-    """The alarms that one gateway reports."""
+def alarms_in(member: Member, statuses: Collection[Status]) -> list[pb.AlarmMember]:
+    """Return the alarms of which these nodes tell. All share one store, so each member reports NOSPACE as its own."""
+    differing = {node for each in statuses for difference in each.differences or () for node in difference.nodes}
+    alarms = [pb.AlarmMember(memberID=member.id_of(node), alarm=pb.CORRUPT) for node in sorted(differing)]
+    if max(statuses, key=lambda each: each.last_applied).store_is_full:
+        alarms.append(pb.AlarmMember(memberID=member.id_of(member.node), alarm=pb.NOSPACE))
+    return alarms
 
-    def __init__(self, member: Member) -> None:
-        self._member = member
-        self._refused_at: tuple[int, int] | None = None
-        """Size and quota of the store when it has last refused a write of this gateway."""
 
-    def note_refusal(self, status: Status) -> None:
-        """Report NOSPACE until the store shrinks, its quota changes, or the alarm is disarmed."""
-        self._refused_at = status.store_bytes or 0, status.store_bytes_max or 0
+async def all_alarms(member: Member) -> list[pb.AlarmMember]:
+    """Return the alarms of the cluster; raise `Unavailable` if the member's own node does not answer."""
+    own, others = await member.status(), await member.backend.statuses(is_fresh=True)
+    return alarms_in(member, [own, *filter(None, others.values())])
 
-    def of(self, status: Status) -> list[pb.AlarmMember]:
-        """Return the alarms of the cluster, as far as the status of one node tells."""
-        size, quota = status.store_bytes or 0, status.store_bytes_max or 0
-        if self._refused_at is not None and (size < self._refused_at[0] or quota != self._refused_at[1]):
-            self._refused_at = None
-        alarms = [(node, pb.CORRUPT) for difference in status.differences or () for node in difference.nodes]
-        if self._refused_at is not None or (quota and size >= FULL_FROM * quota):
-            alarms.append((status.node, pb.NOSPACE))
-        return [pb.AlarmMember(memberID=self._member.id_of(node), alarm=kind) for node, kind in dict.fromkeys(alarms)]
 
-    def disarm(self, status: Status, alarm: pb.AlarmMember) -> list[pb.AlarmMember]:
-        """End an alarm, and return it if there was one; raise a `Failure` while its cause lasts."""
-        if alarm not in self.of(status):
-            return []
-        if alarm.alarm == pb.CORRUPT:
-            raise Failure(Code.FAILED_PRECONDITION, "zraft: the node still differs; zraft verify names the cure")
-        self._refused_at = None
-        if alarm in self.of(status):
-            reason = "the store is still full; delete keys, or raise limits.store_bytes_max on all nodes"
-            raise Failure(Code.FAILED_PRECONDITION, f"zraft: {reason}")
-        return [alarm]
+async def check_disarmed(member: Member, request: pb.AlarmRequest) -> None:
+    """Raise a `Failure` if the cause of an alarm lasts."""
+    for each in await all_alarms(member):
+        if each.alarm == request.alarm and (each.alarm == pb.NOSPACE or each.memberID == request.memberID):
+            raise Failure(Code.FAILED_PRECONDITION, f"zraft: {_CURES[each.alarm]}")

@@ -2,17 +2,16 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import Any
 
 from google.protobuf.message import Message
 from grpc import StatusCode as Code
 
 from zraft.client.asynchronous import AsyncWatch
-from zraft.errors import StoreFull, Unavailable, ZraftError
+from zraft.errors import ZraftError
 from zraft.gateway.backend import Backend
 from zraft.gateway.etcd import auth, cluster, election, kv, lease, lock, maintenance, watch
-from zraft.gateway.etcd.alarms import Alarms
 from zraft.gateway.etcd.failures import denied, failure_of, refusal, too_many
 from zraft.gateway.etcd.line import Lines
 from zraft.gateway.etcd.member import Member
@@ -41,7 +40,7 @@ class Api:
 
     def __init__(self, backend: Backend, settings: Settings, logins: Logins) -> None:
         self.member, self.logins = Member(backend, settings), logins
-        self.lines, self.alarms = Lines(backend.store), Alarms(self.member)
+        self.lines = Lines(backend.store)
         self.watches: set[AsyncWatch] = set()
         self.snapshots = asyncio.Semaphore(SNAPSHOTS_MAX)
         self._calls = self._calls_bytes = 0
@@ -70,9 +69,6 @@ class Api:
         try:
             answer: Message = await (method.handle(call, request) if is_unary else self._last(method, call, request))
         except ZraftError as error:
-            if isinstance(error, StoreFull):
-                with suppress(Unavailable):  # The alarm is this node's, and it does not answer.
-                    self.alarms.note_refusal(await self.member.status())
             raise failure_of(error) from error
         finally:
             self._calls, self._calls_bytes = self._calls - is_unary, self._calls_bytes - size

@@ -30,7 +30,7 @@ async def list_members(call: Call, request: pb.MemberListRequest) -> pb.MemberLi
                 each.clientURLs.append(status.http)
     own = f"{member.settings.scheme}://{call.reached_at}"
     for each in found:
-        urls = [_reachable(url, each.peerURLs[0] if each.peerURLs else "", own) for url in each.clientURLs]
+        urls = [reachable(url, each.peerURLs[0] if each.peerURLs else "", own) for url in each.clientURLs]
         if each.name == member.node and member.backend.node is None:
             urls.insert(0, member.settings.advertise or own)
         elif each.name == member.node:
@@ -87,7 +87,7 @@ def _member(member: Member, node: str, peer: str | None, http: str | None, *, is
     )
 
 
-def _reachable(url: str, peer: str, own: str) -> str:
+def reachable(url: str, peer: str, own: str) -> str:
     """Return the URL of a gateway. One that listens at every address is named by that of its node, or else of this gateway."""
     place = urlsplit(url)
     if not _is_every_address(place.hostname or ""):

@@ -6,9 +6,10 @@ from typing import Any
 from grpc import StatusCode as Code
 
 from zraft.client.transactions import Compare, Delete, Nested, Put, Step
-from zraft.errors import EmptyKey, LeaseNotFound
+from zraft.errors import EmptyKey, LeaseNotFound, Unavailable
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.failures import Failure, refusal
+from zraft.gateway.etcd.member import Member
 from zraft.gateway.etcd.service import Call, Service
 from zraft.gateway.users import Right
 from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, Removed, TransactionResult, Written
@@ -41,8 +42,17 @@ _NO_REVISION = (2, 1)
 async def read(call: Call, request: pb.RangeRequest) -> pb.RangeResponse:
     """Read a range of keys."""
     member, query = call.member, _range(request)
-    found = await (member.read_own(query) if request.serializable else member.store.kv.read(query))
+    found = await (_read_own(member, query) if request.serializable else member.store.kv.read(query))
     return _range_answer(found, member.header(found.revision, found.term))
+
+
+async def _read_own(member: Member, query: Range) -> Found:
+    try:
+        return await member.read_own(query)
+    except Unavailable as error:
+        if (await member.status()).differences:  # Such a node refuses reads.
+            raise refusal(Code.DATA_LOSS, "corrupt cluster") from error
+        raise
 
 
 @service.method("Put", "kv/put", pb.PutRequest, Right.WRITE)

@@ -12,6 +12,7 @@ from zraft.client.verification import verify
 from zraft.cluster.backup import write_padded
 from zraft.errors import Compacted, Unavailable
 from zraft.gateway.etcd import messages_pb2 as pb
+from zraft.gateway.etcd.alarms import alarms_in, all_alarms, check_disarmed
 from zraft.gateway.etcd.cluster import members
 from zraft.gateway.etcd.failures import Failure, no_leader, refusal, too_many, unimplemented
 from zraft.gateway.etcd.member import Member
@@ -35,12 +36,13 @@ service.lacks("Downgrade", "maintenance/downgrade", "see zraft help upgrading")
 async def status(call: Call, request: pb.Empty) -> pb.StatusResponse:
     """Say what the node knows of itself; that needs no leader."""
     member = call.member
-    own, found = await member.status(), await member.read_own(REVISION)
+    own = await member.status()
+    revision = await member.revision() if own.differences else (await member.read_own(REVISION)).revision
     errors = [] if own.leader else [no_leader().message]
-    errors += [f"memberID:{each.memberID} alarm:{pb.AlarmType.Name(each.alarm)} " for each in call.api.alarms.of(own)]
+    errors += [f"memberID:{each.memberID} alarm:{pb.AlarmType.Name(each.alarm)} " for each in alarms_in(member, [own])]
     size = max(1, own.store_bytes or 0)  # JSON leaves out 0, and clients count on this field.
     return pb.StatusResponse(
-        header=member.header(found.revision),
+        header=member.header(revision),
         version=ETCD_SERVER,
         dbSize=size,
         dbSizeInUse=size,
@@ -56,13 +58,13 @@ async def status(call: Call, request: pb.Empty) -> pb.StatusResponse:
 
 @service.method("Alarm", "maintenance/alarm", pb.AlarmRequest, Right.READ)
 async def alarm(call: Call, request: pb.AlarmRequest) -> pb.AlarmResponse:
-    """List the alarms, or end one."""
-    member, alarms = call.member, call.api.alarms
+    """List the alarms. To disarm one only says whether its cause has gone."""
+    member, found = call.member, []
     if request.action == pb.AlarmRequest.GET:
-        found = [each for each in alarms.of(await member.status()) if request.alarm in (pb.NONE, each.alarm)]
+        found = [each for each in await all_alarms(member) if request.alarm in (pb.NONE, each.alarm)]
     elif request.action == pb.AlarmRequest.DEACTIVATE:
         call.needs(Right.ADMINISTER)
-        found = alarms.disarm(await member.status(), pb.AlarmMember(memberID=request.memberID, alarm=request.alarm))
+        await check_disarmed(member, request)
     else:
         raise unimplemented("an alarm comes only from its cause, which zraft status shows")
     return pb.AlarmResponse(header=member.header(await member.revision()), alarms=found)
