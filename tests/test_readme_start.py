@@ -49,8 +49,9 @@ PROVEN = (
     "kv put motto",
     "zraft token revoke",
     "a$ zraft cluster restart",
+    "ETCDCTL_ENDPOINTS",
 )
-"""What tells the README's shell examples apart; each is run by a test: here, in `test_readme`, `test_replicated_page`, or in `test_gateway_manual`."""
+"""What tells the README's shell examples apart; each is run by a test: here, in `test_readme`, `test_replicated_page`, `test_etcd_manual`, or in `test_gateway_manual`."""
 WAIT_S = 30
 
 

@@ -50,7 +50,7 @@ def gateway(
     insecure: Annotated[bool, typer.Option("--insecure", help="Let other machines in without TLS and names.")] = False,
     supervised: Annotated[int | None, typer.Option(hidden=True)] = None,
 ) -> None:
-    """Speak HTTP for a cluster: a page, an API, metrics.
+    """Speak HTTP for a cluster: a page, etcd's API, metrics.
 
     It needs the packages of the extra gateway. On a loopback address it trusts all users of the machine; elsewhere it wants
     TLS, and client certificates or users with passwords.
