@@ -1,0 +1,37 @@
+"""etcd's alarms. zraft stores none: each lasts as long as its cause."""
+
+from collections.abc import Collection
+
+from grpc import StatusCode as Code
+
+from zraft.gateway.etcd import messages_pb2 as pb
+from zraft.gateway.etcd.failures import Failure
+from zraft.gateway.etcd.member import Member
+from zraft.wire.requests import Status
+
+_CURES = {
+    pb.NOSPACE: "the store is still full; delete keys, or raise limits.store_bytes_max on all nodes",
+    pb.CORRUPT: "the node still differs from the others; zraft verify names the cure",
+}
+
+
+def alarms_in(member: Member, statuses: Collection[Status]) -> list[pb.AlarmMember]:
+    """Return the alarms of which these nodes tell. All share one store, so each member reports NOSPACE as its own."""
+    differing = {node for each in statuses for difference in each.differences or () for node in difference.nodes}
+    alarms = [pb.AlarmMember(memberID=member.id_of(node), alarm=pb.CORRUPT) for node in sorted(differing)]
+    if max(statuses, key=lambda each: each.last_applied).store_is_full:
+        alarms.append(pb.AlarmMember(memberID=member.id_of(member.node), alarm=pb.NOSPACE))
+    return alarms
+
+
+async def all_alarms(member: Member) -> list[pb.AlarmMember]:
+    """Return the alarms of the cluster; raise `Unavailable` if the member's own node does not answer."""
+    own, others = await member.status(), await member.backend.statuses(is_fresh=True)
+    return alarms_in(member, [own, *filter(None, others.values())])
+
+
+async def check_disarmed(member: Member, request: pb.AlarmRequest) -> None:
+    """Raise a `Failure` if the cause of an alarm lasts."""
+    for each in await all_alarms(member):
+        if each.alarm == request.alarm and (each.alarm == pb.NOSPACE or each.memberID == request.memberID):
+            raise Failure(Code.FAILED_PRECONDITION, f"zraft: {_CURES[each.alarm]}")
