@@ -225,6 +225,7 @@ def test_lock_passes_on_when_its_holder_vanishes(browser: Browser, site: Site) -
         tab.until("#lock-count", "No program holds or awaits a lock.")
 
 
+@pytest.mark.thorough
 def test_escort_is_drawn_as_it_moves_and_writes_are_known_from_before(browser: Browser, site: Site) -> None:
     eventually("the escort rests", lambda: (march := site.client.escort.formation().march) is None or march.arrived)
     with opened(browser, f"{site.gateway.url}/#data") as tab:
