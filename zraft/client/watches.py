@@ -17,6 +17,8 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import partial
 from math import inf
 from random import SystemRandom
@@ -84,6 +86,51 @@ class Revisions(NamedTuple):
     """All changes up to this revision have been taken; a new watch could go on after it."""
 
 
+class Backlog:
+    """Counts what waits for one reader. Each watch has its own, unless it is begun within `shared`.
+
+    Attributes
+    ----------
+    changed : threading.Condition
+        Guards it, and its watches.
+    is_full : bool
+        Whether its watches pause.
+    """
+
+    def __init__(self) -> None:
+        self.changed = threading.Condition()
+        self.is_full = False
+        self._count = self._bytes = 0
+
+    @contextmanager
+    def shared(self) -> Iterator[None]:
+        """Have the watches that begin in this block pause together, so that they cost no more than one. Close each of them."""
+        before = _shared.set(self)
+        try:
+            yield
+        finally:
+            _shared.reset(before)
+
+    def add(self, changes: list[Change], *, may_pause: bool = True) -> None:
+        """Count changes that have arrived."""
+        self._count, self._bytes = self._count + len(changes), self._bytes + sum(map(_size, changes))
+        self.is_full = self.is_full or (may_pause and self._fullness() > 1)
+
+    def remove(self, count: int, size: int) -> bool:
+        """Count changes of this size as read; return whether that ends a pause."""
+        self._count, self._bytes = self._count - count, self._bytes - size
+        resumes = self.is_full and 2 * self._fullness() <= 1
+        self.is_full = self.is_full and not resumes
+        return resumes
+
+    def _fullness(self) -> float:
+        """Return how much waits to be read; 1 is the limit."""
+        return max(self._count / BEHIND_MAX, self._bytes / BEHIND_BYTES_MAX)
+
+
+_shared: ContextVar[Backlog | None] = ContextVar("backlog", default=None)
+
+
 class Watch:
     """The changes of a range of keys, as an iterator that waits for the next one; close it when it is done.
 
@@ -113,13 +160,16 @@ class Watch:
         self._group: _Group | None = None
         self.on_change: Callable[[], None] | None = None
         self._waiting: deque[Change] = deque()
-        self._waiting_bytes = 0
-        self._changed = threading.Condition()
+        self._backlog = _shared.get() or Backlog()
+        self._changed = self._backlog.changed
         self._failure: Exception | None = None
         self.is_closed = False
         """Whether nothing more will come."""
-        self.is_full = False
+
+    @property
+    def is_full(self) -> bool:
         """Whether too many changes wait to be read."""
+        return self._backlog.is_full
 
     @property
     def next(self) -> int:
@@ -187,7 +237,7 @@ class Watch:
                     raise self._failure
                 return None
             change = self._waiting.popleft()
-            resumes = self._has_taken(_size(change))
+            resumes = self._backlog.remove(1, _size(change))
         if resumes:
             self._watcher.wake()
         return change
@@ -215,17 +265,10 @@ class Watch:
                     break
                 changes.append(waiting.popleft())
                 size += _size(changes[-1])
-            resumes = self._has_taken(size)
+            resumes = self._backlog.remove(len(changes), size)
         if resumes:
             self._watcher.wake()
         return Revisions(changes, reached)
-
-    def _has_taken(self, size: int) -> bool:
-        """Count changes of this size as read; return whether that ends a pause."""
-        self._waiting_bytes -= size
-        resumes = self.is_full and 2 * self._fullness() <= 1
-        self.is_full = self.is_full and not resumes
-        return resumes
 
     def close(self) -> None:
         """Stop watching; what has not been read is forgotten."""
@@ -233,14 +276,18 @@ class Watch:
             return
         self._watcher.remove(self)
         with self._changed:  # In one step: another thread may be about to add something.
+            resumes = self._backlog.remove(len(self._waiting), sum(map(_size, self._waiting)))
             self._waiting.clear()
             self.end_with(None)
+        if resumes:
+            self._watcher.wake()
 
     def begin_with(self, entries: list[KeyValue]) -> None:
         """Return these entries first, as if they had just been written."""
+        first = [Change(entry, False, None) for entry in entries if self._shows[False]]
         with self._changed:
-            self._waiting.extendleft(Change(entry, False, None) for entry in reversed(entries) if self._shows[False])
-            self._waiting_bytes = sum(map(_size, self._waiting))
+            self._waiting.extendleft(reversed(first))
+            self._backlog.add(first, may_pause=False)
             self._tell()
 
     def add(self, changes: list[Change], next_revision: int) -> None:
@@ -260,9 +307,8 @@ class Watch:
             if self.is_closed:
                 return
             self._waiting.extend(own)
-            self._waiting_bytes += sum(map(_size, own))
+            self._backlog.add(own)
             self._next = max(first, next_revision)
-            self.is_full = self.is_full or self._fullness() > 1
             if own:
                 self._tell()
 
@@ -277,10 +323,6 @@ class Watch:
     def _check_process(self) -> None:
         if self._process != this_process():
             raise Unavailable("this watch was begun before a fork, and stays with the parent; begin another one")
-
-    def _fullness(self) -> float:
-        """Return how much waits to be read; 1 is the limit."""
-        return max(len(self._waiting) / BEHIND_MAX, self._waiting_bytes / BEHIND_BYTES_MAX)
 
     def _tell(self) -> None:
         self._changed.notify_all()

@@ -3,7 +3,7 @@
 A client that has lost its stream goes on after the last revision that a message has named. So no message has a part of a
 revision, and none names a revision before all changes up to it have been sent.
 
-A client that does not read holds up `Send`. Its watches then pause, and later get the rest from the history of the store.
+A client that does not read holds up `Send`. Its watches then pause together, and later get the rest from the history of the store.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from contextlib import suppress
 from itertools import count
 
 from zraft.client.asynchronous import AsyncWatch
-from zraft.client.watches import Revisions
+from zraft.client.watches import Backlog, Revisions
 from zraft.errors import Compacted, InvalidRequest, Unavailable
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.failures import failure_of
@@ -63,7 +63,7 @@ class _Stream:
     def __init__(self, call: Call, send: Send, tasks: asyncio.TaskGroup) -> None:
         self._member, self._all, self._send, self._tasks = call.member, call.api.watches, send, tasks
         self._watches: dict[int, _Watch] = {}
-        self._numbers = count()
+        self._numbers, self._backlog = count(), Backlog()
         self._turn = asyncio.Lock()
         """Held from taking changes until they are sent, and while a request is answered."""
 
@@ -123,7 +123,8 @@ class _Stream:
         made = self._watches[number] = _Watch(number, request, changes, revision)
         self._all.add(changes)
         try:
-            await changes.wait(0)
+            with self._backlog.shared():
+                await changes.wait(0)
         except InvalidRequest as error:
             await self._forget(made)
             raise _Refused(failure_of(error).message) from error
@@ -158,13 +159,18 @@ class _Stream:
         revision = await self._member.store.kv.revision()
         if not all(each.has_begun(revision + 1) for each in watches):
             return
-        reached = await asyncio.gather(*(each.changes.progress() for each in watches))
-        if any(each < revision for each in reached):
-            return
         for each in watches:
-            while (taken := await each.changes.take_revisions(until=revision)).changes:
-                await self._send_changes(each, taken)
+            if await self._send_until(each, revision) < revision:
+                await each.changes.progress()  # That brings the others as far.
+                if await self._send_until(each, revision) < revision:
+                    return
         await self._send(pb.WatchResponse(header=self._member.header(revision), watch_id=NO_WATCH))
+
+    async def _send_until(self, own: _Watch, revision: int) -> int:
+        """Send the changes that have arrived, up to a revision; return how far the watch has come."""
+        while (taken := await own.changes.take_revisions(until=revision)).changes:
+            await self._send_changes(own, taken)
+        return taken.revision
 
     async def _send_changes(self, own: _Watch, taken: Revisions) -> None:
         events = [
