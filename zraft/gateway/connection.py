@@ -51,6 +51,11 @@ class Connection(HttpToolsProtocol):
         self._unread: asyncio.TimerHandle | None = None
         """Runs while the client does not read what was sent."""
 
+    @property
+    def waits_for_client(self) -> bool:
+        """Whether the client has not sent all of a request, or has not read all that was sent."""
+        return self._is_in_body or self.transport.is_closing() or self.transport.get_write_buffer_size() > 0
+
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Begin to wait for the first request."""
         super().connection_made(transport)

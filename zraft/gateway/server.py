@@ -28,11 +28,14 @@ from zraft.gateway.limits import Limits, Lingering
 from zraft.gateway.logins import Logins
 from zraft.gateway.settings import Settings
 from zraft.raft.types import NodeId
+from zraft.system.resources import raise_file_limit
 
 KEEP_ALIVE_S = 75
 """How long an idle connection stays open."""
 ENDING_S = 2
 """How long requests under way may take after the signal that ends the gateway."""
+CALLS_SHARE, STUCK_SHARE = 0.5, 0.75
+"""After such parts of that time, the calls of etcd's API get an error, and the clients that hold up the end are cut off."""
 
 
 class _Server(uvicorn.Server):
@@ -42,19 +45,25 @@ class _Server(uvicorn.Server):
     ----------
     config
         The options of uvicorn.
-    grpc
-        Runs as long as uvicorn does.
+    api, tunnels
+        What grpcio serves, and the way to it. It runs as long as uvicorn does.
     ready
         Called once connections are accepted.
-    end_streams
-        Ends the answers that have no end, such as that of `live`, so that they are complete when the process ends.
+    end_pages
+        Ends the answers of `live`, which have no end, so that they are complete when the process ends.
     """
 
     def __init__(
-        self, config: uvicorn.Config, grpc: GrpcServer, ready: Callable[[], None], end_streams: Callable[[], None]
+        self,
+        config: uvicorn.Config,
+        api: Api,
+        tunnels: Tunnels,
+        ready: Callable[[], None],
+        end_pages: Callable[[], None],
     ) -> None:
         super().__init__(config)
-        self._grpc, self._ready, self._end_streams = grpc, ready, end_streams
+        self._api, self._tunnels, self._grpc = api, tunnels, GrpcServer(api, tunnels)
+        self._ready, self._end_pages = ready, end_pages
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
         await self._grpc.start()
@@ -62,8 +71,18 @@ class _Server(uvicorn.Server):
         self._ready()
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
-        self._end_streams()
-        await asyncio.gather(super().shutdown(sockets), self._grpc.stop(ENDING_S))
+        self._end_pages()
+        self._api.end_streams()
+        loop = asyncio.get_running_loop()
+        loop.call_later(CALLS_SHARE * ENDING_S, self._api.end_calls)
+        loop.call_later(STUCK_SHARE * ENDING_S, self._cut_off)
+        await asyncio.gather(super().shutdown(sockets), self._grpc.stop(ENDING_S), self._tunnels.wait_closed())
+
+    def _cut_off(self) -> None:
+        self._tunnels.abort()
+        for connection in [*self.server_state.connections]:
+            if isinstance(connection, Connection) and connection.waits_for_client:
+                connection.transport.abort()
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
@@ -112,6 +131,7 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None]) -> int
     tls, logins = _tls(settings), Logins.of(settings, config)
     listener = listen(settings)
     _set_up_log()
+    raise_file_limit()  # A connection of gRPC needs three descriptors.
     backend = Backend(config, settings.node, settings.timeout_s)
     app, api, tunnels = create_app(settings, backend), Api(backend, settings, logins), Tunnels()
     names, own = own_names(config, settings), own_url(config, settings)
@@ -130,13 +150,12 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None]) -> int
     options.load()
     options.ssl = tls
 
-    def end_streams() -> None:
+    def end_pages() -> None:
         app.state.live.pages.end()
-        api.end_streams()
 
     try:
         url = f"{settings.scheme}://{_name(*listener.getsockname()[:2])}"
-        _Server(options, GrpcServer(api, tunnels), lambda: ready(url), end_streams).run([listener])
+        _Server(options, api, tunnels, lambda: ready(url), end_pages).run([listener])
     finally:
         tunnels.close()
         asyncio.run(api.member.close())

@@ -1,8 +1,7 @@
 """What holds for every call, in both encodings: the right of its caller, the limits, and how errors become etcd's."""
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from typing import Any
 
 from google.protobuf.message import Message
@@ -13,7 +12,7 @@ from zraft.errors import StoreFull, Unavailable, ZraftError
 from zraft.gateway.backend import Backend
 from zraft.gateway.etcd import auth, cluster, election, kv, lease, lock, maintenance, watch
 from zraft.gateway.etcd.alarms import Alarms
-from zraft.gateway.etcd.failures import denied, failure_of, refusal, too_many
+from zraft.gateway.etcd.failures import Failure, denied, failure_of, refusal, too_many
 from zraft.gateway.etcd.line import Lines
 from zraft.gateway.etcd.member import Member
 from zraft.gateway.etcd.service import Call, Kind, Method, Requests, Send
@@ -44,10 +43,8 @@ class Api:
         self.lines, self.alarms = Lines(backend.store), Alarms(self.member)
         self.watches: set[AsyncWatch] = set()
         self.snapshots = asyncio.Semaphore(SNAPSHOTS_MAX)
-        self._calls = self._calls_bytes = 0
-        self._streams: set[asyncio.Timeout] = set()
-        """One for each stream, with which `end_streams` interrupts it."""
-        self._is_ending = False
+        self._calls, self._streams = _UnderWay(CALLS_MAX), _UnderWay(STREAMS_MAX)
+        self._calls_bytes = 0
 
     def check_right(self, method: Method, right: Right, *, has_token: bool) -> None:
         """Raise a `Failure` unless a caller may use a method; do that before its request is read."""
@@ -63,49 +60,72 @@ class Api:
         """Carry out a call with one answer, whose request has this size; raise a `Failure` if it fails."""
         if size > REQUEST_BYTES_MAX:
             raise refusal(Code.INVALID_ARGUMENT, "request is too large")
-        if self._calls >= CALLS_MAX or self._calls_bytes + size > CALLS_BYTES_MAX:
+        if self._calls_bytes + size > CALLS_BYTES_MAX:
             raise too_many()
-        is_unary = method.kind is Kind.UNARY
-        self._calls, self._calls_bytes = self._calls + is_unary, self._calls_bytes + size
+        self._calls_bytes += size
         try:
-            answer: Message = await (method.handle(call, request) if is_unary else self._last(method, call, request))
+            under_way = self._calls if method.kind is Kind.UNARY else self._streams
+            answer: Message = await under_way.run(method, call, request)
         except ZraftError as error:
             if isinstance(error, StoreFull):
                 with suppress(Unavailable):  # The alarm is this node's, and it does not answer.
                     self.alarms.note_refusal(await self.member.status())
             raise failure_of(error) from error
         finally:
-            self._calls, self._calls_bytes = self._calls - is_unary, self._calls_bytes - size
+            self._calls_bytes -= size
         return answer
 
     async def stream(self, method: Method, call: Call, requests: Message | Requests, send: Send) -> None:
         """Carry out a call with many answers; raise a `Failure` if it fails."""
         try:
-            await self._last(method, call, requests, send)
+            await self._streams.run(method, call, requests, send)
         except ZraftError as error:
             raise failure_of(error) from error
 
     def end_streams(self) -> None:
         """End all that could last for ever, with the error on which clients go on at another gateway."""
-        self._is_ending = True
-        for stream in self._streams:
-            if not stream.expired():
-                stream.reschedule(0)
+        self._streams.end()
 
-    async def _last(self, method: Method, *arguments: Any) -> Any:
-        async with self._as_stream():
-            return await method.handle(*arguments)
+    def end_calls(self) -> None:
+        """End all that waits for the cluster, with the same error; also a stream that does, to leave its line."""
+        self._calls.end()
+        self._streams.end()
 
-    @asynccontextmanager
-    async def _as_stream(self) -> AsyncIterator[None]:
-        if len(self._streams) >= STREAMS_MAX:
+
+class _UnderWay:
+    """The calls of one kind that are being carried out; at most `most`."""
+
+    def __init__(self, most: int) -> None:
+        self._most = most
+        self._interrupted: dict[asyncio.Task[Any], int] = {}
+        """The task of each, and how often `end` has cancelled it."""
+        self._has_ended = False
+
+    async def run(self, method: Method, *arguments: Any) -> Any:
+        """Return the result of a handler; raise a `Failure` beyond the limit, or if `end` is called first."""
+        if self._has_ended:
+            raise _stopped()
+        if len(self._interrupted) >= self._most:
             raise too_many()
+        task = asyncio.current_task()
+        assert task is not None, "a server runs each call in a task"
+        self._interrupted[task] = 0
         try:
-            async with asyncio.timeout(0 if self._is_ending else None) as end:
-                self._streams.add(end)
-                try:
-                    yield
-                finally:
-                    self._streams.remove(end)
-        except TimeoutError as error:
-            raise refusal(Code.UNAVAILABLE, "server stopped") from error
+            return await method.handle(*arguments)
+        except asyncio.CancelledError:
+            if not 0 < self._interrupted[task] >= task.cancelling():  # Its client has gone.
+                raise
+            raise _stopped() from None
+        finally:
+            for _ in range(self._interrupted.pop(task)):
+                task.uncancel()
+
+    def end(self) -> None:
+        """Interrupt all, and refuse later ones."""
+        self._has_ended = True
+        for task in self._interrupted:
+            self._interrupted[task] += task.cancel()
+
+
+def _stopped() -> Failure:
+    return refusal(Code.UNAVAILABLE, "server stopped")

@@ -82,9 +82,9 @@ class GrpcServer(grpc.GenericRpcHandler):
             return (await self._api.answer(method, call, request, len(encoded))).SerializeToString()
         except Failure as failure:
             code, message = failure.code, failure.message
+        except (grpc.aio.InternalError, grpc.aio.UsageError):  # Often grpcio cancels the call only after this.
+            code, message = Code.UNAVAILABLE, "zraft: the connection is lost"
         except Exception:  # noqa: BLE001 - grpcio would send its text to the client
-            if context.done():  # The client has gone while an answer was sent.
-                return None
             logger.exception("{} has failed", method.name)
             code, message = Code.INTERNAL, "zraft: internal error; see the log of the gateway"
         await context.abort(code, message)

@@ -17,6 +17,8 @@ from loguru import logger
 
 IS_ABSTRACT = sys.platform == "linux"
 """Whether the names are in no directory. A gateway then needs none to write to, and leaves nothing behind."""
+UNREAD_S = 180.0
+"""How long a client may take nothing from its connection. grpcio gives up on it after as long, but cannot tell a full tunnel."""
 
 
 class Peer(NamedTuple):
@@ -43,6 +45,8 @@ class Tunnels:
         self._address, self.target = self._new_name()
         self.peers: dict[str, Peer] = {}
         self._opening: set[asyncio.Task[None]] = set()
+        self._outer: set[_Half] = set()
+        self._has_shrunk = asyncio.Event()
 
     def _new_name(self) -> tuple[str, str]:
         """Return an address for a socket, and how grpcio writes it."""
@@ -56,26 +60,35 @@ class Tunnels:
         self.peers[name] = Peer(
             outer.get_extra_info("peercert"), f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         )
-        half = _Half(None, on_end=lambda: self.peers.pop(name))
+        half = _Half(None, on_end=lambda: self._forget(name, half))
+        self._outer.add(half)
         outer.pause_reading()
         outer.set_protocol(half)
-        task = asyncio.create_task(self._open(outer, half, address, first))
+        half.connection_made(outer)
+        task = asyncio.create_task(self._open(half, address, first))
         self._opening.add(task)
         task.add_done_callback(self._opening.remove)
 
-    async def _open(self, outer: asyncio.Transport, half: "_Half", address: str, first: bytes) -> None:
+    def _forget(self, name: str, half: "_Half") -> None:
+        del self.peers[name]
+        self._outer.remove(half)
+        self._has_shrunk.set()
+
+    async def _open(self, half: "_Half", address: str, first: bytes) -> None:
+        outer = half.transport
         try:
-            inner, _ = await asyncio.get_running_loop().create_unix_connection(
-                lambda: _Half(outer), sock=self._connected(address)
+            inner, inner_half = await asyncio.get_running_loop().create_unix_connection(
+                lambda: _Half(half), sock=self._connected(address)
             )
         except OSError as error:
             logger.warning("a connection for gRPC is refused: {}", error)
             outer.abort()
             return
         if outer.is_closing():
+            inner_half.other = None
             inner.close()
             return
-        half.other = inner
+        half.other = inner_half
         inner.write(first)
         outer.resume_reading()
 
@@ -88,6 +101,17 @@ class Tunnels:
             on_error.pop_all()
         return end
 
+    def abort(self) -> None:
+        """Close all connections at once."""
+        for half in [*self._outer]:
+            half.transport.abort()
+
+    async def wait_closed(self) -> None:
+        """Wait until no connection is left, so that all have what grpcio has sent last."""
+        while self._outer:
+            self._has_shrunk.clear()
+            await self._has_shrunk.wait()
+
     def close(self) -> None:
         """Remove the directory of the names, if there is one."""
         self._directory.close()
@@ -99,26 +123,58 @@ class _Half(asyncio.BufferedProtocol):
     _buffer = memoryview(bytearray(256 << 10))
     """For all connections: each read is passed on before the next. Otherwise asyncio would allocate one for each read."""
 
-    def __init__(self, other: asyncio.Transport | None, on_end: Callable[[], object] | None = None) -> None:
+    transport: asyncio.Transport
+
+    def __init__(self, other: "_Half | None", on_end: Callable[[], object] | None = None) -> None:
         self.other, self._on_end = other, on_end
+        self._unread: asyncio.TimerHandle | None = None
+        """Runs while its own side does not take what was written."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+
+    @property
+    def _onward(self) -> asyncio.Transport | None:
+        """The other side, while that is open."""
+        return None if self.other is None or self.other.transport.is_closing() else self.other.transport
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return self._buffer
 
     def buffer_updated(self, nbytes: int) -> None:
-        if not (other := cast(asyncio.Transport, self.other)).is_closing():
-            other.write(bytes(self._buffer[:nbytes]))
+        if (onward := self._onward) is not None:
+            onward.write(bytes(self._buffer[:nbytes]))
 
     def pause_writing(self) -> None:
-        if self.other is not None and not self.other.is_closing():
-            self.other.pause_reading()
+        self._begin_to_wait()
+        if (onward := self._onward) is not None:
+            onward.pause_reading()
 
     def resume_writing(self) -> None:
-        if self.other is not None and not self.other.is_closing():
-            self.other.resume_reading()
+        if (onward := self._onward) is not None:
+            self._stop_waiting()
+            onward.resume_reading()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if self.other is not None:
-            self.other.close()
+        self._stop_waiting()
+        other, self.other = self.other, None
+        if other is not None:
+            other._end()
         if self._on_end is not None:
             self._on_end()
+            self._on_end = None
+
+    def _end(self) -> None:
+        """Close its own side once that has taken the rest, since the other has ended."""
+        self.other = None
+        if not self.transport.is_closing():
+            self._begin_to_wait()
+            self.transport.close()
+
+    def _begin_to_wait(self) -> None:
+        self._unread = self._unread or asyncio.get_running_loop().call_later(UNREAD_S, self.transport.abort)
+
+    def _stop_waiting(self) -> None:
+        if self._unread is not None:
+            self._unread.cancel()
+            self._unread = None
