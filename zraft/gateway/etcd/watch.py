@@ -135,6 +135,7 @@ class _Stream:
         self._all.remove(gone.changes)
         if gone.task is not None:
             gone.task.cancel()
+            gone.task = None  # Its error refers to the watch, and to the changes that it was sending.
         await gone.changes.close()
 
     async def _follow(self, own: _Watch) -> None:

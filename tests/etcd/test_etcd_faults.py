@@ -1,0 +1,301 @@
+"""etcd's API while nodes and gateways are killed, without a quorum, at the end of a gateway, and when clients vanish."""
+
+import json
+import signal
+import socket
+import struct
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+
+import pytest
+
+from tests.awaiting import eventually
+from tests.etcd.etcd_rig import Grpc, Json, b64, text_of, under
+from tests.etcd.faults_history import KEYS, Client, Follower, History
+from tests.etcd.faults_rig import (
+    PREFACE,
+    UNAVAILABLE,
+    changes_of,
+    connect,
+    create,
+    ending_of,
+    posted,
+    revision_of,
+    running,
+    unread,
+    yard_of,
+)
+from tests.promises.promises_memory import MIB
+from tests.promises.promises_rig import Worker, figures, size
+from zraft import Client as Zraft
+from zraft.simulation.checkers.linearizability import Verdict, culprit, judge
+
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(size(300, 1_200))]
+
+ROUNDS = size(1, 8)
+STOPPED = (UNAVAILABLE, "etcdserver: server stopped")
+NO_LEADER = (UNAVAILABLE, "etcdserver: no leader")
+ENCODINGS = (Grpc, Json)
+HALF_A_BODY = b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n{"
+
+
+@pytest.fixture(scope="module")
+def clusters():
+    with running(3) as made:
+        yield made
+
+
+@pytest.fixture
+def yard(clusters):
+    with yard_of(clusters) as made:
+        made.whole()
+        yield made
+
+
+def test_histories_are_linearizable_and_watches_resume_while_processes_are_killed(yard):
+    """Each round kills the leader, a gateway, and then a follower with the next gateway."""
+    limits = {"etcd.watch.NOTIFY_S": 0.01}
+    gateways = [yard.gateway(node, limits=limits) for node in yard.nodes]
+    addresses = [each.address for each in gateways]
+    history, first = History(addresses), Json(addresses[0]).put("/before")
+    followers = [Follower(addresses, encoding, first) for encoding in ENCODINGS]
+
+    def goes_on():
+        known = len(history.answered)
+        eventually("calls are answered", lambda: len(history.answered) > known + 150)
+
+    def kill_gateway(at):
+        gateways[at].end(signal.SIGKILL)
+        assert gateways[at].noise() == []
+        goes_on()
+        gateways[at] = yard.gateway(yard.nodes[at], port=gateways[at].port, limits=limits)
+
+    with ExitStack() as watching:
+        for follower in followers:
+            watching.enter_context(Worker(follower.step))
+        with ExitStack() as calling:
+            for number in range(6):
+                client = calling.enter_context(closing(Client(history, ENCODINGS[number % 2], number)))
+                calling.enter_context(Worker(client.step))
+            for turn in range(ROUNDS):
+                goes_on()
+                yard.kill(yard.whole().leader)
+                kill_gateway(2 * turn % 3)
+                leader = yard.whole().leader
+                yard.kill(next(node for node in yard.nodes if node != leader))
+                kill_gateway((2 * turn + 1) % 3)
+            goes_on()
+        last = Json(addresses[0]).put(KEYS[0], "last")
+        eventually("the watches have all", lambda: all(min(each.reached) >= last for each in followers))
+
+    for key, calls in history.calls.items():
+        assert judge(calls) is Verdict.LEGAL, (key, culprit(calls))
+    assert history.terms_that_went_back() == []
+    assert len({each.term for each in history.answered}) > ROUNDS
+    for follower in followers:
+        of_all, of_first = follower.changes
+        assert [revision for revision, _ in of_all] == [*range(first + 1, last + 1)]
+        assert history.written <= set(of_all)
+        assert of_first == [change for change in of_all if change[1] == KEYS[0]]
+    counts = followers[0].counts + followers[1].counts
+    assert counts["progress"] and counts["notifications"] and counts["streams"] > 2
+    figures(
+        "etcd: histories",
+        f"{2 * ROUNDS} nodes and {2 * ROUNDS} gateways killed; {len(history.answered)} calls answered and"
+        f" {history.unknown} unknown: linearizable; {last - first} revisions, each once in each watch: {dict(counts)}",
+    )
+    for gateway in gateways:
+        gateway.end_quietly()
+
+
+def test_progress_never_overtakes_an_event(yard):
+    """Each revision changes the keys of all watches; half of these begin in the past."""
+    gateway = yard.gateway(limits={"etcd.watch.NOTIFY_S": 0.01})
+    caller, keys = yard.caller(Grpc, gateway), [b64(f"/progress/{number}") for number in range(8)]
+
+    def write():
+        body = {"success": [{"request_put": {"key": key, "value": b64("x" * 500)}} for key in keys]}
+        return revision_of(caller.call("kv/txn", body))
+
+    past = [write() for _ in range(30)]
+    reached = [past[0] - 1, past[-1]] * (len(keys) // 2)
+    requests = [
+        create(key=key, start_revision=at + 1, progress_notify=True) for key, at in zip(keys, reached, strict=True)
+    ]
+    with ThreadPoolExecutor(3) as writers, caller.open("watch", *requests) as stream:
+        for turn in range(30):
+            writes = [writers.submit(write) for _ in range(6)]
+            known = writes[turn % 6].result()
+            stream.send({"progress_request": {}})
+            while (answer := stream.next()).get("watch_id") != "-1":
+                if "created" not in answer:
+                    number = int(answer.get("watch_id", 0))
+                    assert [at for at, _ in changes_of(answer)] == [
+                        *range(reached[number] + 1, revision_of(answer) + 1)
+                    ]
+                    reached[number] = revision_of(answer)
+            assert set(reached) == {revision_of(answer)} and revision_of(answer) >= known
+            assert all(each.result() for each in writes)
+    gateway.end_quietly()
+
+
+def test_without_quorum_only_what_needs_a_leader_fails(yard):
+    """The gateway's own node has led. Another gateway begins and ends in that time, with calls that wait."""
+    own = yard.whole()
+    others = [node for node in yard.nodes if node != own.leader]
+    gateway, ended = yard.gateway(own.leader, timeout_s=2), yard.gateway(own.leader)
+    callers, patient = [yard.caller(each, gateway) for each in ENCODINGS], yard.caller(Json, ended)
+    key, lease = {"key": b64("/quorum")}, patient.lease()
+    patient.put("/quorum", "before")
+    plain = [yard.keep(caller.watch(**key)) for caller in callers]
+    strict = [yard.keep(yard.caller(each, gateway, hasleader="true").watch(**key)) for each in ENCODINGS]
+    patient.call("lock/lock", {"name": b64("/quorum-lock"), "lease": lease})
+    waiting = [yard.keep(unread(patient, "lock/lock", {"name": b64("/quorum-lock")}))]
+    eventually("a call waits for the lock", lambda: len(patient.keys("/quorum-lock/")) == 2)
+
+    with ExitStack() as mending:
+        for node in others:
+            yard.clusters.say("stop", node)
+            mending.callback(yard.clusters.say, "start", node)
+        waiting += [yard.keep(unread(yard.caller(each, ended), "kv/put", {"key": b64("/lost")})) for each in ENCODINGS]
+        calls = [("kv/range", key), ("kv/put", {"key": b64("/lost")}), ("lease/keepalive", {"ID": lease})]
+        failing = [yard.keep(unread(caller, *call)) for caller in callers for call in calls]
+        assert [ending_of(each) for each in strict] == [NO_LEADER] * 2
+        timed_out = (UNAVAILABLE, "etcdserver: request timed out")
+        assert [ending_of(each) for each in failing] == [timed_out, timed_out, NO_LEADER] * 2
+        for caller in callers:
+            assert caller.get("/quorum", serializable=True) == "before"
+            status, members = caller.call("maintenance/status"), caller.call("cluster/member/list")
+            assert status["errors"] == [NO_LEADER[1]] and "leader" not in status
+            assert [each["name"] for each in members["members"]] == yard.nodes
+            assert own.term <= int(status["header"]["raft_term"]) <= int(members["header"]["raft_term"])
+        plain.append(yard.keep(callers[0].watch(**key)))
+        ended.end_quietly()
+        assert [ending_of(each) for each in waiting] == [STOPPED] * 3
+
+    yard.whole()
+    yard.wait_for(gateway)
+    plain += [yard.keep(yard.caller(each, gateway, hasleader="true").watch(**key)) for each in ENCODINGS]
+    revision = callers[0].put("/quorum", "after")
+    assert [changes_of(each.next()) for each in plain] == [[(revision, "/quorum")]] * 5
+    assert [caller.get("/quorum") for caller in callers] == ["after"] * 2
+    gateway.end_quietly()
+
+
+def test_keep_alive_watch_and_waiting_lock_outlast_the_leader(yard):
+    before = yard.whole()
+    gateway = yard.gateway(before.leader)
+    callers = [yard.caller(each, gateway, hasleader="true") for each in ENCODINGS]
+    caller, name = callers[0], {"name": b64("/outlast-lock")}
+    lease = caller.lease(60)
+    held = caller.call("lock/lock", {**name, "lease": lease})
+    watches = [yard.keep(each.watch(**under("/outlast/"))) for each in callers]
+    renewals = yard.keep(caller.open("lease/keepalive", {"ID": lease}))
+    assert renewals.next()["TTL"] == "60"
+    waiting = []
+    for each in callers:
+        waiting.append(yard.keep(unread(each, "lock/lock", name)))
+        eventually("it stands in line", lambda: len(caller.keys("/outlast-lock/")) == 1 + len(waiting))
+
+    yard.kill(before.leader)
+    renewals.send({"ID": lease})
+    revision = caller.put("/outlast/key")
+    renewed = renewals.next()
+    assert renewed["TTL"] == "60" and int(renewed["header"]["raft_term"]) > before.term
+    assert [changes_of(each.next()) for each in watches] == [[(revision, "/outlast/key")]] * 2
+    for each in waiting:
+        released = revision_of(caller.call("lock/unlock", {"key": held["key"]}))
+        held = next(each.answers)
+        assert revision_of(held) >= released
+    assert caller.keys("/outlast-lock/") == [text_of(held["key"])]
+    gateway.end_quietly()
+
+
+def begin_all(yard, caller, prefix):
+    """Return a watch, an observer, and calls that wait for a lock and an election, once they all wait."""
+    name = {"name": b64(f"{prefix}line")}
+    caller.call("election/campaign", {**name, "lease": caller.lease()})
+    streams = [unread(caller, "watch", create(key=b64(prefix))), unread(caller, "election/observe", name)]
+    for each in streams:
+        next(each.answers)
+    streams += [unread(caller, path, name) for path in ("lock/lock", "election/campaign")]
+    eventually("they stand in line", lambda: len(caller.keys(f"{prefix}line/")) == 3)
+    return [*map(yard.keep, streams)]
+
+
+def stop_reading(yard, gateway, prefix):
+    """Return a watch in each encoding, for which the gateway has more than the sockets take."""
+    streams = [unread(yard.caller(each, gateway), "watch", create(key=b64(prefix))) for each in ENCODINGS]
+    for each in streams:
+        next(each.answers)
+    caller = yard.caller(Grpc, gateway)
+    with caller.watch(key=b64(prefix)) as reader:
+        for _ in range(20):
+            caller.put(prefix, "x" * MIB)
+            reader.events(1)
+    return [*map(yard.keep, streams)]
+
+
+def test_sigterm_ends_streams_and_waiting_calls_with_unavailable(yard):
+    """They all end before the gateway would cut anything off, and the calls leave their lines."""
+    gateway = yard.gateway(limits={"server.ENDING_S": 600})
+    callers = [yard.caller(each, gateway) for each in ENCODINGS]
+    streams = [each for at, caller in enumerate(callers) for each in begin_all(yard, caller, f"/sigterm/{at}/")]
+    renewals = yard.keep(callers[0].open("lease/keepalive", {"ID": callers[0].lease()}))
+    renewals.next()
+    with ThreadPoolExecutor(1) as threads:
+        endings = threads.map(ending_of, [*streams, renewals])
+        gateway.end_quietly()
+        assert [*endings] == [STOPPED] * 9
+    with Zraft(yard.config) as client:
+        assert len(client.kv.list("/sigterm/")) == 2
+
+
+def test_sigterm_does_not_wait_for_clients_that_are_stuck(yard):
+    gateway = yard.gateway()
+    stuck = stop_reading(yard, gateway, "/stuck")
+    for first in (b"", PREFACE[:5], PREFACE, HALF_A_BODY):
+        yard.keep(connect(gateway.address)).sendall(first)
+    yard.wait_for(gateway)
+    gateway.end_quietly()
+    assert ending_of(stuck[0])[0] == UNAVAILABLE
+
+
+def test_clients_that_vanish_leave_no_trace(yard):
+    """Not in the log, not in a line, and no connection."""
+    gateway = yard.gateway()
+    caller = Json(gateway.address)
+    with closing(Grpc(gateway.address)) as first, first.watch(key=b64("/vanish")) as stream:
+        first.put("/vanish")
+        stream.events(1)
+    descriptors = gateway.descriptors
+    with yard_of(yard.clusters) as short:
+        for at, encoding in enumerate(ENCODINGS):
+            for stream in begin_all(short, short.caller(encoding, gateway), f"/vanish/{at}/cancelled/"):
+                stream.close()
+            begin_all(short, short.caller(encoding, gateway), f"/vanish/{at}/closed/")
+        stop_reading(short, gateway, "/vanish")
+        hasty = short.caller(Grpc, gateway)
+        for turn in range(60):
+            path, body = [
+                ("kv/put", {"key": b64("/vanish")}),
+                ("watch", create(key=b64("/vanish"), start_revision=1)),
+                ("lease/keepalive", {"ID": 1}),
+                ("lock/lock", {"name": b64("/vanish/0/closed/line")}),
+                ("maintenance/snapshot", {}),
+            ][turn % 5]
+            hasty.start(path, iter([body]), turn / 4_000).exception()  # Its time ends in any state of the call.
+            reset(posted(gateway.address, path, json.dumps(body)))
+        for begun in (b"", PREFACE[:5], PREFACE, PREFACE + b"no frame of HTTP/2", HALF_A_BODY):
+            for close in (reset, socket.socket.close):
+                end = connect(gateway.address)
+                end.sendall(begun)
+                close(end)
+    eventually("only the leaders are left in the lines", lambda: len(caller.keys("/vanish/")) == 4)
+    eventually("its connections are closed", lambda: gateway.descriptors <= descriptors)
+    gateway.end_quietly()
+
+
+def reset(end):
+    end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    end.close()

@@ -1,0 +1,258 @@
+"""The limits of etcd's API hold at their edges, with a clear error, and what has ended counts no longer."""
+
+import asyncio
+import os
+import signal
+import socket
+from contextlib import closing, contextmanager
+
+import grpc
+import pytest
+
+from tests.awaiting import PATIENCE_S, eventually
+from tests.etcd.etcd_rig import BY_PATH, Grpc, Json, Refused, b64
+from tests.etcd.faults_rig import (
+    EXHAUSTED,
+    PREFACE,
+    UNAVAILABLE,
+    changes_of,
+    connect,
+    create,
+    ending_of,
+    running,
+    unread,
+    yard_of,
+)
+from zraft.client.status import ask_statuses
+from zraft.gateway.etcd import messages_pb2 as pb
+from zraft.gateway.etcd import tunnel
+from zraft.gateway.etcd.api import REQUEST_BYTES_MAX
+from zraft.gateway.etcd.overgrpc import MESSAGE_BYTES_MAX, STREAMS_PER_CONNECTION_MAX
+
+pytestmark = pytest.mark.processes
+
+TOO_MANY = (EXHAUSTED, "etcdserver: too many requests")
+LIMITS = {
+    "etcd.api.CALLS_MAX": 3,
+    "etcd.api.CALLS_BYTES_MAX": REQUEST_BYTES_MAX,
+    "etcd.api.STREAMS_MAX": 3,
+    "etcd.watch.WATCHES_MAX": 4,
+    "etcd.watch.FRAGMENT_BYTES": 2_500,
+}
+
+
+@pytest.fixture(scope="module")
+def clusters():
+    with running(1) as made:
+        yield made
+
+
+@pytest.fixture
+def yard(clusters):
+    with yard_of(clusters) as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def shared(clusters):
+    with yard_of(clusters) as yard:
+        made = yard.gateway(limits=LIMITS)
+        yield made
+        made.end_quietly()
+
+
+@pytest.fixture
+def small(shared):
+    """Return the gateway with the small limits, once it has noticed the end of all earlier streams."""
+
+    def is_free():
+        with closing(Grpc(shared.address)) as caller:
+            streams = [caller.open("lease/keepalive", {"ID": 1}) for _ in range(3)]
+            begun = [each for each in streams if succeeds(each.next)]
+            for each in streams:
+                each.send(None)
+            return [each.next() for each in begun] == [None] * 3
+
+    eventually("no stream is left", is_free)
+    return shared
+
+
+def succeeds(attempt):
+    """Return its result; None if a limit refuses it."""
+    try:
+        return attempt()
+    except Refused as refused:
+        assert (refused.code, refused.message) == TOO_MANY
+        return None
+
+
+@contextmanager
+def frozen(yard):
+    pid = ask_statuses(yard.config, ["n1"])["n1"].pid
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+def put_of(size):
+    """Return a put whose request has this size."""
+    request = pb.PutRequest(key=b"/size", value=bytes(size - 11))
+    assert request.ByteSize() == size
+    return {"key": b64(request.key), "value": b64(request.value)}
+
+
+def test_request_has_the_size_limit_of_etcd(yard, small, encoding):
+    caller = yard.caller(encoding, small)
+    assert caller.call("kv/put", put_of(REQUEST_BYTES_MAX))
+    assert caller.refusal("kv/put", put_of(REQUEST_BYTES_MAX + 1)) == (3, "etcdserver: request is too large")
+
+
+def test_longer_message_is_refused_by_grpcio(yard, small):
+    caller = yard.caller(Grpc, small)
+    assert caller.refusal("kv/put", put_of(MESSAGE_BYTES_MAX)) == (3, "etcdserver: request is too large")
+    code, message = caller.refusal("kv/put", put_of(MESSAGE_BYTES_MAX + 1))
+    assert code == EXHAUSTED and str(MESSAGE_BYTES_MAX) in message
+
+
+@pytest.mark.parametrize(
+    ("size", "fitting"), [(1 << 15, 3), (REQUEST_BYTES_MAX // 2, 2), (REQUEST_BYTES_MAX // 2 + 1, 1)]
+)
+def test_calls_that_wait_are_limited_in_number_and_size(yard, small, size, fitting):
+    caller = yard.caller(Grpc, small)
+    for _ in range(2):
+        with frozen(yard):
+            calls = [caller.start("kv/put", iter([put_of(size)])) for _ in range(fitting + 1)]
+            refused = eventually("one is refused", lambda calls=calls: [each for each in calls if each.done()])
+        assert [(each.code().value[0], each.details()) for each in refused] == [TOO_MANY]
+        assert [len([*each]) for each in calls if each not in refused] == [1] * fitting
+
+
+def test_streams_and_waiting_calls_share_a_limit(yard, small, encoding, prefix):
+    caller, name = yard.caller(encoding, small), {"name": b64(f"{prefix}lock")}
+    caller.call("lock/lock", {**name, "lease": caller.lease()})
+    streams = [yard.keep(caller.watch(key=b64(prefix))) for _ in range(2)]
+    waiting = yard.keep(unread(caller, "lock/lock", name))
+    eventually("it waits", lambda: len(caller.keys(f"{prefix}lock/")) == 2)
+    for path, body in [("watch", create()), ("lease/keepalive", {"ID": 1}), ("lock/lock", name)]:
+        assert ending_of(yard.keep(unread(caller, path, body))) == TOO_MANY
+    revision = caller.put(prefix)
+    assert [changes_of(each.next()) for each in streams] == [[(revision, prefix)]] * 2
+    waiting.close()
+    eventually("there is room again", lambda: succeeds(lambda: caller.call("lease/keepalive", {"ID": 1})))
+
+
+def test_watches_of_all_streams_share_a_limit(yard, small, prefix):
+    """A watch that is refused, cancelled or compacted takes no room, and the stream goes on."""
+    caller, request = yard.caller(Grpc, small), create(key=b64(prefix))
+    forgotten = caller.put(prefix)
+    caller.call("kv/compaction", {"revision": caller.put(prefix)})
+    yard.keep(yard.caller(Json, small).watch(key=b64(prefix)))
+    with caller.open("watch", create(key=b64(prefix), start_revision=forgotten)) as stream:
+        assert stream.next()["created"] and stream.next()["compact_revision"] == str(forgotten + 1)
+        for each in [create(key=b64("x" * 65_537)), *[request] * 4, {"cancel_request": {"watch_id": 2}}, request]:
+            stream.send(each)
+        long, *created, refused, cancelled, again = (stream.next() for _ in range(7))
+        assert long["canceled"] and "no key is longer than 65,536 bytes" in long["cancel_reason"]
+        assert (refused["watch_id"], refused["created"], refused["canceled"]) == ("-1", True, True)
+        assert refused["cancel_reason"] == "zraft: this gateway has 4 watches, which is its limit"
+        assert (cancelled["watch_id"], cancelled["canceled"]) == ("2", True)
+        caller.put(prefix)
+        assert {stream.next()["watch_id"] for _ in range(3)} == {each["watch_id"] for each in [*created, again]} - {"2"}
+
+
+def test_long_revision_comes_in_fragments_only_on_request(yard, small, encoding, prefix):
+    caller, keys = yard.caller(encoding, small), {"key": b64(prefix), "range_end": b64(f"{prefix}z")}
+    whole, parted = yard.keep(caller.watch(**keys)), yard.keep(caller.watch(**keys, fragment=True))
+    sizes = [3_000, 1_000, 1_000, 1_000, 1_000, 1_000]
+    puts = [{"request_put": {"key": b64(f"{prefix}{at}"), "value": b64(bytes(size))}} for at, size in enumerate(sizes)]
+    caller.call("kv/txn", {"success": puts})
+    parts = [parted.next() for _ in range(4)]
+    assert [(len(each["events"]), "fragment" in each) for each in parts] == [
+        (1, True),
+        (2, True),
+        (2, True),
+        (1, False),
+    ]
+    assert [event for each in parts for event in each["events"]] == whole.next()["events"]
+
+
+def greeted(address):
+    """Return a connection of HTTP/2, and the first bytes of its answer."""
+    end = connect(address)
+    end.sendall(PREFACE + b"\0\0\0\4\0\0\0\0\0")  # With empty settings.
+    return end, end.recv(1_024)
+
+
+def test_connections_of_both_kinds_share_a_limit(yard):
+    """So many need more descriptors than the gateway is started with."""
+    most = 400
+    gateway = yard.gateway(limits={"connection.CONNECTIONS_MAX": most, "connection.HEADERS_S": 600})
+    ends = [yard.keep(connect(gateway.address))]
+    for _ in range(most - 1):
+        end, first = greeted(gateway.address)
+        ends.append(yard.keep(end))
+        assert first[3] == 4, "its settings"
+    with connect(gateway.address) as refused:
+        assert refused.recv(1_024).startswith(b"HTTP/1.1 503 ")
+    assert yard.caller(Grpc, gateway).refusal("kv/range", {"key": b64("key")})[0] == UNAVAILABLE
+    ends.pop().close()
+    yard.wait_for(gateway)
+    for end in ends:
+        end.close()
+    gateway.end_quietly()
+
+
+@pytest.mark.thorough
+def test_call_beyond_the_streams_of_a_connection_waits_for_its_turn(yard):
+    gateway = yard.gateway()
+
+    async def run():
+        async with grpc.aio.insecure_channel(gateway.address, [("grpc.enable_http_proxy", 0)]) as channel:
+            begin = channel.stream_stream(BY_PATH["lease/keepalive"].name)
+            streams = [begin() for _ in range(STREAMS_PER_CONNECTION_MAX)]
+            for each in streams:
+                await each.write(b"")
+                await each.read()
+            read = channel.unary_unary(BY_PATH["kv/range"].name)
+            request = pb.RangeRequest(key=b"key").SerializeToString()
+            waiting = read(request)
+            for each in streams[:100]:
+                await each.write(b"")
+                await each.read()
+            assert not waiting.done()
+            await streams[0].done_writing()
+            assert await waiting
+
+    asyncio.run(asyncio.wait_for(run(), 4 * PATIENCE_S))
+    gateway.end_quietly()
+
+
+@pytest.mark.parametrize("has_ended", [False, True], ids=["open", "ended"])
+def test_tunnel_holds_back_grpcio_and_cuts_off_a_client_that_takes_nothing(monkeypatch, has_ended):
+    """The test is in the place of grpcio. It sends without end, or ends once the tunnel has some bytes left over."""
+    monkeypatch.setattr(tunnel, "UNREAD_S", 0.2)
+
+    async def run(tunnels, inner, near):
+        loop = asyncio.get_running_loop()
+        outer, _ = await loop.connect_accepted_socket(asyncio.Protocol, near)
+        tunnels.take_over(outer, b"first")
+        with (await loop.sock_accept(inner))[0] as far:
+            assert await loop.sock_recv(far, 100) == b"first"
+            if not has_ended:
+                with pytest.raises(ConnectionError):
+                    await loop.sock_sendall(far, bytes(32 << 20))
+            while has_ended and not outer.get_write_buffer_size():
+                await loop.sock_sendall(far, bytes(4_096))
+                await asyncio.sleep(0)
+        await tunnels.wait_closed()
+        assert tunnels.peers == {}
+
+    with closing(tunnel.Tunnels()) as tunnels, socket.socket(socket.AF_UNIX) as inner:
+        inner.bind(tunnels.target.replace("unix-abstract:", "\0").removeprefix("unix:"))
+        inner.listen()
+        inner.setblocking(False)
+        with socket.create_server(("127.0.0.1", 0)) as door, socket.create_connection(door.getsockname()) as client:
+            asyncio.run(asyncio.wait_for(run(tunnels, inner, door.accept()[0]), PATIENCE_S))
+            assert client.recv(1) == b"\0"
