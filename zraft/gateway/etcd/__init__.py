@@ -4,8 +4,8 @@ Reading order:
 
 ``messages.proto``
     The messages. ``messages_pb2`` is generated from it.
-`service`, `member`, `failures`
-    How a method is declared, the node for which it answers, and etcd's errors.
+`service`, `member`, `failures`, `fields`
+    How a method is declared, the node for which it answers, etcd's errors, and its forms of keys and entries.
 `kv`, `watch`, `lease`, `lock`, `election`, `cluster`, `maintenance`, `auth`
     One module for each service, as functions from message to message. `line` is what locks and elections share, and
     `alarms` what `maintenance` reports.

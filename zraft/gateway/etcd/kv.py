@@ -6,9 +6,10 @@ from typing import Any
 from grpc import StatusCode as Code
 
 from zraft.client.transactions import Compare, Delete, Nested, Put, Step
-from zraft.errors import EmptyKey, LeaseNotFound, Unavailable
+from zraft.errors import Unavailable
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.failures import Failure, refusal
+from zraft.gateway.etcd.fields import end_of, entry_of, key_of, lease_of
 from zraft.gateway.etcd.member import Member
 from zraft.gateway.etcd.service import Call, Service
 from zraft.gateway.users import Right
@@ -96,26 +97,8 @@ async def compact(call: Call, request: pb.CompactionRequest) -> pb.Done:
 # -- requests ----------------------------------------------------------------------------------------------------------
 
 
-def end_of(range_end: bytes) -> bytes | None:
-    """Return the end of a range as the store has it: None for the key alone, and empty for no end."""
-    return b"" if range_end == b"\0" else range_end or None
-
-
-def lease_of(number: int) -> int:
-    """Return the number of a lease that is to be used; none is negative."""
-    if number < 0:
-        raise LeaseNotFound(f"there is no lease {number:x}")
-    return number
-
-
-def _key(key: bytes) -> bytes:
-    if not key:
-        raise EmptyKey("the key is empty")
-    return key
-
-
 def _range(request: pb.RangeRequest) -> Range:
-    key = _key(request.key)
+    key = key_of(request.key)
     if request.sort_target not in _ORDERS or request.sort_order not in _SORT_ORDERS:
         raise refusal(Code.INVALID_ARGUMENT, "invalid sort option")
     return Range(
@@ -137,7 +120,7 @@ def _bounds(lowest: int, highest: int) -> tuple[int, int]:
 
 
 def _put(request: pb.PutRequest) -> Put:
-    key, value = _key(request.key), request.value
+    key, value = key_of(request.key), request.value
     if request.ignore_value and value:
         raise refusal(Code.INVALID_ARGUMENT, "value is provided")
     if request.ignore_lease and request.lease:
@@ -146,12 +129,12 @@ def _put(request: pb.PutRequest) -> Put:
 
 
 def _delete(request: pb.DeleteRangeRequest) -> Delete:
-    return Delete(_key(request.key), previous=request.prev_kv, end=end_of(request.range_end))
+    return Delete(key_of(request.key), previous=request.prev_kv, end=end_of(request.range_end))
 
 
 def _conditions(compare: pb.Compare) -> list[Compare]:
     """Return the condition; none for one that always holds, since no field is negative."""
-    key, end = _key(compare.key), end_of(compare.range_end)
+    key, end = key_of(compare.key), end_of(compare.range_end)
     if compare.target not in _TARGETS or compare.result not in _RELATIONS:
         raise Failure(Code.INVALID_ARGUMENT, "zraft: a compare has an unknown target or result")
     field, relation = _TARGETS[compare.target], _RELATIONS[compare.result]
@@ -187,20 +170,6 @@ def _writes(step: Step) -> bool:
 
 
 # -- answers -----------------------------------------------------------------------------------------------------------
-
-
-def entry_of(entry: KeyValue | None) -> pb.KeyValue | None:
-    """Return an entry as etcd's message."""
-    if entry is None:
-        return None
-    return pb.KeyValue(
-        key=entry.key,
-        create_revision=entry.create_revision,
-        mod_revision=entry.mod_revision,
-        version=entry.version,
-        value=entry.value,
-        lease=entry.lease,
-    )
 
 
 def _entries(entries: Iterable[KeyValue]) -> Iterable[Any]:

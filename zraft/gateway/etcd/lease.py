@@ -8,7 +8,7 @@ from grpc import StatusCode as Code
 from zraft.errors import Unavailable
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.failures import Failure, no_leader, refusal
-from zraft.gateway.etcd.kv import lease_of
+from zraft.gateway.etcd.fields import lease_of
 from zraft.gateway.etcd.service import Call, Kind, Requests, Send, Service
 from zraft.gateway.users import Right
 from zraft.machines.kv.commands import LEASE_S_MAX

@@ -15,7 +15,7 @@ from zraft.client.locks import key_in_line, look_at_line
 from zraft.client.transactions import Compare, Delete, Get, Put
 from zraft.errors import Compacted, InvalidRequest
 from zraft.gateway.etcd.failures import Failure
-from zraft.gateway.etcd.kv import lease_of
+from zraft.gateway.etcd.fields import lease_of
 from zraft.machines.kv.commands import Read
 
 LEASE_S = 60

@@ -130,10 +130,10 @@ async def snapshot(call: Call, request: pb.Empty, send: Send) -> None:
 
     The whole backup is fetched first: its head has its checksum, and a slow client then costs the node nothing.
     """
-    if call.api.snapshots.locked():
+    if call.common.snapshots.locked():
         raise too_many()
     backend, timeout_s = call.member.backend, call.member.settings.timeout_s
-    async with call.api.snapshots:
+    async with call.common.snapshots:
         try:
             with tempfile.SpooledTemporaryFile(SPOOLED_BYTES_MAX) as file:
                 size = await backend.run(write_padded, backend.config, file, node=backend.node, timeout_s=timeout_s)

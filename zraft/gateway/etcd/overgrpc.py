@@ -82,9 +82,9 @@ class GrpcServer(grpc.GenericRpcHandler):
             return (await self._api.answer(method, call, request, len(encoded))).SerializeToString()
         except Failure as failure:
             code, message = failure.code, failure.message
+        except (grpc.aio.InternalError, grpc.aio.UsageError):  # Often grpcio cancels the call only after this.
+            code, message = Code.UNAVAILABLE, "zraft: the connection is lost"
         except Exception:  # noqa: BLE001 - grpcio would send its text to the client
-            if context.done():  # The client has gone while an answer was sent.
-                return None
             logger.exception("{} has failed", method.name)
             code, message = Code.INTERNAL, "zraft: internal error; see the log of the gateway"
         await context.abort(code, message)
@@ -95,9 +95,9 @@ class GrpcServer(grpc.GenericRpcHandler):
             raise denied()
         metadata = dict(context.invocation_metadata() or ())
         token = str(metadata.get("token") or metadata.get("authorization", ""))
-        right = self._api.logins.right_of(peer.certificate, token)
+        right = self._api.common.logins.right_of(peer.certificate, token)
         self._api.check_right(method, right, has_token=bool(token))
-        return Call(self._api, right, peer.reached_at, metadata.get("hasleader") == "true")
+        return Call(self._api.common, right, peer.reached_at, metadata.get("hasleader") == "true")
 
 
 def _decoded(method: Method, encoded: object) -> Message:

@@ -89,7 +89,7 @@ class EtcdJson:
         self._api.check_right(method, right, has_token=bool(headers.get("authorization")))
         host, port = scope["server"]
         reached_at = headers.get("host") or (f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
-        return Call(self._api, right, reached_at, headers.get("grpc-metadata-hasleader") == "true")
+        return Call(self._api.common, right, reached_at, headers.get("grpc-metadata-hasleader") == "true")
 
 
 # -- requests ----------------------------------------------------------------------------------------------------------

@@ -1,18 +1,19 @@
 """How a service declares its methods, once for both encodings."""
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
+from zraft.client.asynchronous import AsyncWatch
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.failures import denied, unimplemented
+from zraft.gateway.etcd.line import Lines
+from zraft.gateway.etcd.member import Member
+from zraft.gateway.logins import Logins
 from zraft.gateway.users import Right
-
-if TYPE_CHECKING:
-    from zraft.gateway.etcd.api import Api
-    from zraft.gateway.etcd.member import Member
 
 Handler = TypeVar("Handler", bound=Callable[..., Awaitable[Any]])
 Send = Callable[[Message], Awaitable[None]]
@@ -20,10 +21,22 @@ Send = Callable[[Message], Awaitable[None]]
 Requests = AsyncIterator[Any]
 
 
+class Common(NamedTuple):
+    """What all calls of a gateway share."""
+
+    member: Member
+    logins: Logins
+    lines: Lines
+    watches: set[AsyncWatch]
+    """Those of all streams."""
+    snapshots: asyncio.Semaphore
+    """Held by each snapshot that is under way."""
+
+
 class Call(NamedTuple):
     """Who calls a method, and where."""
 
-    api: "Api"
+    common: Common
     right: Right
     reached_at: str
     """The gateway's host and port, as this client has reached it."""
@@ -31,9 +44,9 @@ class Call(NamedTuple):
     """Whether the client has sent the metadata ``hasleader``."""
 
     @property
-    def member(self) -> "Member":
+    def member(self) -> Member:
         """The member that is called."""
-        return self.api.member
+        return self.common.member
 
     def needs(self, right: Right) -> None:
         """Raise a `Failure` unless the caller has this right."""
