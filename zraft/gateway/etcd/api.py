@@ -1,17 +1,15 @@
 """What holds for every call, in both encodings: the right of its caller, the limits, and how errors become etcd's."""
 
 import asyncio
-from contextlib import suppress
 from typing import Any
 
 from google.protobuf.message import Message
 from grpc import StatusCode as Code
 
 from zraft.client.asynchronous import AsyncWatch
-from zraft.errors import StoreFull, Unavailable, ZraftError
+from zraft.errors import ZraftError
 from zraft.gateway.backend import Backend
 from zraft.gateway.etcd import auth, cluster, election, kv, lease, lock, maintenance, watch
-from zraft.gateway.etcd.alarms import Alarms
 from zraft.gateway.etcd.failures import Failure, denied, failure_of, refusal, too_many
 from zraft.gateway.etcd.line import Lines
 from zraft.gateway.etcd.member import Member
@@ -40,7 +38,7 @@ class Api:
 
     def __init__(self, backend: Backend, settings: Settings, logins: Logins) -> None:
         self.member, self.logins = Member(backend, settings), logins
-        self.lines, self.alarms = Lines(backend.store), Alarms(self.member)
+        self.lines = Lines(backend.store)
         self.watches: set[AsyncWatch] = set()
         self.snapshots = asyncio.Semaphore(SNAPSHOTS_MAX)
         self._calls, self._streams = _UnderWay(CALLS_MAX), _UnderWay(STREAMS_MAX)
@@ -67,9 +65,6 @@ class Api:
             under_way = self._calls if method.kind is Kind.UNARY else self._streams
             answer: Message = await under_way.run(method, call, request)
         except ZraftError as error:
-            if isinstance(error, StoreFull):
-                with suppress(Unavailable):  # The alarm is this node's, and it does not answer.
-                    self.alarms.note_refusal(await self.member.status())
             raise failure_of(error) from error
         finally:
             self._calls_bytes -= size
