@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from tests.awaiting import eventually
+from tests.awaiting import PATIENCE_S, eventually
 from tests.etcd.etcd_rig import Grpc, Json, b64, text_of, under
 from tests.etcd.faults_history import KEYS, Client, Follower, History
 from tests.etcd.faults_rig import (
@@ -139,6 +139,23 @@ def test_progress_never_overtakes_an_event(yard):
     gateway.end_quietly()
 
 
+def test_progress_is_not_told_to_a_watch_that_begins_later(yard):
+    """Its client would resume before the revision that it has asked for."""
+    gateway = yard.gateway(limits={"etcd.watch.NOTIFY_S": 0.01})
+    caller = yard.caller(Grpc, gateway)
+    now = caller.put("/later")
+    with caller.watch(key=b64("/later"), start_revision=now + 3, progress_notify=True) as stream:
+        stream.send({"progress_request": {}})
+        stream.send(create(key=b64("/other"), progress_notify=True))
+        assert "created" in stream.next()
+        assert [stream.next().get("watch_id") for _ in range(5)] == ["1"] * 5
+        revisions = [caller.put("/later") for _ in range(3)]
+        while (answer := stream.next()).get("watch_id") == "1":
+            pass
+        assert changes_of(answer) == [(revisions[-1], "/later")]
+    gateway.end_quietly()
+
+
 def test_without_quorum_only_what_needs_a_leader_fails(yard):
     """The gateway's own node has led. Another gateway begins and ends in that time, with calls that wait."""
     own = yard.whole()
@@ -249,6 +266,18 @@ def test_sigterm_ends_streams_and_waiting_calls_with_unavailable(yard):
         assert [*endings] == [STOPPED] * 9
     with Zraft(yard.config) as client:
         assert len(client.kv.list("/sigterm/")) == 2
+
+
+def test_stream_whose_request_is_completed_after_sigterm_is_refused(yard):
+    gateway = yard.gateway(limits={"server.ENDING_S": 600})
+    late = yard.keep(connect(gateway.address))
+    late.sendall(b"POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n{")
+    with Json(gateway.address).watch(key=b64("/late")) as early:
+        gateway.process.terminate()
+        assert ending_of(early) == STOPPED
+    late.sendall(b"}")
+    assert late.recv(1_024).startswith(b"HTTP/1.1 503 ")
+    assert gateway.process.wait(PATIENCE_S) == 0 and gateway.noise() == []
 
 
 def test_sigterm_does_not_wait_for_clients_that_are_stuck(yard):

@@ -4,7 +4,7 @@ import asyncio
 import os
 import signal
 import socket
-from contextlib import closing, contextmanager
+from contextlib import asynccontextmanager, closing, contextmanager
 
 import grpc
 import pytest
@@ -23,6 +23,8 @@ from tests.etcd.faults_rig import (
     unread,
     yard_of,
 )
+from zraft import Client
+from zraft.client import watches
 from zraft.client.status import ask_statuses
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd import tunnel
@@ -229,30 +231,78 @@ def test_call_beyond_the_streams_of_a_connection_waits_for_its_turn(yard):
     gateway.end_quietly()
 
 
-@pytest.mark.parametrize("has_ended", [False, True], ids=["open", "ended"])
-def test_tunnel_holds_back_grpcio_and_cuts_off_a_client_that_takes_nothing(monkeypatch, has_ended):
-    """The test is in the place of grpcio. It sends without end, or ends once the tunnel has some bytes left over."""
-    monkeypatch.setattr(tunnel, "UNREAD_S", 0.2)
-
-    async def run(tunnels, inner, near):
-        loop = asyncio.get_running_loop()
-        outer, _ = await loop.connect_accepted_socket(asyncio.Protocol, near)
-        tunnels.take_over(outer, b"first")
-        with (await loop.sock_accept(inner))[0] as far:
-            assert await loop.sock_recv(far, 100) == b"first"
-            if not has_ended:
-                with pytest.raises(ConnectionError):
-                    await loop.sock_sendall(far, bytes(32 << 20))
-            while has_ended and not outer.get_write_buffer_size():
-                await loop.sock_sendall(far, bytes(4_096))
-                await asyncio.sleep(0)
-        await tunnels.wait_closed()
-        assert tunnels.peers == {}
-
+@asynccontextmanager
+async def tunnelled():
+    """Give the socket in the place of grpcio, the client's, and the transport to that. Then the tunnel must end."""
+    loop = asyncio.get_running_loop()
     with closing(tunnel.Tunnels()) as tunnels, socket.socket(socket.AF_UNIX) as inner:
         inner.bind(tunnels.target.replace("unix-abstract:", "\0").removeprefix("unix:"))
         inner.listen()
         inner.setblocking(False)
         with socket.create_server(("127.0.0.1", 0)) as door, socket.create_connection(door.getsockname()) as client:
-            asyncio.run(asyncio.wait_for(run(tunnels, inner, door.accept()[0]), PATIENCE_S))
-            assert client.recv(1) == b"\0"
+            client.setblocking(False)
+            outer, _ = await loop.connect_accepted_socket(asyncio.Protocol, door.accept()[0])
+            tunnels.take_over(outer, b"first")
+            async with asyncio.timeout(PATIENCE_S):
+                with (await loop.sock_accept(inner))[0] as far:
+                    assert await loop.sock_recv(far, 100) == b"first"
+                    yield far, client, outer
+                await tunnels.wait_closed()
+            assert tunnels.peers == {}
+
+
+def test_tunnel_holds_back_grpcio_and_cuts_off_a_client_that_takes_nothing(monkeypatch):
+    monkeypatch.setattr(tunnel, "UNREAD_S", 0.2)
+
+    async def run():
+        async with tunnelled() as (far, _, _):
+            with pytest.raises(ConnectionError):
+                await asyncio.get_running_loop().sock_sendall(far, bytes(32 << 20))
+
+    asyncio.run(run())
+
+
+def test_tunnel_ends_although_its_client_does_not_take_the_last_bytes(monkeypatch):
+    monkeypatch.setattr(tunnel, "UNREAD_S", 0.2)
+
+    async def run():
+        async with tunnelled() as (far, _, outer):
+            while not outer.get_write_buffer_size():
+                await asyncio.get_running_loop().sock_sendall(far, bytes(4_096))
+                await asyncio.sleep(0)
+
+    asyncio.run(run())
+
+
+def test_tunnel_keeps_a_client_that_has_read_again(monkeypatch):
+    monkeypatch.setattr(tunnel, "UNREAD_S", PATIENCE_S / 4)
+
+    async def run():
+        loop, left = asyncio.get_running_loop(), 32 << 20
+        async with tunnelled() as (far, client, outer):
+            sending = asyncio.create_task(loop.sock_sendall(far, bytes(left)))
+            while outer.get_write_buffer_size() <= outer.get_write_buffer_limits()[1]:
+                await asyncio.sleep(0)
+            while left:
+                left -= len(await loop.sock_recv(client, 1 << 20))
+            await sending
+            clock = loop.time
+            monkeypatch.setattr(loop, "time", lambda: clock() + 2 * tunnel.UNREAD_S)
+            await loop.sock_sendall(far, b"later")
+            assert await loop.sock_recv(client, 100) == b"later" and not outer.is_closing()
+
+    asyncio.run(run())
+
+
+def test_watches_that_share_a_backlog_go_on_when_the_one_that_fills_it_is_closed(yard, monkeypatch):
+    monkeypatch.setattr(watches, "BEHIND_MAX", 2)
+    with Client(yard.config, timeout_s=PATIENCE_S) as client:
+        with watches.Backlog().shared():
+            filling, other = client.kv.watch("/backlog/filling"), client.kv.watch("/backlog/other")
+        apart = client.kv.watch(prefix="/backlog/")
+        for key in ["/backlog/filling"] * 4 + ["/backlog/other"]:
+            client.kv.put(key, b"")
+            assert apart.take(PATIENCE_S).entry.key == key.encode()
+        assert other.is_full and other.take(0) is None
+        filling.close()
+        assert other.take(PATIENCE_S).entry.key == b"/backlog/other"

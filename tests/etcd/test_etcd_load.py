@@ -95,7 +95,7 @@ class OverJson:
         return revision_of(json.loads(await (await self._post(self._calls, path, {"key": b64(key)})).readline()))
 
 
-async def work(client, keys, seconds, delay_s, took):
+async def work(client, keys, delay_s, seconds, took):
     """Write the keys in turn at a steady rate; each write is read back, and comes through its watch."""
     due = time.monotonic() + delay_s
     for turn in range(round(seconds / EVERY_S)):
@@ -116,27 +116,34 @@ def test_many_watches_and_clients_cause_no_election_and_memory_stays_flat():
             clients = [(OverGrpc, OverJson)[number % 2](gateway, ending) for number in range(CLIENTS)]
             keys = [[f"/load/{number}/{each}" for each in range(WATCHES_EACH)] for number in range(CLIENTS)]
             await asyncio.gather(*(client.watch(own) for client, own in zip(clients, keys, strict=True)))
-            for seconds in (size(1, 10), SECONDS / 2, SECONDS / 2):  # At first, the gateway allots what it keeps.
-                if len(sizes) == 1:
-                    took.clear()
-                await asyncio.gather(
-                    *(work(clients[at], keys[at], seconds, EVERY_S * at / CLIENTS, took) for at in range(CLIENTS))
-                )
+
+            async def keep_busy(seconds):
+                delays = [EVERY_S * at / CLIENTS for at in range(CLIENTS)]
+                await asyncio.gather(*(work(*each, seconds, took) for each in zip(clients, keys, delays, strict=True)))
                 sizes.append(gateway.memory / MIB)
+
+            await keep_busy(size(1, 10))  # At first, the gateway allots what it keeps.
+            took.clear()
+            blocks = gateway.blocks()
+            for _ in range(4):
+                await keep_busy(SECONDS / 4)
+            return gateway.blocks() - blocks
 
     with running(3) as three, yard_of(three) as yard:
         before, gateway = yard.whole(), yard.gateway()
-        asyncio.run(run(gateway))
+        kept = asyncio.run(run(gateway))
         after = yard.whole()
         gateway.end_quietly()
     figures(
         "etcd: load",
         f"{CLIENTS * WATCHES_EACH} watches and {CLIENTS} clients for {SECONDS} s: {len(took)} puts, as many events and"
         f" reads; from put to event {1_000 * percentile(took, 50):.0f} ms, 99 % {1_000 * percentile(took, 99):.0f} ms;"
-        f" memory {', '.join(f'{each:.1f}' for each in sizes)} MiB; terms {before.term}, {after.term}",
+        f" memory {', '.join(f'{each:.1f}' for each in sizes)} MiB, {kept:+} objects;"
+        f" terms {before.term}, {after.term}",
     )
     assert (after.leader, after.term) == (before.leader, before.term)
-    assert sizes[-1] - sizes[0] < 5
+    assert kept < max(1_000, len(took) / 2)
+    assert max(sizes) - sizes[0] < 20, "it varies by the garbage between two collections"
 
 
 def test_streams_watches_and_connections_that_come_and_go_leak_nothing(yard):
