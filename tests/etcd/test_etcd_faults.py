@@ -290,6 +290,7 @@ def test_sigterm_does_not_wait_for_clients_that_are_stuck(yard):
     assert ending_of(stuck[0])[0] == UNAVAILABLE
 
 
+@pytest.mark.thorough
 def test_clients_that_vanish_leave_no_trace(yard):
     """Not in the log, not in a line, and no connection."""
     gateway = yard.gateway()

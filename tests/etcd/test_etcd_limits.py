@@ -297,8 +297,11 @@ def test_tunnel_keeps_a_client_that_has_read_again(monkeypatch):
 def test_watches_that_share_a_backlog_go_on_when_the_one_that_fills_it_is_closed(yard, monkeypatch):
     monkeypatch.setattr(watches, "BEHIND_MAX", 2)
     with Client(yard.config, timeout_s=PATIENCE_S) as client:
-        with watches.Backlog().shared():
-            filling, other = client.kv.watch("/backlog/filling"), client.kv.watch("/backlog/other")
+        backlog = watches.Backlog()
+        filling, other = (
+            client.kv.watch("/backlog/filling", backlog=backlog),
+            client.kv.watch("/backlog/other", backlog=backlog),
+        )
         apart = client.kv.watch(prefix="/backlog/")
         for key in ["/backlog/filling"] * 4 + ["/backlog/other"]:
             client.kv.put(key, b"")

@@ -107,6 +107,7 @@ async def work(client, keys, delay_s, seconds, took):
         assert await client.call("kv/range", key) >= revision
 
 
+@pytest.mark.thorough
 def test_many_watches_and_clients_cause_no_election_and_memory_stays_flat():
     """Half of the clients speak gRPC, all at one gateway."""
     took, sizes = [], []
@@ -146,6 +147,7 @@ def test_many_watches_and_clients_cause_no_election_and_memory_stays_flat():
     assert max(sizes) - sizes[0] < 20, "it varies by the garbage between two collections"
 
 
+@pytest.mark.thorough
 def test_streams_watches_and_connections_that_come_and_go_leak_nothing(yard):
     """The limits are far below the numbers, so that what is still counted makes the gateway refuse."""
     limits = {"etcd.watch.WATCHES_MAX": 400, "etcd.api.STREAMS_MAX": 200, "connection.CONNECTIONS_MAX": 200}
@@ -179,7 +181,9 @@ def test_streams_watches_and_connections_that_come_and_go_leak_nothing(yard):
     gateway.end_quietly()
 
 
-@pytest.mark.parametrize(("written", "is_forgotten"), [(40, False), (300, True)])
+@pytest.mark.parametrize(
+    ("written", "is_forgotten"), [(40, False), pytest.param(300, True, marks=pytest.mark.thorough)]
+)
 def test_readers_that_stop_or_lag_cost_bounded_memory_and_lose_nothing(yard, written, is_forgotten):
     """In each encoding, one watch and a hundred on one stream are not read while so many MiB are written.
 

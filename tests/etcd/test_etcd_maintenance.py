@@ -12,7 +12,6 @@ from tests.cluster.cluster_rig import lent
 from tests.cluster.faulty_store import plant_bug
 from tests.etcd.etcd_rig import Caller, Grpc, Json, Refused, Served, b64, served, under
 from tests.gateway.gateway_rig import Gateway
-from zraft.gateway.etcd.cluster import reachable
 
 pytestmark = pytest.mark.processes
 
@@ -59,18 +58,13 @@ def test_gateway_without_a_node_speaks_for_the_leader(three: Served) -> None:
         assert gateway.end() == 0
 
 
-@pytest.mark.parametrize(
-    ("url", "peer", "wanted"),
-    [
-        ("https://db.example:2379", "tcp://10.0.0.2:7100", "https://db.example:2379"),
-        ("http://0.0.0.0:2380", "tcp://10.0.0.2:7100", "http://10.0.0.2:2380"),
-        ("http://[::]:2380", "tcp://[fd00::2]:7100", "http://[fd00::2]:2380"),
-        ("http://0.0.0.0:2380", "tcp://127.0.0.1:7100", "http://here.example:2380"),
-        ("http://0.0.0.0:2380", "ipc:///run/n1", "http://here.example:2380"),
-    ],
-)
-def test_no_client_url_is_every_address(url: str, peer: str, wanted: str) -> None:
-    assert reachable(url, peer, "http://here.example:2379") == wanted
+def test_advertised_name_of_a_certificate_is_listed_as_it_is(three: Served) -> None:
+    gateway = Gateway(three.clusters, "--node", "n3", "--advertise", "https://localhost:2379/")
+    try:
+        members = Json(f"127.0.0.1:{gateway.port}").call("cluster/member/list")["members"]
+        assert [each["clientURLs"] for each in members if each["name"] == "n3"] == [["https://localhost:2379"]]
+    finally:
+        assert gateway.end() == 0
 
 
 def test_hash_is_that_of_verify(three: Served) -> None:
@@ -161,6 +155,10 @@ def test_full_store_and_a_differing_node_raise_alarms() -> None:
         with pytest.raises(Refused, match="etcdserver: corrupt cluster"):
             faulty.get("quiet", serializable=True)
         assert faulty.get("quiet") == "1"
+
+        clusters.run("cluster", "pause", "n1")
+        assert faulty.refusal("kv/range", {"key": b64("health")})[0] == 14, "etcdctl endpoint health asks for that"
+        assert healthy.get("health") is None and faulty.get("quiet") == "1"
 
 
 @pytest.mark.thorough

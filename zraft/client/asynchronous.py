@@ -24,7 +24,7 @@ from zraft.client.operations import Parameters, Result, Wait, Work, described
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
 from zraft.client.querywatch import Following
 from zraft.client.session import Call
-from zraft.client.watches import Revisions, Watch
+from zraft.client.watches import Backlog, Revisions, Watch
 from zraft.config import Config, Limits
 from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import Change, KeyValue
@@ -212,13 +212,16 @@ class AsyncKeyValueClient:
         end: str | bytes | None = None,
         puts: bool = True,
         deletes: bool = True,
+        backlog: Backlog | None = None,
     ) -> "AsyncWatch":
         """Return an iterator for ``async for`` over the changes of `key`, or of all keys that begin with `prefix`.
 
         Without `start_revision`, it begins with the first ``await``.
         """
         watch = functools.partial(_call, self._part.watch, key, prefix=prefix, end=end, puts=puts, deletes=deletes)
-        return AsyncWatch(lambda: watch(initial=initial, start_revision=start_revision, previous=previous))
+        return AsyncWatch(
+            lambda: watch(initial=initial, start_revision=start_revision, previous=previous, backlog=backlog)
+        )
 
 
 class AsyncWatch:

@@ -10,7 +10,7 @@ from zraft.client.caller import Caller
 from zraft.client.operations import Program, described, operation, read_nothing, steps, submitting
 from zraft.client.session import Call, NextQuery
 from zraft.client.transactions import Compare, Numbered, Put, Step, checked, encoded, end_of_prefix, number, raw
-from zraft.client.watches import Watch, revision_call
+from zraft.client.watches import Backlog, Watch, revision_call
 from zraft.errors import EmptyKey, InvalidRequest, TooLarge
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Field, Found, KeyValue, Range, TransactionResult
@@ -191,6 +191,7 @@ class KeyValueClient:
         end: str | bytes | None = None,
         puts: bool = True,
         deletes: bool = True,
+        backlog: Backlog | None = None,
     ) -> Program[Watch]:
         """Return an iterator over the changes of `key`, or of all keys that begin with `prefix`; close it when done.
 
@@ -208,6 +209,8 @@ class KeyValueClient:
             Watch all keys from `key` on up to this one, which does not belong to them; empty for no end.
         puts, deletes
             False leaves out the changes of that kind.
+        backlog
+            Give the watches of one reader the same, so that they pause together.
         """
         start, end = _watched(key, prefix, end)
         if number(start_revision, "start_revision") and initial:
@@ -215,7 +218,8 @@ class KeyValueClient:
                 "initial= begins with what is there now, and start_revision= earlier; give one of them"
             )
         watcher = self._caller.watcher
-        begin = partial(watcher.watch, start, end, previous=previous, puts=puts, deletes=deletes, caller=self._caller)
+        options = {"previous": previous, "puts": puts, "deletes": deletes, "backlog": backlog}
+        begin = partial(watcher.watch, start, end, caller=self._caller, **options)
         if start_revision and watcher.is_in_use:
             return begin(start_revision)
         # This raises an error if the store cannot be watched.

@@ -17,8 +17,6 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from contextvars import ContextVar
 from functools import partial
 from math import inf
 from random import SystemRandom
@@ -87,7 +85,7 @@ class Revisions(NamedTuple):
 
 
 class Backlog:
-    """Counts what waits for one reader. Each watch has its own, unless it is begun within `shared`.
+    """Counts what waits for one reader. Watches that share one pause together, and cost no more than one; close each of them.
 
     Attributes
     ----------
@@ -101,15 +99,6 @@ class Backlog:
         self.changed = threading.Condition()
         self.is_full = False
         self._count = self._bytes = 0
-
-    @contextmanager
-    def shared(self) -> Iterator[None]:
-        """Have the watches that begin in this block pause together, so that they cost no more than one. Close each of them."""
-        before = _shared.set(self)
-        try:
-            yield
-        finally:
-            _shared.reset(before)
 
     def add(self, changes: list[Change], *, may_pause: bool = True) -> None:
         """Count changes that have arrived."""
@@ -126,9 +115,6 @@ class Backlog:
     def _fullness(self) -> float:
         """Return how much waits to be read; 1 is the limit."""
         return max(self._count / BEHIND_MAX, self._bytes / BEHIND_BYTES_MAX)
-
-
-_shared: ContextVar[Backlog | None] = ContextVar("backlog", default=None)
 
 
 class Watch:
@@ -151,6 +137,7 @@ class Watch:
         puts: bool = True,
         deletes: bool = True,
         caller: object = None,
+        backlog: Backlog | None = None,
     ) -> None:
         self._watcher, self._caller, self._process = watcher, caller, this_process()
         self.start, self.end, self.previous = start, end, previous
@@ -160,7 +147,7 @@ class Watch:
         self._group: _Group | None = None
         self.on_change: Callable[[], None] | None = None
         self._waiting: deque[Change] = deque()
-        self._backlog = _shared.get() or Backlog()
+        self._backlog = backlog or Backlog()
         self._changed = self._backlog.changed
         self._failure: Exception | None = None
         self.is_closed = False

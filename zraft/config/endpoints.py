@@ -63,6 +63,8 @@ def url(text: str) -> str:
     scheme, _, place = text.removesuffix("/").partition("://")
     if scheme not in ("http", "https") or _TCP.fullmatch(f"tcp://{place}") is None:
         raise ValueError(f"must be http://HOST:PORT or https://HOST:PORT, not {text!r}")
+    if scheme == "https" and place.startswith("localhost:"):  # Clients compare this name with the certificate.
+        return f"https://localhost:{endpoint(f'tcp://{place}', Path('/'), {}).rpartition(':')[2]}"
     return f"{scheme}://{endpoint(f'tcp://{place}', Path('/'), {}).removeprefix('tcp://')}"
 
 

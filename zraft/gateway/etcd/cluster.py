@@ -2,8 +2,6 @@
 
 import asyncio
 from contextlib import suppress
-from ipaddress import ip_address
-from urllib.parse import urlsplit
 
 from grpc import StatusCode as Code
 
@@ -30,7 +28,7 @@ async def list_members(call: Call, request: pb.MemberListRequest) -> pb.MemberLi
                 each.clientURLs.append(status.http)
     own = f"{member.settings.scheme}://{call.reached_at}"
     for each in found:
-        urls = [reachable(url, each.peerURLs[0] if each.peerURLs else "", own) for url in each.clientURLs]
+        urls = [*each.clientURLs]
         if each.name == member.node and member.backend.node is None:
             urls.insert(0, member.settings.advertise or own)
         elif each.name == member.node:
@@ -85,27 +83,3 @@ def _member(member: Member, node: str, peer: str | None, http: str | None, *, is
         clientURLs=[http] if http else [],
         isLearner=is_learner,
     )
-
-
-def reachable(url: str, peer: str, own: str) -> str:
-    """Return the URL of a gateway. One that listens at every address is named by that of its node, or else of this gateway."""
-    place = urlsplit(url)
-    if not _is_every_address(place.hostname or ""):
-        return url
-    node = urlsplit(peer)
-    is_elsewhere = (
-        node.scheme == "tcp" and not _is_every_address(node.hostname or "") and not _is_loopback(node.hostname)
-    )
-    host = (node if is_elsewhere else urlsplit(own)).hostname or ""
-    return f"{place.scheme}://{f'[{host}]' if ':' in host else host}:{place.port}"
-
-
-def _is_every_address(host: str) -> bool:
-    return host in ("*", "0.0.0.0", "::")  # noqa: S104 - compared, not bound
-
-
-def _is_loopback(host: str | None) -> bool:
-    try:
-        return host == "localhost" or ip_address(host or "").is_loopback
-    except ValueError:
-        return False

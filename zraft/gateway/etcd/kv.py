@@ -35,6 +35,8 @@ _TARGETS = {
 }
 """The names of these fields are the same in `Compare` and in etcd's message."""
 _RELATIONS = {pb.Compare.EQUAL: "=", pb.Compare.GREATER: ">", pb.Compare.LESS: "<", pb.Compare.NOT_EQUAL: "!="}
+_HEALTH = Range(b"health")
+"""What ``etcdctl endpoint health`` reads. Other reads go to the leader, and succeed without the gateway's node."""
 _NO_REVISION = (2, 1)
 """Bounds between which nothing lies."""
 
@@ -43,7 +45,12 @@ _NO_REVISION = (2, 1)
 async def read(call: Call, request: pb.RangeRequest) -> pb.RangeResponse:
     """Read a range of keys."""
     member, query = call.member, _range(request)
-    found = await (_read_own(member, query) if request.serializable else member.store.kv.read(query))
+    if request.serializable:
+        found = await _read_own(member, query)
+    elif query == _HEALTH:
+        found = await member.read_at_own(query)
+    else:
+        found = await member.store.kv.read(query)
     return _range_answer(found, member.header(found.revision, found.term))
 
 

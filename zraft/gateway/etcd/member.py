@@ -100,8 +100,12 @@ class Member:
                 return found
         with suppress(TimeoutError, Unavailable):
             async with asyncio.timeout(LEADER_S):
-                return await self._own.kv.read(query, from_follower=True)
+                return await self.read_at_own(query)
         return await self._own.kv.read(query, stale=True)
+
+    async def read_at_own(self, query: Range) -> Found:
+        """Read from the node once it has all that is committed; linearizable."""
+        return await self._own.kv.read(query, from_follower=True)
 
     async def revision(self) -> int:
         """Return the store's revision; without a leader, the one that any node has come to."""

@@ -118,13 +118,13 @@ class _Stream:
             previous=request.prev_kv,
             puts=request.NOPUT not in request.filters,
             deletes=request.NODELETE not in request.filters,
+            backlog=self._backlog,
         )
         number = request.watch_id or next(each for each in self._numbers if each not in self._watches)
         made = self._watches[number] = _Watch(number, request, changes, revision)
         self._all.add(changes)
         try:
-            with self._backlog.shared():
-                await changes.wait(0)
+            await changes.wait(0)
         except InvalidRequest as error:
             await self._forget(made)
             raise _Refused(failure_of(error).message) from error
