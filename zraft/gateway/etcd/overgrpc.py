@@ -2,6 +2,7 @@
 
 import functools
 from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from typing import Any
 
 import grpc
@@ -12,6 +13,7 @@ from loguru import logger
 
 from zraft.gateway.etcd.api import CALLS_MAX, METHODS, STREAMS_MAX, Api
 from zraft.gateway.etcd.failures import Failure, denied
+from zraft.gateway.etcd.gathering import Gathering
 from zraft.gateway.etcd.service import Call, Kind, Method
 from zraft.gateway.etcd.tunnel import Tunnels
 
@@ -45,6 +47,7 @@ class GrpcServer(grpc.GenericRpcHandler):
     def __init__(self, api: Api, tunnels: Tunnels) -> None:
         self._api, self._tunnels = api, tunnels
         self._server: grpc.aio.Server | None = None
+        self._gathering = Gathering()
         self._handlers = {method.name: self._handler(method) for method in METHODS}
 
     async def start(self) -> None:
@@ -79,7 +82,8 @@ class GrpcServer(grpc.GenericRpcHandler):
             if method.kind is Kind.STREAM:
                 await self._api.stream(method, call, request, functools.partial(_send, context))
                 return None
-            return (await self._api.answer(method, call, request, len(encoded))).SerializeToString()
+            async with self._gathering if method.kind is Kind.UNARY else nullcontext():
+                return (await self._api.answer(method, call, request, len(encoded))).SerializeToString()
         except Failure as failure:
             code, message = failure.code, failure.message
         except (grpc.aio.InternalError, grpc.aio.UsageError):  # Often grpcio cancels the call only after this.
