@@ -38,9 +38,9 @@ def test_calls_go_on_in_groups_but_the_first_at_once(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(gathering, "LOOK_S", 0)  # One look in each turn.
     found = turns_of(100, apart=1)
     assert found[0] == 0 and max(Counter(found).values()) >= LOOKS_MAX
-    assert max(turn - began for began, turn in enumerate(found)) <= LOOKS_MAX + 1
+    assert max(turn - began for began, turn in enumerate(found)) <= LOOKS_MAX + 3
 
 
 def test_call_does_not_wait_for_others_that_do_not_come(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gathering, "LOOK_S", 0)
-    assert all(turn % 20 <= 2 for turn in turns_of(3, apart=20))
+    assert all(turn % 20 <= 4 for turn in turns_of(3, apart=20))

@@ -19,7 +19,7 @@ from zraft.raft.types import NodeId
 BACKOFF_MS = 200.0, 10_000.0
 REFUSED_MS = 60_000.0
 """Delay after an error that only the user can mend. Each start takes a second of processor time."""
-PACKAGES = ("fastapi", "httptools", "prometheus_client", "uvicorn", "grpc", "google", "google.protobuf")
+PACKAGES = ("fastapi", "httptools", "prometheus_client", "uvicorn", "uvloop", "grpc", "google", "google.protobuf")
 """What the extra ``gateway`` installs."""
 HOW_TO_INSTALL = "in the clone of zraft, run: pip install '.[gateway]' (other ways: zraft help systems)"
 OPEN_EVERY_S = 0.1

@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable, Iterator
 
 import uvicorn
+import uvloop  # noqa: F401 - uvicorn would miss it only later, and with a traceback
 from loguru import logger
 
 from zraft.client.status import ask_all
@@ -137,7 +138,7 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None]) -> int
     names, own = own_names(config, settings), own_url(config, settings)
     options = uvicorn.Config(
         Lingering(AccessControl(Limits(EtcdJson(app, api)), settings, names, own, logins)),
-        loop="asyncio",
+        loop="uvloop",
         http=functools.partial(Connection, tunnels=tunnels),  # type: ignore[arg-type]
         ws="none",
         log_config=None,

@@ -11,6 +11,6 @@ Reading order:
     `alarms` what `maintenance` reports.
 `api`
     What holds for every call: rights, limits, and errors.
-`overjson`, `overgrpc`, `tunnel`
+`overjson`, `overgrpc`, `tunnel`, `gathering`
     The two encodings. grpcio has a socket of its own, to which a tunnel leads each connection that speaks HTTP/2.
 """
