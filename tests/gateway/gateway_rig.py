@@ -44,7 +44,9 @@ class Gateway:
         threading.Thread(target=self._read, daemon=True).start()
         with ExitStack() as on_error:
             on_error.callback(self.process.kill)
-            line = eventually("it tells its address", lambda: next((x for x in self.lines if "://" in x), None))
+            line = eventually(
+                "it tells its address", lambda: next((x for x in self.lines if x.startswith("gateway: ")), None)
+            )
             on_error.pop_all()
         self.url: str = line.split()[-1]
         self.host, port = self.url.rpartition("//")[2].rsplit(":", 1)

@@ -218,8 +218,16 @@ class KeyValueClient:
                 "initial= begins with what is there now, and start_revision= earlier; give one of them"
             )
         watcher = self._caller.watcher
-        options = {"previous": previous, "puts": puts, "deletes": deletes, "backlog": backlog}
-        begin = partial(watcher.watch, start, end, caller=self._caller, **options)
+        begin = partial(
+            watcher.watch,
+            start,
+            end,
+            previous=previous,
+            puts=puts,
+            deletes=deletes,
+            backlog=backlog,
+            caller=self._caller,
+        )
         if start_revision and watcher.is_in_use:
             return begin(start_revision)
         # This raises an error if the store cannot be watched.
