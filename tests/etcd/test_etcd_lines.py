@@ -121,3 +121,8 @@ def test_proclaiming_without_the_lease_keeps_it(caller: Caller, prefix: str) -> 
     leader = caller.call("election/campaign", lock(name, lease))["leader"]
     caller.call("election/proclaim", {"leader": leader | {"lease": 0}, "value": b64("new")})
     assert caller.call("election/leader", {"name": b64(name)})["kv"]["lease"] == lease
+
+
+def test_numbers_of_leases_rise(caller: Caller) -> None:
+    numbers = [int(caller.lease()) for _ in range(10)]
+    assert numbers == sorted(numbers)

@@ -1,5 +1,8 @@
 """The fields that several services have, between etcd's form and the store's."""
 
+import secrets
+import time
+
 from zraft.errors import EmptyKey, LeaseNotFound
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.machines.kv.commands import EMPTY_KEY, KeyValue
@@ -15,6 +18,11 @@ def lease_of(number: int) -> int:
     if number < 0:
         raise LeaseNotFound(f"there is no lease {number:x}")
     return number
+
+
+def new_lease() -> int:
+    """Return a number for a lease. As in etcd they rise, so that the keys of a line are listed in the order of their leases."""
+    return (time.time_ns() // 1_000) << 11 | secrets.randbits(11)
 
 
 def key_of(key: bytes) -> bytes:

@@ -15,7 +15,7 @@ from zraft.client.locks import key_in_line, look_at_line
 from zraft.client.transactions import Compare, Delete, Get, Put
 from zraft.errors import Compacted, InvalidRequest
 from zraft.gateway.etcd.failures import Failure
-from zraft.gateway.etcd.fields import lease_of
+from zraft.gateway.etcd.fields import lease_of, new_lease
 from zraft.machines.kv.commands import Read
 
 LEASE_S = 60
@@ -52,7 +52,7 @@ class Lines:
         """
         if not name:
             raise InvalidRequest("the name is empty")
-        lease = lease_of(lease) or (await self._store.leases.create(LEASE_S))[0]
+        lease = lease_of(lease) or (await self._store.leases.create(LEASE_S, new_lease()))[0]
         key = key_in_line(name, lease)
         self._calls[key] += 1
         joining, has_waited = asyncio.create_task(self._join(key, lease, value)), False
