@@ -171,6 +171,8 @@ class Machines:
         """The commands of the last entry applied; None if it has none. Not part of the state."""
         self.last_key: Key | None = None
         """The key that has sent them; None for the secret. Not part of the state."""
+        self.time_queries = 0
+        """How many queries have read the cluster's time. Not part of the state."""
 
     @property
     def _observers(self) -> list[tuple[str, Observer]]:
@@ -361,6 +363,7 @@ class Machines:
         try:
             return failures.as_bytes(machine.query(query))
         finally:
+            self.time_queries += isinstance(machine, Adapter) and machine.has_read_time
             self._watch.end()
 
     def _fitted(self, name: str, answer: bytes, answers: "_Answers") -> bytes:

@@ -29,6 +29,7 @@ from zraft.machines.replicated.interface import (
     field_name,
     interface_of,
 )
+from zraft.machines.replicated.querytime import QueryPlace
 from zraft.machines.replicated.sharing import Links, Sharing
 from zraft.raft.types import Edition
 
@@ -56,6 +57,8 @@ class Adapter:
         self._decode = msgspec.msgpack.Decoder(kind).decode
         self.state: Replicated = self._checked(kind())
         """The object of the class."""
+        self.has_read_time = False
+        """Whether the last query has read ``self.at.time_ms``."""
         self._put_in_force(self.edition)
 
     # -- calls ---------------------------------------------------------------------------------------------------------
@@ -75,17 +78,22 @@ class Adapter:
 
     def query(self, query: bytes) -> bytes:
         """Answer a query."""
+        self.has_read_time = False
         request = self._request(query)
         method = self.interface.methods.get(request.method)
         if method is None or method.is_command:
             raise InvalidRequest(f"the class {self._kind.__name__} on this node has no query {request.method}")
         if method.since > self._version:
             raise not_in_force(f"version {method.since}")
-        return self._call(method, request)
+        reads = QueryPlace.time_reads[0]
+        try:
+            return self._call(method, request)
+        finally:
+            self.has_read_time = QueryPlace.time_reads[0] != reads
 
     def stand_at(self, at: Applied) -> None:
         """Set the place in the log that the next queries see."""
-        AT.set(at)
+        AT.set(QueryPlace.of(at))
 
     def _request(self, data: bytes) -> Request:
         try:
@@ -123,6 +131,12 @@ class Adapter:
         method = self.interface.methods.get(request.method)
         arguments = msgspec.msgpack.decode(request.arguments) if method is None else method.decode(request.arguments)
         return f"{request.method}({', '.join(f'{name}={_SHORT.repr(value)}' for name, value in arguments.items())})"
+
+    def describe_sizes(self, command: bytes) -> str:
+        """Return a command with the size of each argument in place of its value."""
+        request = self._request(command)
+        arguments = msgspec.msgpack.decode(request.arguments, type=dict[str, msgspec.Raw])
+        return f"{request.method}({', '.join(f'{name}: {len(value)} B' for name, value in arguments.items())})"
 
     # -- snapshots -----------------------------------------------------------------------------------------------------
 

@@ -1,0 +1,32 @@
+"""Notices when a query reads the cluster's time.
+
+The time of the applied state stands still while nothing is written. The leader commits a tick for a query that reads it, and
+only for such a query; see `zraft.replica.pending`.
+"""
+
+from typing import Any, ClassVar
+
+import msgspec
+
+from zraft.machines.machine import Applied
+
+
+class QueryPlace(Applied, frozen=True):
+    """The `self.at` of a query."""
+
+    time_reads: ClassVar[list[int]] = [0]
+    """How often `time_ms` of any place was read. A frozen Struct has no room for a count of its own."""
+
+    @classmethod
+    def of(cls, at: Applied) -> "QueryPlace":
+        """Return a place with the same fields."""
+        return cls(*msgspec.structs.astuple(at))
+
+    def plain(self) -> Applied:
+        """Return an ordinary place with the same fields; that reads the time."""
+        return Applied(*(getattr(self, name) for name in self.__struct_fields__))
+
+    def __getattribute__(self, name: str) -> Any:
+        if name == "time_ms":
+            QueryPlace.time_reads[0] += 1
+        return super().__getattribute__(name)
