@@ -75,7 +75,7 @@ LAYERS = [
     {"wire", "config"},
     {"storage", "hooks", "machines", "discovery"},
     {"replica", "client"},
-    {"node", "simulation", "cluster"},
+    {"node", "simulation", "cluster", "testing"},
     {"monitor"},
     {"gateway"},
     {"cli"},
@@ -96,6 +96,7 @@ MAY_IMPORT = {
     "client": "raft.types config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex"
     " machines.replicated",
     "cluster": "raft.types config wire storage machines hooks client",
+    "testing": "raft.types machines client",
     "monitor": "raft.types config wire discovery client cluster",
     "gateway": "raft.types config wire machines.*.commands machines.*.records client cluster monitor",
     "cli": "raft.types config wire storage machines hooks discovery replica node simulation client cluster monitor gateway",
@@ -402,9 +403,12 @@ def outside_world_in_pure_code(modules: list[Module]) -> Iterator[str]:
     for module in modules:
         if module.name.split(".")[0] not in PURE:
             continue
+        only_types = {
+            line for name, line in imports(module) if name == "uuid" and "from uuid import UUID\n" in module.text
+        }
         for name, line in {*uses(module), *imports(module)}:
             for banned, instead in BANNED_IN_PURE.items():
-                if is_in(name, banned):
+                if is_in(name, banned) and name != "uuid.UUID" and line not in only_types:
                     yield f"{module.shown}:{line}: {name}; use {instead}"
             if name.startswith("random.") and name != RANDOM_CLASS:
                 yield f"{module.shown}:{line}: {name}; use the seeded Random that comes in"

@@ -18,6 +18,7 @@ To understand the code, read the packages in this order. Each has a docstring wi
 11. `monitor`: what a person who watches a cluster sees, as a function of its events.
 12. `gateway`: HTTP for a cluster: page, API, metrics and probes.
 13. `cli`: the command ``zraft``.
+14. `testing`: for the tests of users' programs.
 
 `config` has all options and their defaults. The modules next to this one (`errors`, `text`, `files`, `keys`, `logwriter`,
 `signals`) are small tools for all packages. Only `system` knows the operating system.
@@ -27,6 +28,7 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from zraft import testing as testing
     from zraft.client.asynchronous import AsyncClient
     from zraft.client.client import Client
     from zraft.client.distdict import DistDict
@@ -44,7 +46,7 @@ if TYPE_CHECKING:
     from zraft.machines.machine import Applied, StateMachine
     from zraft.machines.replicated.base import Replicated, command, query
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"
 __all__ = [
     "AccessDenied",
     "Applied",
@@ -91,6 +93,8 @@ _HOMES = {
 
 def __getattr__(name: str) -> Any:
     """Import a public name when it is first used, so that `import zraft` alone is fast."""
+    if name == "testing":
+        return importlib.import_module("zraft.testing")
     if name not in _HOMES:
         raise AttributeError(f"module 'zraft' has no attribute {name!r}")
     value = getattr(importlib.import_module(_HOMES[name]), name)

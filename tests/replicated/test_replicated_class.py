@@ -4,6 +4,7 @@ import collections
 import dataclasses
 import datetime
 import enum
+import pathlib
 import uuid
 from decimal import Decimal
 from typing import Annotated, Any, ClassVar, Literal, NamedTuple
@@ -14,7 +15,7 @@ import pytest
 import zraft
 from zraft.errors import ConfigError, InvalidRequest, WrongArgument
 from zraft.machines.replicated.adapter import CHUNK_BYTES, Adapter
-from zraft.machines.replicated.interface import encode
+from zraft.machines.replicated.codec.table import encode
 
 AT = zraft.Applied(7, 1, 1_000, 3, "n1", None)
 
@@ -118,7 +119,7 @@ def test_calls_with_defaults_and_keywords(bank: Adapter) -> None:
     assert call(bank, "pay_twice", "b") == 2
     assert call(bank, "accounts") == {"a", "b"}
     assert call(bank, "place") == (7, 1_000)
-    assert call(bank, "untyped", {"a": (1, None)}) == {"a": [1, None]}
+    assert call(bank, "untyped", {"a": (1, None)}) == {"a": (1, None)}
 
 
 def test_values_keep_their_types(bank: Adapter) -> None:
@@ -144,9 +145,9 @@ def test_values_keep_their_types(bank: Adapter) -> None:
         (("a", 1, "note"), {}, "too many arguments"),
         (("a",), {"account": "a"}, "given by name and position"),
         (("a",), {"amout": 1}, "Unexpected keyword argument 'amout'"),
-        ((object(),), {}, "type object is unsupported"),
-        (("a", 1 << 70), {}, "serialize"),
-        (("\udcff",), {}, "surrogates"),
+        ((object(),), {}, "type object is unsupported - at `account`"),
+        (("a", -1 << 70), {}, ">= 0 - at `amount`"),
+        (("\udcff",), {}, "account holds a str with a lone surrogate"),
     ],
 )
 def test_wrong_argument_is_refused_in_the_caller(bank: Adapter, arguments: tuple, options: dict, words: str) -> None:
@@ -217,7 +218,7 @@ def test_snapshot_is_of_the_moment_of_its_call_and_in_chunks(bank: Adapter) -> N
     call(bank, "pay", "later")
     chunks = list(chunks)
     bank.restore(chunks)
-    assert len(chunks) == 3 and bank.state == Bank(kept=[bytes(2 * CHUNK_BYTES)])
+    assert len(chunks) == 4 and bank.state == Bank(kept=[bytes(2 * CHUNK_BYTES)])
 
 
 def test_command_is_described_as_it_was_called(bank: Adapter) -> None:
@@ -238,11 +239,11 @@ class Tagged:
 MISTAKES = {
     "tags: set[str] = set()": "Bad.tags: a set has another order on each node; use a list",
     "all: dict[str, list[Tagged]] = {}": "Bad.all.tags: a set has",
-    "line: collections.deque[int] | None = None": "Bad.line: values of the type deque cannot be stored; use a list",
-    "by: collections.defaultdict[str, int] = {}": "defaultdict cannot be stored; use a dict",
+    "line: collections.deque[set[int]] | None = None": "Bad.line: a set has",
+    "place: pathlib.Path | None = None": "Bad.place: values of the type Path cannot be stored; use a str",
     "name: str = None": "Bad.name: its default None does not fit its hint",
     "n: int = 0\n @zraft.query\n def n(self): ...": "Bad.n: a method has the name of this field",
-    "by: dict = msgspec.field(default_factory=collections.Counter)": "Bad.by: its default is a Counter",
+    "by: dict = msgspec.field(default_factory=lambda: collections.defaultdict(lambda: 1))": "Bad.by: its default holds",
     "count: int": "Bad.count has no default",
     "waiting = []": "Bad.waiting has no hint, so it is no field",
     "count = 0": "write count: int = ...",
@@ -267,6 +268,7 @@ MISTAKES = {
 @pytest.mark.parametrize("body", MISTAKES)
 def test_unfit_class_is_refused_with_the_cure(body: str) -> None:
     names = {"__name__": __name__, "zraft": zraft, "msgspec": msgspec, "collections": collections, "Tagged": Tagged}
+    names["pathlib"] = pathlib
     exec(f"class Bad(zraft.Replicated):\n {body}", names)
     with pytest.raises(ConfigError) as raised:
         Adapter(names["Bad"])

@@ -469,7 +469,8 @@ def test_record_may_get_another_name_but_not_lose_a_field() -> None:
     [
         (int, float, []),
         (str, str | None, []),
-        (Any, str, []),
+        (Any, str, ["anything"]),
+        (str, Any, []),
         (list[int], tuple[Annotated[int, msgspec.Meta(title="n")], ...], []),
         (Literal["red"], Literal["red", "blue"], []),
         (enum.Enum("State", "NEW PAID"), enum.Enum("Renamed", "NEW PAID SENT"), []),
@@ -485,7 +486,7 @@ def test_record_may_get_another_name_but_not_lose_a_field() -> None:
 )
 def test_hint_may_take_more_but_not_less(old: Any, new: Any, lost: list[str]) -> None:
     before, after = (
-        interface_of(msgspec.defstruct("Own", [("value", list[hint], [])], bases=(zraft.Replicated,))).edition
+        Adapter(msgspec.defstruct("Own", [("value", list[hint], [])], bases=(zraft.Replicated,))).edition
         for hint in (old, new)
     )
     assert after.lacks(before) == [f"the field value as {kind}" for kind in lost]
@@ -509,7 +510,7 @@ def test_change_that_comes_with_a_snapshot_is_required_of_others_too() -> None:
     cluster.leave_behind("n3")
     cluster.heal()
     cluster.agree()
-    assert cluster["n3"].replica.raft.required_machines == {"own": interface_of(SECOND).edition}
+    assert cluster["n3"].replica.raft.required_machines == {"own": Adapter(SECOND).edition}
 
 
 def test_proposal_that_was_overwritten_is_made_again() -> None:
@@ -577,12 +578,15 @@ def test_new_field_begins_with_its_default_wherever_its_record_is() -> None:
 
 
 def test_record_with_another_name_keeps_its_data() -> None:
-    new, state = holding("Thing", ("name", str, "")), [msgspec.msgpack.encode({"all": {"k": [{"name": "a"}]}})]
-    new.follow(holding("Item", ("name", str, "")).edition)
+    old, new = holding("Item", ("name", str, "")), holding("Thing", ("name", str, ""))
+    old.restore([msgspec.msgpack.encode({"all": {"k": [{"name": "a"}]}})])
+    state = list(old.snapshot())
+    new.follow(old.edition)
     new.restore(state)
     assert list(new.snapshot()) == state
     new.follow(new.edition)
     assert list(new.snapshot()) == state
+    assert msgspec.to_builtins(new.state) == {"all": {"k": [{"name": "a"}]}}
 
 
 @pytest.mark.parametrize("count", [1, 3])

@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 import zraft
-from zraft.machines.digest import UNCOMPARED, digest_of
+from zraft.machines.digest import digest_of
 from zraft.machines.replicated.adapter import Adapter
-from zraft.machines.replicated.sharing import Sharing
+from zraft.machines.replicated.legacysharing import Sharing
 from zraft.raft.types import Edition
 
 
@@ -42,20 +42,30 @@ class Book(zraft.Replicated, rename="camel"):
     tables: list[dict[str, bytearray]] = []
 
 
-def holding(**fields: Any) -> Adapter:
+def in_codec(*, is_exact: bool) -> Adapter:
     machine = Adapter(Book)
-    machine.state = Book(**fields)
+    machine.follow(machine.edition if is_exact else Edition(1, machine.edition.names), is_first=True)
     return machine
 
 
+@pytest.fixture(params=[True, False], ids=["exact", "legacy"])
+def holding(request: pytest.FixtureRequest) -> Any:
+    def hold(**fields: Any) -> Adapter:
+        machine = in_codec(is_exact=request.param)
+        machine.state = Book(**fields)
+        return machine
+
+    return hold
+
+
 def restarted(machine: Adapter) -> Any:
-    again = Adapter(Book)
+    again = in_codec(is_exact=machine.is_exact)
     again.restore(machine.snapshot())
     assert digest_of(again.snapshot()) == digest_of(machine.snapshot())
     return again.state
 
 
-def test_list_and_index_keep_their_objects() -> None:
+def test_list_and_index_keep_their_objects(holding) -> None:
     a, b, like_b = Order("a"), Order("b"), Order("b")
     machine = holding(orders=[a, b, like_b], by_name={"b": b, "a": a}, last=a)
     for _ in range(2):
@@ -64,7 +74,7 @@ def test_list_and_index_keep_their_objects() -> None:
         assert book.by_name["b"] is book.orders[1] is not book.orders[2]
 
 
-def test_objects_within_tuples_and_frozen_records() -> None:
+def test_objects_within_tuples_and_frozen_records(holding) -> None:
     a, b = Order("a"), Order("b")
     frozen = Frozen(a.tags)
     book = restarted(holding(orders=[a, b], heap=[(1, (Ranked(2, b),)), (3, (Ranked(4, a),))], frozen=[frozen, frozen]))
@@ -73,7 +83,7 @@ def test_objects_within_tuples_and_frozen_records() -> None:
     assert book.frozen[0].tags is book.frozen[1].tags is book.orders[0].tags
 
 
-def test_shared_list_within_a_shared_record() -> None:
+def test_shared_list_within_a_shared_record(holding) -> None:
     a = Order("a")
     groups = defaultdict(list, {(1, 2): [], (3, 4): a.tags})
     book = restarted(holding(orders=[a, a], last=Order("b", a.tags), groups=groups, anything={"x": [a.tags]}))
@@ -81,54 +91,67 @@ def test_shared_list_within_a_shared_record() -> None:
     assert book.orders[0].tags is book.last.tags is book.groups[3, 4] is book.anything["x"][0] is not book.groups[1, 2]
 
 
-def test_shared_dict_and_bytearray() -> None:
+def test_shared_dict_and_bytearray(holding) -> None:
     data = bytearray(b"x")
     table = {"a": data}
     book = restarted(holding(tables=[table, table, {"b": data}]))
     assert book.tables[0] is book.tables[1] and book.tables[0]["a"] is book.tables[2]["b"]
 
 
-def test_links_name_each_place_once_as_the_snapshot_does() -> None:
+def test_links_name_each_place_once_as_the_snapshot_does(holding) -> None:
     """What is within a shared object is not listed again, nor is what cannot change."""
     a, frozen = Order("a"), Frozen([])
     machine = holding(orders=[Order("b"), a], by_name={"a": a}, last=a, frozen=[frozen, frozen])
-    assert Sharing(machine.interface.records).find(machine.state) == [
+    assert Sharing(machine.offer.hinted).find(machine.state) == [
         [("orders", 1), ("byName", 0), ("last",)],
         [("frozen", 0, "tags"), ("frozen", 1, "tags")],
     ]
 
 
-def test_links_that_do_not_fit_the_state_change_nothing() -> None:
+def test_links_that_do_not_fit_the_state_change_nothing(holding) -> None:
     machine = holding(orders=[Order("a")])
-    Sharing(machine.interface.records).restore(machine.state, [[("gone",), ("orders", 1), ("orders", 0, "gone")]])
+    Sharing(machine.offer.hinted).restore(machine.state, [[("gone",), ("orders", 1), ("orders", 0, "gone")]])
     assert machine.state == Book(orders=[Order("a")])
 
 
-def test_values_that_come_back_as_other_types_stay_apart() -> None:
+def test_values_that_come_back_as_other_types_stay_apart(holding) -> None:
     a = Order("a", ["x"])
-    book = restarted(holding(orders=[a], fixed=a.tags, anything=[a, Order("b", a.tags)]))
-    assert (book.fixed, [each["tags"] for each in book.anything]) == (("x",), [["x"], ["x"]])
+    orders = [a]
+    machine = holding(orders=orders, fixed=a.tags, anything=[a, Order("b", a.tags)], last=a)
+    book = restarted(machine)
+    assert book.fixed == (["x"] if machine.is_exact else ("x",))
+    assert [each["tags"] for each in book.anything] == [["x"], ["x"]] and book.orders == [a]
 
 
-def test_nodes_agree_whether_or_not_a_constant_is_shared() -> None:
+def test_list_under_a_hint_keeps_its_records_although_it_is_also_under_any() -> None:
+    machine, orders = in_codec(is_exact=True), [Order("a")]
+    machine.state = Book(orders=orders, anything=[[orders], [orders]])
+    book = restarted(machine)
+    assert book.orders == orders and book.anything[0][0] == [{"who": "a", "tags": [], "paid": False}]
+    assert book.anything[0][0] is book.anything[1][0]
+
+
+def test_nodes_agree_whether_or_not_a_constant_is_shared(holding) -> None:
     """After a restart, the list in the state is no longer that of the module."""
     tags = ["new"]
     shared, apart = (holding(orders=[Order("a", tags), Order("b", each)]) for each in (tags, ["new"]))
     assert digest_of(shared.snapshot()) == digest_of(apart.snapshot()) != digest_of(holding().snapshot())
-    assert [next(each.snapshot()).startswith(UNCOMPARED) for each in (shared, apart)] == [True, False]
+    assert list(shared.snapshot()) != list(apart.snapshot())
 
 
-def test_field_that_is_not_in_force_has_no_links() -> None:
+def test_field_that_is_not_in_force_has_no_links(holding) -> None:
     a = Order("a")
     machine = holding(orders=[a], last=a, heap=[(1, (Ranked(1, a),))])
-    machine.follow(Edition(1, tuple(name for name in machine.edition.names if not name.startswith("the field orders"))))
+    names = tuple(name for name in machine.edition.names if not name.startswith("the field orders"))
+    machine.follow(Edition(1, names, machine.edition.details if machine.is_exact else ()))
     machine.restore([b"".join(machine.snapshot())])
     book: Any = machine.state
     assert book.orders == [] and book.last is book.heap[0][1][0].order
 
 
-def test_state_that_contains_itself_has_no_snapshot() -> None:
+def test_state_that_contains_itself_has_no_snapshot(holding) -> None:
     endless: list[Any] = []
     endless.append(endless)
-    with pytest.raises(RecursionError):
-        holding(anything=endless).snapshot()
+    machine = holding(anything=endless)
+    with pytest.raises(TypeError if machine.is_exact else RecursionError):
+        machine.snapshot()

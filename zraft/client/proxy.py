@@ -18,7 +18,7 @@ from zraft.client.querywatch import Following, QueryWatch
 from zraft.client.session import Call
 from zraft.errors import WrongArgument
 from zraft.machines.replicated.base import Replicated
-from zraft.machines.replicated.interface import interface_of
+from zraft.machines.replicated.interface import as_watched, interface_of
 from zraft.wire.requests import From
 
 
@@ -82,9 +82,13 @@ class RemoteMethod:
         return _MethodCall(self._machine, self._encode(arguments, options), self._read, self._source)
 
     def _watch(self, kind: type[Following[Any]], arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
+        query = self._watched(arguments, options)
+        return kind(self._caller, self._machine, query, self._read, as_watched(query))
+
+    def _watched(self, arguments: tuple[Any, ...], options: dict[str, Any]) -> bytes:
         if self._source is None:
             raise WrongArgument(f"{self.__qualname__} is a command, and only a @zraft.query can be watched")
-        return kind(self._caller, self._machine, self._encode(arguments, options), self._read)
+        return self._encode(arguments, options)
 
 
 class BlockingMethod(RemoteMethod):

@@ -29,14 +29,18 @@ _encode = msgspec.msgpack.Encoder().encode
 class Following(Generic[Result]):
     """The work of a watch, for threads and for asyncio; the parameters are those of `Client.query`."""
 
-    def __init__(self, caller: Caller, machine: str, query: bytes, read: Callable[[bytes], Result]) -> None:
+    def __init__(
+        self, caller: Caller, machine: str, query: bytes, read: Callable[[bytes], Result], repeated: bytes = b""
+    ) -> None:
         self._caller, self._machine, self._query, self._read = caller, machine, query, read
+        self._repeated = repeated or query
+        """The query after its first answer. That of a `Replicated` class then makes no time pass."""
 
     def __repr__(self) -> str:
         return f"<watch of a query of the machine {self._machine!r}>"
 
-    def _ask(self) -> Call[bytes]:
-        return Call(self._machine, self._query, bytes, From.LEADER)
+    def _ask(self, query: bytes = b"") -> Call[bytes]:
+        return Call(self._machine, query or self._query, bytes, From.LEADER)
 
     def _next(self, answer: bytes) -> Program[bytes | None]:
         """Return the next answer that is not this one; None once the client is closed."""
@@ -63,7 +67,7 @@ class Following(Generic[Result]):
         while time.monotonic() < until:
             try:
                 yield from self._await_change(watched, until)
-                found: bytes | None = yield from self._within(self._ask(), until)
+                found: bytes | None = yield from self._within(self._ask(self._repeated), until)
             except ClusterReplaced:
                 raise
             except (Unavailable, OutcomeUnknown):

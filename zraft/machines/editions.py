@@ -4,7 +4,8 @@ A machine that is not in force gets no commands, observes nothing, and is in no 
 and the snapshots may need it. A node that lacks any of it does not go on.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
 
 import msgspec
 
@@ -15,7 +16,8 @@ from zraft.machines.failures import refusal_answer
 from zraft.machines.machine import Observer, StateMachine, not_in_force
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.replicated.adapter import Adapter
-from zraft.raft.types import AS, Edition, Editions, Entry, EntryKind
+from zraft.machines.replicated.narrowing import packed, unpacked
+from zraft.raft.types import AS_DEFAULT, Edition, Editions, Entry, EntryKind
 from zraft.text import one_line
 from zraft.wire.requests import Batch, BatchHead, MachineView
 
@@ -41,23 +43,26 @@ def edition_of(machine: StateMachine) -> Edition:
 
 def common(editions: Iterable[Edition]) -> Edition:
     """Return what all of some editions have."""
-    versions, names = zip(*((each.version, set(each.names)) for each in editions), strict=True)
-    return Edition(min(versions), tuple(sorted(set.intersection(*names))))
+    return _combined(list(editions), min, set.intersection)
 
 
 def merged(known: Editions, more: Editions) -> Editions:
     """Return what either has."""
-    both = {name: (known.get(name, each), each) for name, each in more.items()}
-    return known | {
-        name: Edition(max(old.version, new.version), tuple(sorted({*old.names, *new.names})))
-        for name, (old, new) in both.items()
-    }
+    return known | {name: _combined([known.get(name, each), each], max, set.union) for name, each in more.items()}
+
+
+def _combined(editions: list[Edition], pick: Callable[[list[int]], int], join: Callable[..., set[Any]]) -> Edition:
+    if all(each == editions[0] for each in editions):
+        return editions[0]
+    names, all_names = join(*(set(e.names) for e in editions)), join(*(set(e.all_names) for e in editions))
+    hints = packed(join(*(unpacked(each.hints) for each in editions)))
+    return Edition(pick([e.version for e in editions]), tuple(sorted(names)), tuple(sorted(all_names - names)), hints)
 
 
 def listed(names: list[str]) -> str:
     """Return some of the names of an edition, for people."""
     more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
-    return one_line(", ".join(names[:NAMES_SHOWN_MAX])).replace(f"{AS}optional with", " with") + more
+    return one_line(", ".join(names[:NAMES_SHOWN_MAX])).replace(AS_DEFAULT, " with") + more
 
 
 def not_mounted(name: str, holder: str) -> UnfitMachine:
@@ -78,7 +83,9 @@ class OwnMachines:
         """What their classes can do on this node."""
         self.in_force: Editions = {}
         """Part of the replicated state. It is replaced, and never changed."""
-        self.ungated = frozenset(name for name, each in self._machines.items() if not isinstance(each, Adapter))
+        self.classes = {name: each for name, each in self._machines.items() if isinstance(each, Adapter)}
+        """Those that are `Replicated` classes."""
+        self.ungated = frozenset(self._machines.keys() - self.classes.keys())
         """Those that work below `featurelevel.OWN_MACHINES` too, as in older versions. So they may have data by then."""
 
     def version(self, name: str) -> int:
@@ -110,8 +117,8 @@ class OwnMachines:
         self.require(editions)
         before, self.in_force = self.in_force, editions
         for name, edition in editions.items():
-            if isinstance(machine := self._machines[name], Adapter) and edition != before.get(name):
-                machine.follow(edition)
+            if name in self.classes and edition != before.get(name):
+                self.classes[name].follow(edition, is_first=name not in before)
 
     def forget_observations(self) -> None:
         """Empty the machines that are not in force. One that was mounted later has observed the log on its own."""
@@ -135,11 +142,8 @@ class OwnMachines:
                     f"the class of the machine {name} is too old, or has lost something: it lacks {listed(lacking)}, which "
                     f"the cluster's data may need; put that back, even if you use it no more. {_AFRESH}"
                 )
-            if isinstance(machine, Adapter) and (required := machine.unfit_for(edition)):
-                raise UnfitMachine(
-                    f"the class of the machine {name} needs a default for what is new, since the cluster's data lacks "
-                    f"it: {listed(required)}. {_AFRESH}"
-                )
+            if isinstance(machine, Adapter):
+                _require_fit(name, machine, edition)
 
     def check_log(self, entries: Iterable[Entry], level: int) -> None:
         """Raise `UnfitMachine` now if it would be raised while entries are applied; they begin at a feature level."""
@@ -152,6 +156,35 @@ class OwnMachines:
                 self.require(known)
             elif name and name not in self._mounted and level < featurelevel.OWN_MACHINES:
                 raise not_mounted(name, f"entry {entry.index} of the log is for")
+        for name, machine in self.classes.items():  # A field that has come into force earlier is not judged again.
+            require_steady_defaults(name, machine, known.get(name, Edition()))
+
+    def warnings(self) -> list[str]:
+        """Return which classes hold records that come back as dicts."""
+        texts = {name: machine.flat_warning.text for name, machine in self.classes.items()}
+        return [one_line(f"the machine {name} {text}") for name, text in texts.items() if text]
+
+
+def _require_fit(name: str, machine: Adapter, edition: Edition) -> None:
+    if narrowed := machine.offer.narrowed(edition):
+        raise UnfitMachine(
+            f"the class of the machine {name} has a narrower hint, or another type: it lacks {listed(narrowed)}, which "
+            f"the cluster's data may need; keep the old hint, and add a new field or argument. {_AFRESH}"
+        )
+    if required := machine.offer.without_default(edition):
+        raise UnfitMachine(
+            f"the class of the machine {name} needs a default for what is new, since the cluster's data lacks "
+            f"it: {listed(required)}. {_AFRESH}"
+        )
+
+
+def require_steady_defaults(name: str, machine: Adapter, edition: Edition) -> None:
+    """Raise `UnfitMachine` if a field that is new since an edition would begin with another value on each node."""
+    if varying := machine.offer.varying(edition):
+        raise UnfitMachine(
+            f"the class of the machine {name} has a new field whose default differs from call to call, so nodes would "
+            f"diverge: {listed(varying)}; give it a constant default such as None, and set it by a command"
+        )
 
 
 def _machine_of(entry: Entry) -> str:

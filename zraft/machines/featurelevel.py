@@ -19,6 +19,7 @@ level  version  data format  what begins with it
 3      0.6.0    4            a quota; larger transactions; deferred commands; refusals with codes
 4      0.8.0    5            keys of clients and tokens; owners of sessions and leases
 5      0.9.0    6            users' machines come into force; their failures have a code; str and None as results
+6      0.11.0   7            the exact codec for `Replicated` classes, and the `handover` of their state
 =====  =======  ===========  ===========================================================================
 
 A log is replayed at the levels at which it was written. So the rules of each level stay, with the texts of their refusals.

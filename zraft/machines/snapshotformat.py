@@ -114,7 +114,7 @@ def read_snapshot(
                 continue
             if name not in machines:
                 raise StorageError(f"the snapshot holds the machine {name!r}, which is not mounted; mount it")
-            _restore(name, machines[name], section, watch)
+            restore_machine(name, machines[name], section, watch)
             for _ in section:
                 raise StorageError(f"the machine {name!r} left a part of its snapshot unread; it cannot be restored")
             restored.add(name)
@@ -125,7 +125,7 @@ def read_snapshot(
     if unused:
         own.forget_observations()
     for name in sorted(set(machines) - restored - unused):
-        _restore(name, machines[name], (), watch)
+        restore_machine(name, machines[name], (), watch)
     return head, sessions, level
 
 
@@ -134,7 +134,7 @@ def snapshot_of(name: str, machine: StateMachine) -> Iterator[bytes]:
     return machine.snapshot() if name in DESCRIBERS else chunks_of(name, machine)
 
 
-def _restore(name: str, machine: StateMachine, chunks: Iterable[bytes], watch: Watch) -> None:
+def restore_machine(name: str, machine: StateMachine, chunks: Iterable[bytes], watch: Watch) -> None:
     """Restore a machine. An exception of a built-in one means damage; that of a user's is a mistake in its class."""
     if name in DESCRIBERS:
         machine.restore(chunks)

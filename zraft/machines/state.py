@@ -24,7 +24,7 @@ from random import Random
 import msgspec
 
 from zraft.errors import AccessDenied, AnswerTooLong, InvalidRequest, StoreFull, ZraftError
-from zraft.machines import failures, featurelevel
+from zraft.machines import failures, featurelevel, handover
 from zraft.machines.chunks import SnapshotFailed
 from zraft.machines.digest import digest_of
 from zraft.machines.editions import WAITS, OwnMachines, not_mounted
@@ -45,7 +45,7 @@ from zraft.machines.machine import (
 from zraft.machines.quota import Quota
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.sessiontable import KEPT_BYTES_MAX, Session, SessionTable
-from zraft.machines.snapshotformat import SnapshotHead, read_snapshot, snapshot_of, write_snapshot
+from zraft.machines.snapshotformat import SnapshotHead, read_snapshot, restore_machine, snapshot_of, write_snapshot
 from zraft.machines.watch import COMMAND, QUERY, Unwatched, Watch
 from zraft.machines.work import SLICE_ITEMS, Work, finish
 from zraft.raft.types import (
@@ -171,6 +171,10 @@ class Machines:
         """The commands of the last entry applied; None if it has none. Not part of the state."""
         self.last_key: Key | None = None
         """The key that has sent them; None for the secret. Not part of the state."""
+        self.handover: handover.Attempt | None = None
+        """The handover that has begun. No snapshot may be taken until it has ended."""
+        self.last_handover: handover.Completed | None = None
+        """The handover that the last entry applied has completed. Not part of the state."""
         self.time_queries = 0
         """How many queries have read the cluster's time. Not part of the state."""
 
@@ -207,7 +211,7 @@ class Machines:
         assert entry.index == self.index + 1, f"entry {entry.index} applied right after {self.index}"
         assert entry.time_ms >= self.time_ms, f"time fell from {self.time_ms} to {entry.time_ms} at {entry.index}"
         self.sessions.expire(entry.time_ms)
-        self.last_batch = self.last_key = None
+        self.last_batch = self.last_key = self.last_handover = None
         is_command = entry.kind == EntryKind.COMMAND
         result = (yield from self._apply_command(entry, batch)) if is_command else self._apply_other(entry)
         self.index, self.term, self.time_ms = entry.index, entry.term, entry.time_ms
@@ -219,7 +223,7 @@ class Machines:
             return self._apply_session_change(entry)
         if entry.kind == EntryKind.NOOP:
             ballot = _decode_ballot(entry.data)
-            self.leader = ballot.leader
+            self.leader, self.handover = ballot.leader, None
             for name, observer in self._observers:
                 observer.leader_elected(ballot, self._at(entry, 0, name))
         elif entry.kind == EntryKind.MEMBERSHIP:
@@ -282,17 +286,45 @@ class Machines:
     def _apply_batch(self, batch: Batch, entry: Entry) -> Work[Result]:
         if batch.machine == featurelevel.MACHINE:
             return self._raise_level(*featurelevel.read_all(batch.commands), entry)
+        if batch.machine == handover.MACHINE and batch.session == OWN_SESSION:
+            return (yield from self._hand_over(handover.decode(batch.commands[0])))
         if batch.machine not in self._machines and self.feature_level < featurelevel.OWN_MACHINES:
             raise not_mounted(batch.machine, f"entry {entry.index} of the log is for")
         if self.own.waits(batch.machine, self.feature_level):
             return Result(Outcome.DONE, [WAITS] * len(batch.commands))
         answers = _Answers(self.feature_level)
-        yield from self._apply_commands(batch, self._at(entry, batch.session, batch.machine), answers)
+        at = self._at(entry, batch.session, batch.machine)
+        yield from self._apply_commands(batch, at, answers)
+        if self.handover is not None and self.handover.machine == batch.machine:
+            applied = batch.commands[: len(answers.given)]
+            self.handover.noted.extend((msgspec.structs.replace(batch, commands=[each]), at) for each in applied)
         return Result(Outcome.DONE, answers.given + [_DEFERRED] * (len(batch.commands) - len(answers.given)))
+
+    def _hand_over(self, command: handover.Command) -> Work[Result]:
+        """Apply one step of a handover."""
+        attempt, machine = self.handover, self.own.classes[command.machine]
+        if command.step is handover.Step.BEGIN:
+            self.handover = handover.Attempt(command.machine, [], []) if machine.awaits_handover else None
+        elif attempt is None or command.step is handover.Step.ABORT:
+            self.handover = None
+        elif command.step is handover.Step.PIECE:
+            attempt.pieces.append(command.piece)
+        else:
+            own_state = machine.state
+            restore_machine(command.machine, machine, attempt.pieces, self._watch)
+            for batch, at in attempt.noted:
+                yield
+                yield from self._apply_commands(batch, at, _Answers(self.feature_level))
+            if not (difference := machine.difference_from(own_state)):
+                machine.state = own_state
+            machine.awaits_handover = False
+            self.handover, self.last_handover = None, handover.Completed(command.machine, difference)
+        return _NOTHING
 
     def _raise_level(self, level: int, editions: Editions, entry: Entry) -> Result:
         """Use new features from here on. A later leader may have proposed the same again."""
         self.own.add(editions, self.feature_level, level)
+        self.handover = None
         if level > self.feature_level:
             self.feature_level = level
             for name, machine in sorted(self._machines.items()):
@@ -509,7 +541,8 @@ class Machines:
             if (names and name not in names) or not self.has_begun(name):
                 continue
             try:
-                found[name] = digest_of(snapshot_of(name, machine))
+                compared = machine.as_compared() if isinstance(machine, Adapter) else machine
+                found[name] = digest_of(snapshot_of(name, compared))
             except SnapshotFailed as failure:
                 failed.append(f"{name} ({failure.why})")
             except BaseException as error:  # noqa: BLE001 - the other machines can still be compared
@@ -527,7 +560,7 @@ class Machines:
         """
         head, sessions, self.feature_level = read_snapshot(chunks, self._machines, self.own, self._watch)
         self.index, self.term, self.time_ms = head.index, head.term, head.time_ms
-        self.leader, self.membership = head.leader, head.membership
+        self.leader, self.membership, self.handover = head.leader, head.membership, None
         self.lease_state, self.log_bytes = head.lease_state, head.log_bytes
         self.sessions.restore(sessions, head.session_ttl_ms, head.sessions_max)
 
@@ -549,7 +582,7 @@ class Machines:
         """
         assert last.index > self.index and last.term > self.term, f"no leap: {last} after {self.index}@{self.term}"
         self.index, self.term = last.index, last.term
-        self.leader, self.membership = None, membership
+        self.leader, self.membership, self.handover = None, membership, None
         if not keeps_sessions:
             self.sessions.restore((), self.sessions.ttl_ms, self.sessions.count_max)
         for name, observer in self._observers:

@@ -15,12 +15,15 @@ NodeId = str
 """A node's name: 1 to 64 of ``A-Z a-z 0-9 . _ -``."""
 
 
-FEATURE_LEVEL = 5
+FEATURE_LEVEL = 6
 """Rises with each change of the replicated state that older versions do not understand; see `machines.featurelevel`."""
 
 
 AS = " as "
 """In an `Edition`, joins the name of a field or argument and a kind of value that it takes."""
+AS_ANYTHING = f"{AS}anything"
+"""Follows the name of one that has `Any` in its hint."""
+AS_DEFAULT = f"{AS}optional with"
 
 
 class Edition(msgspec.Struct, frozen=True, array_like=True):
@@ -29,14 +32,31 @@ class Edition(msgspec.Struct, frozen=True, array_like=True):
     version: Index = 1
     names: tuple[str, ...] = ()
     """Its commands, arguments, fields and errors, in words, sorted. ``Record.field`` is a field of a class within it."""
+    details: tuple[str, ...] = ()
+    """Further names, such as its subclasses. Nodes before version 0.11 would report them as a change of the class."""
+    hints: bytes = b""
+    """What its hints take; see `machines.replicated.narrowing`."""
+
+    @property
+    def all_names(self) -> frozenset[str]:
+        """Its `names` and `details`."""
+        return frozenset(self.names + self.details)
 
     def lacks(self, other: "Edition") -> list[str]:
         """Return, in words, what is missing here of another edition. A class within it may have gone as a whole."""
         if self == other:
             return []
-        names = set(self.names)
+        names = self.all_names
         records = {name.partition(".")[0] for name in names}
-        missing = [name for name in other.names if name not in names and (AS not in name or name.split(AS)[0] in names)]
+
+        def is_needed(name: str) -> bool:
+            owner, is_kind, _ = name.partition(AS)
+            is_widened = (
+                bool(other.hints) and owner + AS_ANYTHING in names and AS_DEFAULT not in name
+            )  # `hints` decide.
+            return not is_kind or (owner in names and not is_widened)
+
+        missing = [name for name in other.names + other.details if name not in names and is_needed(name)]
         version = [f"version {other.version}"] if self.version < other.version else []
         owners = [name.partition(AS)[0].rpartition(".")[0] for name in missing]
         return version + [name for name, owner in zip(missing, owners, strict=True) if not owner or owner in records]

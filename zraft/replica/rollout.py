@@ -1,6 +1,7 @@
 """What the members have of the users' machines, as their leader has heard: what can come into force, and who holds up the rest."""
 
 from zraft.machines.editions import THE_MACHINE, OwnMachines, common, merged
+from zraft.machines.replicated.names import EXACT
 from zraft.raft.leader import Leader
 from zraft.raft.types import Edition, Editions, NodeId
 
@@ -49,8 +50,9 @@ class Rollout:
         """Return which members hold something up, and the cure."""
         lagging = self.lagging(machine, name)
         silent, old = ([node for node in lagging if node in group] for group in (self.silent, self._old))
+        cure = "upgrade zraft" if name == EXACT else "restart with the new class"
         groups = {
-            "it is missing on {}; restart with the new class there": [n for n in lagging if n not in silent + old],
+            f"it is missing on {{}}; {cure} there": [n for n in lagging if n not in silent + old],
             "it needs zraft 0.9 or later on {}": old,
             "there is no answer from {}; all members must have it": silent,
         }
@@ -62,6 +64,8 @@ class Rollout:
         found: dict[str, str] = {}
         for machine, edition in (item for each in self._offers.values() for item in each.items()):
             in_force = self._own.in_force.get(machine)
+            if in_force is not None and EXACT not in in_force.details:  # An upgrade of zraft is no change of the class.
+                edition = Edition(edition.version, edition.names)  # noqa: PLW2901
             names = [THE_MACHINE] if in_force is None else in_force.lacks(edition)
             if names and self.lagging(machine, names[0]):
                 found.setdefault(machine, names[0])
@@ -74,4 +78,4 @@ def _has(edition: Edition | None, name: str) -> bool:
     word, _, number = name.partition(" ")
     if word == "version" and number.isdecimal():
         return edition.version >= int(number[:20])
-    return name == THE_MACHINE or name in edition.names
+    return name == THE_MACHINE or name in edition.all_names

@@ -1,44 +1,64 @@
 """The state machine that a node makes of a `Replicated` class.
 
-**While the class is changed**, this node may have commands, arguments and fields that others lack. It behaves as they do until these
-are in force: it refuses the calls that use them, and leaves the new fields out of its answers and snapshots. When a field comes into
-force, it begins with its default on every node, whatever a newer class has written into it before.
+**While the class is changed**, this node may have commands, arguments, fields and subclasses that others lack. It behaves as they do
+until these are in force: it refuses the calls that use them, and leaves the new fields out of its answers and snapshots. When a field
+comes into force, it begins with its default on every node, whatever a newer class has written into it before.
+
+The exact codec comes into force in the same way. Until then commands, snapshots and digests follow the `legacy` rules.
 """
 
 import reprlib
 from collections.abc import Iterable, Iterator
+from copy import copy
 from itertools import chain
 from typing import Any
 
 import msgspec
-from msgspec import inspect as types
 
 from zraft.errors import InvalidRequest
 from zraft.machines.digest import UNCOMPARED
 from zraft.machines.machine import Applied, not_in_force
+from zraft.machines.replicated import legacy
+from zraft.machines.replicated.answers import Form, require_subclasses
 from zraft.machines.replicated.base import AT, Replicated
-from zraft.machines.replicated.hints import PLAIN, UNSTORABLE, reset, without
+from zraft.machines.replicated.codec import checked
+from zraft.machines.replicated.codec.compare import Comparer
+from zraft.machines.replicated.codec.convert import Converter
+from zraft.machines.replicated.codec.reader import read
+from zraft.machines.replicated.codec.shapes import shape_of
+from zraft.machines.replicated.codec.table import Column, Links, Refused, Table, encode
+from zraft.machines.replicated.flatwarning import FlatWarning, described
+from zraft.machines.replicated.hints import PLAIN, reset
 from zraft.machines.replicated.interface import (
+    EXACT_CODEC,
+    LEGACY_CODEC,
     Method,
     Request,
-    argument_name,
-    command_name,
     decode_request,
-    encode,
-    error_name,
-    field_name,
     interface_of,
 )
+from zraft.machines.replicated.names import EXACT, command_name, error_name
+from zraft.machines.replicated.offer import Offer
 from zraft.machines.replicated.querytime import QueryPlace
-from zraft.machines.replicated.sharing import Links, Sharing
 from zraft.raft.types import Edition
 
 CHUNK_BYTES = 100 << 10
-_PAIR = b"\x92"
-"""Begins an array of two in MessagePack."""
-_decode_links = msgspec.msgpack.Decoder(tuple[Links, msgspec.Raw]).decode
+_EXACT_SNAPSHOT = UNCOMPARED + b"\x93" + encode(EXACT_CODEC)
+"""Begins an array of three: the codec, a `_Head`, and the columns of the state. Only these are compared."""
+_PLAIN_FORM = int(Form.PLAIN)
 _SHORT = reprlib.Repr()
 _SHORT.maxstring = _SHORT.maxother = 60
+
+
+class _Head(msgspec.Struct, array_like=True):
+    """The part of a snapshot in which equal states may differ."""
+
+    links: Links
+    flattened: str
+    awaits_handover: bool
+
+
+_decode_snapshot = msgspec.msgpack.Decoder(tuple[int, _Head, list[Column]]).decode
 
 
 class Adapter:
@@ -52,14 +72,25 @@ class Adapter:
 
     def __init__(self, kind: type[Replicated]) -> None:
         self.interface = interface_of(kind)
-        self.edition = self.interface.edition
-        self._kind = kind
-        self._decode = msgspec.msgpack.Decoder(kind).decode
-        self.state: Replicated = self._checked(kind())
-        """The object of the class."""
+        self.offer = Offer(kind)
+        self.edition = self.offer.edition
+        self._kind, self._shape = kind, shape_of(kind)
+        self._legacy = legacy.Snapshots(kind, self.offer.hinted)
+        self.flat_warning = FlatWarning()
         self.has_read_time = False
-        """Whether the last query has read ``self.at.time_ms``."""
+        """Whether the last query has read ``self.at.time_ms``, and was not repeated by a watch."""
+        self.awaits_handover = False
+        """Whether the state comes from the legacy codec, so that nodes may differ; see `zraft.machines.handover`."""
+        self.is_exact = True
+        """Whether the exact codec is in force."""
         self._put_in_force(self.edition)
+        self.state: Replicated = self._first_state()
+        """The object of the class."""
+
+    def _first_state(self) -> Replicated:
+        if self.is_exact:
+            return Converter(keeps_ints=True).convert(self._kind(), self._shape, self._kind.__name__)  # type: ignore[no-any-return]
+        return self._legacy.restored(self._kind(), self._left_out)  # type: ignore[no-any-return]
 
     # -- calls ---------------------------------------------------------------------------------------------------------
 
@@ -74,10 +105,10 @@ class Adapter:
                 raise not_in_force(name)
         if AT.get(None) is not at:
             AT.set(at)
-        return self._call(method, request)
+        return self._call(method, request, request.codec if self.is_exact else LEGACY_CODEC)
 
     def query(self, query: bytes) -> bytes:
-        """Answer a query."""
+        """Answer a query. Nodes need not agree on its bytes, so its codec need not be in force."""
         self.has_read_time = False
         request = self._request(query)
         method = self.interface.methods.get(request.method)
@@ -87,9 +118,9 @@ class Adapter:
             raise not_in_force(f"version {method.since}")
         reads = QueryPlace.time_reads[0]
         try:
-            return self._call(method, request)
+            return self._call(method, request, request.codec)
         finally:
-            self.has_read_time = QueryPlace.time_reads[0] != reads
+            self.has_read_time = QueryPlace.time_reads[0] != reads and not request.is_watched
 
     def stand_at(self, at: Applied) -> None:
         """Set the place in the log that the next queries see."""
@@ -101,123 +132,157 @@ class Adapter:
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
             raise InvalidRequest("not a call of a method of a replicated class; use client.machine()") from None
 
-    def _call(self, method: Method, request: Request) -> bytes:
-        arguments = method.decode(request.arguments)
+    def _call(self, method: Method, request: Request, codec: int) -> bytes:
+        if codec == LEGACY_CODEC or (codec == EXACT_CODEC and request.exact is None):
+            arguments = method.decode_legacy(request.arguments)
+        else:
+            arguments = self._exact_arguments(method, request)
         try:
             result = method.function(self.state, **arguments)
         except MemoryError:
             raise  # It depends on the node, so it is no answer, even if the class declares Exception.
         except Exception as error:
-            declared = next((each for each in type(error).__mro__ if self._is_declared(each, method)), None)
-            if declared is None:
+            declared = [each for each in type(error).__mro__ if self._is_declared(each, method)]
+            if not declared:
                 raise
-            return encode((declared.__name__, _contents(error)))
+            if codec == LEGACY_CODEC:
+                return encode((declared[0].__name__, legacy.exception_contents(error)))
+            return self._raised(method, error, declared)
+        if type(result) is QueryPlace:
+            result = result.plain()
+        if codec == LEGACY_CODEC:
+            return self._legacy_answer(method, result)
+        if type(result) in PLAIN:
+            try:
+                return encode((_PLAIN_FORM, result))
+            except (OverflowError, UnicodeEncodeError):
+                return self._answer(method, result)  # It keeps a large int, and says what is wrong with a str.
+        return self._answer(method, result)
+
+    def _exact_arguments(self, method: Method, request: Request) -> dict[str, Any]:
+        if request.codec != EXACT_CODEC or request.exact is None:
+            raise InvalidRequest(f"the request has codec {request.codec}, which needs a newer zraft on the nodes")
+        arguments = method.decode_exact(request.exact)
+        for name in arguments.keys() & request.exact.flattened:
+            self.flat_warning.note_call(f"a record in the argument {name} of {method.name}")
+        return arguments
+
+    def _is_declared(self, kind: type[BaseException], method: Method) -> bool:
+        is_known = not method.is_command or error_name(kind) in self._names
+        return is_known and self.interface.errors.declared.get(kind.__name__) is kind
+
+    def _raised(self, method: Method, error: Exception, declared: list[type]) -> bytes:
+        limits = (self._names, self._left_out) if method.is_command else (None, ())
+        raised, flattened = self.interface.errors.write(error, declared, *limits)
+        if flattened:
+            self.flat_warning.note_call(described(flattened))
+        return encode((Form.RAISED, raised))
+
+    def _answer(self, method: Method, result: Any) -> bytes:
+        roots = [(method.result_place, result, method.result_shape)]
+        left_out = self._left_out if method.is_command else ()
+        try:
+            table, writer = checked.write(
+                roots, is_strict=False, takes_sets=not method.is_command, left_out=left_out, has_links=False
+            )
+            require_subclasses(writer.records, self._names if method.is_command else None)
+        except Refused as refusal:
+            return encode((Form.UNSENT, str(refusal)))
+        if writer.flattened:
+            self.flat_warning.note_call(described(writer.flattened))
+        return encode((Form.TABLE, table))
+
+    def _legacy_answer(self, method: Method, result: Any) -> bytes:
         if type(result) is method.result_hint and type(result) in PLAIN:
             return encode(("", result))
-        data = encode(result)
+        data = legacy.encode(result)
         try:
             result = method.decode_result(data)  # So 0 for a float is 0.0, as on a node that has restored it.
         except msgspec.ValidationError:
             return encode(("", msgspec.Raw(data)))
-        return encode(("", self._as_in_force(result) if method.is_command else result))
-
-    def _is_declared(self, kind: type[BaseException], method: Method) -> bool:
-        is_known = not method.is_command or error_name(kind) in self._names
-        return is_known and self.interface.errors.get(kind.__name__) is kind
+        return legacy.encode(("", self._legacy.in_force(result, self._left_out) if method.is_command else result))
 
     def describe(self, command: bytes) -> str:
         """Return a command as it was called."""
         request = self._request(command)
         method = self.interface.methods.get(request.method)
-        arguments = msgspec.msgpack.decode(request.arguments) if method is None else method.decode(request.arguments)
+        if request.exact is None:
+            data = request.arguments
+            arguments = msgspec.msgpack.decode(data) if method is None else method.decode_legacy(data)
+        elif method is None:
+            return self.describe_sizes(command)
+        else:
+            arguments = method.decode_exact(request.exact)
         return f"{request.method}({', '.join(f'{name}={_SHORT.repr(value)}' for name, value in arguments.items())})"
 
     def describe_sizes(self, command: bytes) -> str:
         """Return a command with the size of each argument in place of its value."""
         request = self._request(command)
-        arguments = msgspec.msgpack.decode(request.arguments, type=dict[str, msgspec.Raw])
-        return f"{request.method}({', '.join(f'{name}: {len(value)} B' for name, value in arguments.items())})"
+        if request.exact is None:
+            arguments = msgspec.msgpack.decode(request.arguments, type=dict[str, msgspec.Raw])
+            sizes = {name: len(value) for name, value in arguments.items()}
+        else:
+            columns = zip(request.exact.names, request.exact.table.values, strict=True)
+            sizes = {name: len(encode(each)) for name, each in columns}
+        return f"{request.method}({', '.join(f'{name}: {size} B' for name, size in sizes.items())})"
 
     # -- snapshots -----------------------------------------------------------------------------------------------------
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the state in MessagePack. Raises TypeError if `restore` would not take it: the log must stay then.
+        """Return the state. Raises TypeError if `restore` would not bring it back: the log must stay then."""
+        head, data = self._written() if self.is_exact else self._legacy.write(self.state, self._left_out)
+        chunks = (data[start : start + CHUNK_BYTES] for start in range(0, len(data), CHUNK_BYTES))
+        return chain([head] if head else [], chunks)
 
-        If it has shared objects, `UNCOMPARED` comes first, and then an array of their `Links` and the state.
-        """
-        data = encode(self._as_in_force(self._checked(self.state)))
-        links = Sharing(self.interface.records, self._left_out).find(self.state)
-        head = [UNCOMPARED + _PAIR + encode(links)] if links else []
-        return chain(head, (data[start : start + CHUNK_BYTES] for start in range(0, len(data), CHUNK_BYTES)))
+    def _written(self) -> tuple[bytes, bytes]:
+        roots = [(self._kind.__name__, self.state, self._shape)]
+        table, writer = checked.write(roots, left_out=self._left_out, always_compares=True)
+        require_subclasses(writer.records, self._names)
+        head = _Head(table.links, described(writer.flattened), self.awaits_handover)
+        self.flat_warning.note_state(head.flattened)
+        return _EXACT_SNAPSHOT + encode(head), encode(table.values[0])
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state. Fields that the snapshot lacks get their defaults."""
         data = b"".join(chunks)
-        if data.startswith(UNCOMPARED):
-            links, state = _decode_links(memoryview(data)[len(UNCOMPARED) :])
-            self.state = self._decode(state)
-            Sharing(self.interface.records).restore(self.state, links)
-        else:
-            self.state = self._decode(data) if data else self._checked(self._kind())
+        if not data.startswith(_EXACT_SNAPSHOT):
+            self.state, self.awaits_handover = self._legacy.read(data) if data else self._first_state(), False
+            return
+        _, head, columns = _decode_snapshot(memoryview(data)[len(UNCOMPARED) :])
+        (self.state,) = read(Table([columns], head.links), [(self._kind.__name__, self._shape)])
+        self.awaits_handover = head.awaits_handover
+        self.flat_warning.note_state(head.flattened)
 
-    def _checked(self, state: Replicated) -> Replicated:
-        """Return a state as another node would restore it."""
+    def as_compared(self) -> "Adapter":
+        """Return the machine whose snapshot gives the digest. Until the handover, nodes are compared by the legacy rules."""
+        compared = copy(self)
+        compared.is_exact = self.is_exact and not self.awaits_handover
+        return compared
+
+    def difference_from(self, other: Replicated) -> str:
+        """Return the path of a place at which the state differs from another; empty if there is none."""
+        comparer = Comparer(self._left_out, takes_flattened=True)
         try:
-            return self._decode(encode(state))
-        except UNSTORABLE as error:
-            raise TypeError(f"{self._wrong_field(state)} holds what its hint does not allow: {error}") from None
-
-    def _wrong_field(self, state: Replicated) -> str:
-        for field in msgspec.structs.fields(state):
-            try:
-                msgspec.msgpack.decode(encode(getattr(state, field.name)), type=field.type)
-            except UNSTORABLE:
-                return f"{self._kind.__name__}.{field.name}"
-        return self._kind.__name__
+            differing = comparer.compare([(self._kind.__name__, self.state, other)])
+        except Refused as refusal:
+            return refusal.path
+        return next((each.path for each in differing.values()), "")
 
     # -- editions ------------------------------------------------------------------------------------------------------
 
-    def unfit_for(self, edition: Edition) -> list[str]:
-        """Return what is new since an edition and has no default, so that calls and snapshots of that edition lack it."""
-        names = set(edition.names)
-        commands = [each for each in self.interface.methods.values() if command_name(each.name) in names]
-        required = [argument_name(each.name, name) for each in commands for name in sorted(each.required)]
-        required += [field_name(record, field) for record, field in self._new_fields(edition) if field.required]
-        return [name for name in required if name not in names]
-
-    def follow(self, edition: Edition) -> None:
-        """Note that an edition is in force from here on."""
+    def follow(self, edition: Edition, *, is_first: bool = False) -> None:
+        """Note that an edition is in force from here on. The first one decides by which rules the state begins."""
+        was_exact = self.is_exact
         if self._left_out:
-            reset(self.state, self.interface.records, self._left_out)
+            reset(self.state, self.offer.records, self._left_out)
         self._put_in_force(edition)
+        if is_first:
+            self.restore(())
+        elif self.is_exact and not was_exact:
+            self.awaits_handover = True
 
     def _put_in_force(self, edition: Edition) -> None:
-        self._version, self._names = edition.version, frozenset(edition.names)
-        methods = self.interface.methods.items()
-        self._commands = {name: each for name, each in methods if each.is_command and command_name(name) in self._names}
-        self._left_out = {(record, field.name) for record, field in self._new_fields(edition)}
-
-    def _new_fields(self, edition: Edition) -> Iterator[tuple[type, types.Field]]:
-        """Yield the fields that an edition lacks. A record that it lacks altogether is new as a whole, or has a new name."""
-        for record, fields in self.interface.records.items():
-            new = [field for field in fields if field_name(record, field) not in edition.names]
-            if record is self._kind or len(new) < len(fields):
-                yield from ((record, field) for field in new)
-
-    def _as_in_force(self, value: Any) -> Any:
-        if not self._left_out:
-            return value
-        return without(value, self.interface.records, lambda record, field, _: (record, field.name) in self._left_out)
-
-
-def _contents(error: Exception) -> tuple[list[Any], dict[str, Any]]:
-    """Return the arguments and attributes of an exception. Of what cannot be sent, only the name of the type is."""
-    attributes = {name: _sendable(value) for name, value in vars(error).items()}
-    return [_sendable(each) for each in error.args], attributes
-
-
-def _sendable(value: Any) -> Any:
-    try:
-        return msgspec.msgpack.decode(encode(value))
-    except UNSTORABLE:
-        return f"<{type(value).__name__}>"
+        self._version, self._names = edition.version, edition.all_names
+        self.is_exact = EXACT in self._names
+        self._commands = {each.name: each for each in self.interface.commands if command_name(each.name) in self._names}
+        self._left_out = {(record, field.name) for record, field in self.offer.new_fields(edition)}

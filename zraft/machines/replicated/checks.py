@@ -8,6 +8,11 @@ from typing import Any
 import msgspec
 
 from zraft.errors import ConfigError
+from zraft.machines.replicated import legacy
+from zraft.machines.replicated.codec.convert import Converter, Misfit
+from zraft.machines.replicated.codec.shapes import shape_of
+from zraft.machines.replicated.codec.table import Refused
+from zraft.machines.replicated.codec.writer import Writer
 from zraft.machines.replicated.hints import UNSTORABLE, mistakes_in
 from zraft.machines.replicated.reading import MARK, Mark, attributes_of, declared_in, hints_of, marked_in, parameters_of
 
@@ -59,13 +64,25 @@ def _mistake_in_default(field: msgspec.structs.FieldInfo) -> str:
     default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
     if callable(default):
         return "a method has the name of this field; give one of them another"
-    if isinstance(default, dict | list) and type(default) not in (dict, list):
-        return f"its default is a {type(default).__name__}, but would be restored as a plain dict or list; use that"
+    shape = shape_of(field.type)
     try:
-        msgspec.msgpack.decode(msgspec.msgpack.encode(default), type=field.type)
-    except UNSTORABLE as error:
-        return "" if default is msgspec.UNSET else f"its default {default!r:.40} does not fit its hint: {error}"
+        if isinstance(default, dict | list) and type(default) not in (dict, list):
+            Writer().write([("its default", default, shape)])  # To convert it would lose what its class does.
+        Writer().write([("its default", Converter(keeps_ints=True).convert(default, shape, field.name), shape)])
+    except Misfit as error:
+        return f"its default {default!r:.40} does not fit its hint: {error.why}"
+    except Refused as error:
+        return "" if _has_always_loaded(default, field.type) else str(error)
     return ""
+
+
+def _has_always_loaded(default: Any, hint: Any) -> bool:
+    """Return whether the legacy codec takes a default. Such a class loads, and its snapshot says what is wrong."""
+    try:
+        legacy.decoder(hint)(msgspec.msgpack.encode(default))
+    except UNSTORABLE:
+        return False
+    return type(default) in (dict, list) or not isinstance(default, dict | list)
 
 
 def _mistakes_in_method(function: Any, where: str, version: Any) -> Iterator[str]:

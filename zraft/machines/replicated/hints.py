@@ -4,26 +4,27 @@ A record is a Struct or a dataclass. It is stored with the names of its fields, 
 """
 
 import zlib
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections import deque
+from collections.abc import Callable, Container, Iterator, Mapping
 from copy import copy
 from typing import Any, get_origin
 
 import msgspec
 from msgspec import inspect as types
 
+from zraft.machines.replicated.typeinfo import inner_types, parts_of, type_info
+
 Records = Mapping[type, tuple[types.Field, ...]]
 UNSTORABLE = (msgspec.MsgspecError, TypeError, ValueError, OverflowError)
 """What msgspec raises for a value that it cannot encode, or that is not of the type."""
+HINT_ERRORS = (TypeError, ValueError, NameError)
+"""What msgspec raises for a hint that it cannot use."""
+SEQUENCE = (list, tuple, deque)
+NO_SET = "a set has another order on each node; use a list, or a dict with None as its values"
 PLAIN = frozenset({int, float, bool, str, bytes, type(None)})
 """Values of these types contain nothing, and are the same when they are decoded."""
 DEFAULT_SHOWN_MAX = 40
-_INSTEAD = {
-    "deque": "a list",
-    "defaultdict": "a dict",
-    "OrderedDict": "a dict, which keeps its order",
-    "Counter": "a dict",
-    "Path": "a str",
-}
+_INSTEAD = {"Path": "a str"}
 _KINDS: Mapping[type, tuple[str, ...]] = {
     **dict.fromkeys((types.UnionType, types.Metadata), ()),
     **dict.fromkeys((types.StructType, types.DataclassType), ("a record",)),
@@ -39,14 +40,14 @@ _STORABLE = "numbers, str, bytes, list, tuple, dict, a datetime, an Enum, a data
 def mistakes_in(hint: Any, where: str, *, is_replicated: bool = True) -> Iterator[str]:
     """Yield why values of a type cannot be stored, each with the cure; sets are wrong only in what `is_replicated`."""
     try:
-        parts = list(_parts(types.type_info(hint), where, set()))
+        parts = list(parts_of(type_info(hint), where))
         msgspec.msgpack.Decoder(hint)
-    except (TypeError, ValueError, NameError) as error:
+    except HINT_ERRORS as error:
         yield f"{where}: the hint cannot be used: {error}"
         return
     for place, part in parts:
         if is_replicated and isinstance(part, types.SetType | types.FrozenSetType):
-            yield f"{place}: a set has another order on each node; use a list, or a dict with None as its values"
+            yield f"{place}: {NO_SET}"
         elif isinstance(part, types.CustomType) and part.cls is not object:
             name = getattr(part.cls, "__name__", str(part.cls))
             yield f"{place}: values of the type {name} cannot be stored; use {_INSTEAD.get(name, _STORABLE)}"
@@ -56,7 +57,7 @@ def records_in(hint: Any) -> Records:
     """Return the fields of all records within a type that has no mistakes."""
     return {
         get_origin(part.cls) or part.cls: part.fields
-        for _, part in _parts(types.type_info(hint), "", set())
+        for _, part in parts_of(type_info(hint))
         if isinstance(part, types.DataclassType) or (isinstance(part, types.StructType) and not part.array_like)
     }
 
@@ -81,7 +82,7 @@ def kinds_in(info: types.Type, within: tuple[type, ...] = ()) -> set[str]:
             own: tuple[str, ...] = (f"a tuple of {len(info.item_types)}",)
         case _:
             own = _KINDS.get(type(info), (type(info).__name__.removesuffix("Type").lower(),))
-    return set(own).union(*(kinds_in(each, within) for each in _inner(info)))
+    return set(own).union(*(kinds_in(each, within) for each in inner_types(info)))
 
 
 def default_kinds(default: Any) -> set[str]:
@@ -96,41 +97,11 @@ def default_kinds(default: Any) -> set[str]:
     return {f"optional with the default {short}"}
 
 
-def _inner(info: types.Type) -> Iterator[types.Type]:
-    """Yield the types that are directly within a type, except those of fields."""
-    for name in ("type", "item_type", "key_type", "value_type", "item_types", "types"):
-        inner = getattr(info, name, ())
-        yield from inner if isinstance(inner, tuple) else (inner,)
-
-
-def _parts(info: types.Type, where: str, seen: set[int]) -> Iterator[tuple[str, types.Type]]:
-    """Yield a type and all types within it, each with its place. A type may contain itself."""
-    if id(info) in seen:
-        return
-    seen.add(id(info))
-    yield where, info
-    for field in getattr(info, "fields", ()):
-        yield from _parts(field.type, f"{where}.{field.name}", seen)
-    for each in _inner(info):
-        yield from _parts(each, where, seen)
-
-
-def unknown_keys(given: Any, checked: Any, records: Records) -> Iterator[str]:
-    """Yield the keys of the dicts in `given` that have become records in `checked`, where these have no such field."""
-    pairs: Iterable[tuple[Any, Any]] = ()
-    if isinstance(given, dict) and type(checked) in records:
-        names = {field.encode_name: field.name for field in records[type(checked)]}
-        tag = getattr(getattr(checked, "__struct_config__", None), "tag_field", None)
-        yield from (
-            f"{type(checked).__name__} has no field {key!r}" for key in given if key not in names and key != tag
-        )
-        pairs = [(given[key], getattr(checked, name)) for key, name in names.items() if key in given]
-    elif isinstance(given, dict) and isinstance(checked, dict):
-        pairs = [(given[key], checked[key]) for key in given if key in checked]
-    elif isinstance(given, list | tuple) and isinstance(checked, list | tuple):
-        pairs = zip(given, checked, strict=False)
-    for pair in pairs:
-        yield from unknown_keys(*pair, records)
+def default_of(field: types.Field) -> Any:
+    """Return a new default of a field; UNSET if it has none."""
+    if field.default_factory is not msgspec.NODEFAULT:
+        return field.default_factory()
+    return msgspec.UNSET if field.default is msgspec.NODEFAULT else field.default
 
 
 def is_default(field: types.Field, value: Any) -> bool:
@@ -142,7 +113,7 @@ def is_default(field: types.Field, value: Any) -> bool:
 
 def without(value: Any, records: Records, is_left_out: Callable[[type, types.Field, Any], bool]) -> Any:
     """Return a copy of a value, for the encoder, in which records lack some of their fields."""
-    if isinstance(value, list | tuple):
+    if isinstance(value, SEQUENCE):
         return [without(each, records, is_left_out) for each in value]
     if isinstance(value, dict):
         return {key: without(each, records, is_left_out) for key, each in value.items()}
@@ -161,18 +132,16 @@ def reset(whole: Any, records: Records, fields: Container[tuple[type, str]]) -> 
     waiting, seen = [whole], set[int]()
     while waiting:
         value = waiting.pop()
-        if not (isinstance(value, list | tuple | dict) or type(value) in records) or id(value) in seen:
+        if not (isinstance(value, (*SEQUENCE, dict)) or type(value) in records) or id(value) in seen:
             continue
         seen.add(id(value))
-        if isinstance(value, list | tuple | dict):
+        if isinstance(value, (*SEQUENCE, dict)):
             waiting += value.values() if isinstance(value, dict) else value
         for field in records.get(type(value), ()):
             if (type(value), field.name) not in fields:
                 waiting.append(getattr(value, field.name, None))
-            elif field.default_factory is not msgspec.NODEFAULT:
-                set_field(value, field.name, field.default_factory())
             else:
-                set_field(value, field.name, msgspec.UNSET if field.default is msgspec.NODEFAULT else field.default)
+                set_field(value, field.name, default_of(field))
 
 
 def set_field(record: Any, name: str, value: Any) -> None:

@@ -8,13 +8,13 @@ name of a command or query, and its arguments.
 from random import Random
 from typing import Any
 
-from msgspec.inspect import type_info
-
 from zraft.errors import ConfigError, WrongArgument
 from zraft.machines.machine import StateMachine
 from zraft.machines.registry import describer
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.replicated.answers import is_exception
 from zraft.machines.replicated.interface import Method, decode_request
+from zraft.machines.replicated.typeinfo import type_info
 from zraft.simulation.machines import request_methods
 from zraft.simulation.own.values import TRIES_MAX, Values
 from zraft.simulation.timeline import chance
@@ -68,6 +68,10 @@ class Calls:
     def result(self, request: bytes, answer: bytes) -> Any:
         """Return what the caller gets for an answer: a value, or an exception that the class declares."""
         return answer
+
+    def is_declared(self, answer: bytes) -> bool:
+        """Return whether an answer is an exception that the class declares."""
+        return False
 
 
 class HintedCalls(Calls):
@@ -153,3 +157,7 @@ class HintedCalls(Calls):
             return self._methods[decode_request(request).method].read(answer)
         except Exception as error:  # noqa: BLE001 - it is the result
             return error
+
+    def is_declared(self, answer: bytes) -> bool:
+        """Return whether an answer is an exception that the class declares."""
+        return is_exception(answer)

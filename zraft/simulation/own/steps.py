@@ -69,6 +69,13 @@ def perform(machine: StateMachine, step: Step) -> Outcome:
     return Outcome(Ending.RAISED, answer[1:], describe_error(raised[0]), place_of(raised[0]))
 
 
+def is_refusal(calls: Calls, step: Step, outcome: Outcome) -> bool:
+    """Return whether a step was refused, also with an exception that the class declares."""
+    if outcome.ending is not Ending.ACCEPTED:
+        return outcome.ending is Ending.REFUSED
+    return calls.is_declared(outcome.answer)
+
+
 class CommandCounts(msgspec.Struct):
     """How the commands of a user's machine have ended."""
 
@@ -85,10 +92,7 @@ class CommandCounts(msgspec.Struct):
             example = with_place(f"{call} raises {outcome.error}", outcome.where)
             self.exceptions.setdefault(f"{name} {outcome.error.partition(':')[0]} {outcome.where}", one_line(example))
         if step.is_command and name:
-            is_declared = ending is Ending.ACCEPTED and isinstance(
-                calls.result(step.request, outcome.answer), Exception
-            )
-            self._add(name, Ending.REFUSED.value if is_declared else ending.value, 1)
+            self._add(name, Ending.REFUSED.value if is_refusal(calls, step, outcome) else ending.value, 1)
 
     @classmethod
     def of(cls, calls: Calls, ended: Iterable[tuple[Step, Outcome]]) -> "CommandCounts":

@@ -14,7 +14,7 @@ from zraft.simulation.machines import create_own_machine
 from zraft.simulation.own.calls import calls_of
 from zraft.simulation.own.circumstances import Circumstances
 from zraft.simulation.own.memory import FIELD
-from zraft.simulation.own.steps import CommandCounts, Ending, Outcome, Step, perform
+from zraft.simulation.own.steps import CommandCounts, Ending, Outcome, Step, is_refusal, perform
 from zraft.simulation.own.twin import Done, Draw, Play, Twin
 from zraft.text import one_line
 
@@ -78,7 +78,7 @@ class Trial:
                 return self._trouble(self._expected, len(self._expected.outcomes))
             return (
                 self._missing_field()
-                or self._changing_query(twin)
+                or self._forbidden_change(twin)
                 or self._other_circumstances(twin, other)
                 or self._restarted(twin, AFTER_RESTART if steps is None else len(steps))
                 or self._sharing(twin)
@@ -108,14 +108,19 @@ class Trial:
                 return Finding("I16", f"{self._call(number)} raises {outcome.error}. {cure}", outcome.where)
         return None
 
-    def _changing_query(self, twin: Twin) -> Finding | None:
+    def _forbidden_change(self, twin: Twin) -> Finding | None:
+        """Find a query, or a command that is refused, after which the state is another one."""
         states = self._expected.states
-        for number, step in enumerate(self._steps, 1):
-            if not step.is_command and states[number] != states[number - 1]:
-                before, after = (twin.do(Play(self._steps[:end])).memory for end in (number - 1, number))
-                changes = _differences(before, after, "{} goes from {} to {}", FIELD)
-                cure = "A query runs on one node only; let it only read, or make it a command"
-                return Finding("I4", _sentences(f"{self._call(number)} changes the state", changes, cure))
+        for number, (step, outcome) in enumerate(zip(self._steps, self._expected.outcomes, strict=True), 1):
+            if states[number] == states[number - 1] or (step.is_command and not is_refusal(self._calls, step, outcome)):
+                continue
+            before, after = (twin.do(Play(self._steps[:end])).memory for end in (number - 1, number))
+            changes = _differences(before, after, "{} goes from {} to {}", FIELD)
+            what, cure = "changes the state", "A query runs on one node only; let it only read, or make it a command"
+            if step.is_command:
+                what = f"is refused with {self._answer(step, outcome)}, but changes the state"
+                cure = "Nothing is rolled back; check first, then change"
+            return Finding("I4", _sentences(f"{self._call(number)} {what}", changes, cure))
         return None
 
     def _other_circumstances(self, twin: Twin, other: Twin) -> Finding | None:

@@ -1,4 +1,4 @@
-"""Keeps an object that a state holds in several places one object, although MessagePack writes a copy for each.
+"""Keeps an object that a state holds in several places one object, in the snapshots of the `legacy` codec.
 
 Otherwise a change through an index would reach the list beside it only until the node restores a snapshot. So a snapshot
 lists the paths of each such object. A step of a path is the name of a field, or a position in a list, tuple or dict.

@@ -1,0 +1,206 @@
+"""The answer to a call: how a node writes a result or a declared exception, and how a client reads it.
+
+An answer is an array of two. In the `legacy` codec its first item is a text: empty before a result, or the name of an exception
+before ``[args, attributes]``. Otherwise it is a `Form`. A result has no links, since nodes compare its bytes.
+"""
+
+import sys
+import typing
+from collections.abc import Container, Iterable, Mapping
+from enum import IntEnum
+from types import MemberDescriptorType
+from typing import Any
+
+import msgspec
+
+from zraft.machines.replicated import legacy
+from zraft.machines.replicated.codec import checked
+from zraft.machines.replicated.codec.reader import read
+from zraft.machines.replicated.codec.records import Attribute
+from zraft.machines.replicated.codec.shapes import ANY, Shape, shape_of
+from zraft.machines.replicated.codec.table import Refused, Table
+from zraft.machines.replicated.family import subclasses_of
+from zraft.machines.replicated.hints import HINT_ERRORS, mistakes_in
+from zraft.machines.replicated.names import subclass_name
+
+
+class Form(IntEnum):
+    """What follows in an answer."""
+
+    PLAIN = 1
+    """A result that MessagePack keeps as it is."""
+    TABLE = 2
+    RAISED = 3
+    """A `Raised`."""
+    UNSENT = 4
+    """Why the result would not have arrived the same."""
+
+
+def is_exception(answer: bytes) -> bool:
+    """Return whether an answer in the exact codec is a declared exception."""
+    return answer.startswith(bytes([0x92, Form.RAISED]))
+
+
+class Part(msgspec.Struct, array_like=True):
+    """An argument or attribute of an exception."""
+
+    hinted_as: str
+    """The name under which its class has a hint for it; empty for `Any`."""
+    value: Table
+
+
+class Raised(msgspec.Struct, array_like=True):
+    """A declared exception."""
+
+    classes: list[str]
+    """Its class, and then its bases."""
+    args: list[Part]
+    attributes: dict[str, Part]
+    notes: list[str]
+    """What has not arrived the same."""
+
+
+class Errors:
+    """The exceptions that a class declares, with their subclasses."""
+
+    def __init__(self, owner: type, declared: Iterable[type[Exception]]) -> None:
+        self.declared = {each.__name__: each for each in declared}
+        self._package = _package_of(owner)
+        self._shapes: dict[type, dict[str, Shape]] = {}
+        self._by_name: dict[str, type] = dict(self.declared)
+
+    def own_subclasses(self) -> list[type]:
+        """Return the subclasses that belong to the edition: not those that any library makes of a built-in exception."""
+        return [each for name, each in self._subclasses().items() if name == each.__name__]
+
+    def _subclasses(self) -> dict[str, type]:
+        found = (subclasses_of(each, self._name_of) for each in self.declared.values())
+        return {name: kind for each in found for name, kind in each.items() if name not in self.declared}
+
+    def _name_of(self, kind: type) -> str:
+        bases = [each for each in kind.__mro__ if self.declared.get(each.__name__) is each]
+        is_own = _package_of(kind) == self._package or any(_package_of(e) not in sys.stdlib_module_names for e in bases)
+        return kind.__name__ if is_own or kind in bases else f"{kind.__module__}.{kind.__name__}"
+
+    # -- on a node -----------------------------------------------------------------------------------------------------
+
+    def write(
+        self, error: Exception, declared: list[type], in_force: Container[str] | None, left_out: Container[Attribute]
+    ) -> tuple[Raised, dict[str, type]]:
+        """Return an exception of the family of some declared ones, and which of its values do not arrive the same.
+
+        A subclass that is not in force counts as its base, as on the nodes that lack it. None stands for all names.
+        """
+        family = [each for each in type(error).__mro__ if issubclass(each, tuple(declared))]
+        kinds = [each for each in family if self._is_in_force(each, declared, in_force)]
+        raised = Raised([self._name_of(each) for each in kinds], [], {}, [])
+        shapes, flattened = self._shapes_of(kinds[0]), dict[str, type]()
+
+        def part(name: str, value: Any, hinted: Iterable[str]) -> Part:
+            for hint in (*hinted, ""):
+                roots = [(f"{kinds[0].__name__}.{name}", value, shapes.get(hint, ANY))]
+                try:
+                    written, writer = checked.write(roots, left_out=left_out, has_links=False)
+                    require_subclasses(writer.records, in_force)
+                except Refused as why:
+                    refusal = why
+                    continue
+                flattened.update(writer.flattened)
+                return Part(hint, written)
+            stand_in, flattened[refusal.path] = _stand_in(value), type(value)
+            if stand_in != _placeholder(value):
+                raised.notes.append(f"{refusal}; it has arrived in plain types")
+            return Part("", checked.write([(name, stand_in, ANY)], has_links=False)[0])
+
+        raised.args = [part("args", each, shapes) for each in error.args]
+        raised.attributes = {
+            name: part(name, each, {name} & shapes.keys()) for name, each in _attributes(error).items()
+        }
+        return raised, flattened
+
+    def _is_in_force(self, kind: type, declared: list[type], in_force: Container[str] | None) -> bool:
+        is_foreign = self._name_of(kind) != kind.__name__
+        return in_force is None or kind in declared or is_foreign or subclass_name(kind) in in_force
+
+    def _shapes_of(self, kind: Any) -> dict[str, Shape]:
+        """Return the shapes of the hints that an exception has for its attributes and for the parameters of its `__init__`."""
+        if kind not in self._shapes:
+            try:
+                hints = typing.get_type_hints(kind.__init__) | typing.get_type_hints(kind)
+            except HINT_ERRORS:  # Then its values travel as under `Any`, which says what it loses.
+                hints = {}
+            usable = {name: each for name, each in hints.items() if not any(mistakes_in(each, name))}
+            shapes = {name: shape_of(each) for name, each in usable.items()}
+            self._shapes[kind] = {name: each for name, each in shapes.items() if not each.is_any and name != "return"}
+        return self._shapes[kind]
+
+    # -- in a client ---------------------------------------------------------------------------------------------------
+
+    def read(self, raised: Raised) -> Exception | None:
+        """Return the exception as the nearest class that this program has; None if it has none. Raises `Unreadable`."""
+        if raised.classes[0] not in self._by_name:
+            self._by_name = self._subclasses() | self.declared
+        name = next((each for each in raised.classes if each in self._by_name), None)
+        if name is None:
+            return None
+        shapes = self._shapes_of(self._by_name[name])
+
+        def value(part: Part) -> Any:
+            return read(part.value, [(name, shapes.get(part.hinted_as, ANY))])[0]
+
+        attributes = {key: value(each) for key, each in raised.attributes.items()}
+        error = rebuilt(self._by_name[name], list(map(value, raised.args)), attributes)
+        for note in raised.notes:
+            error.add_note(note)
+        if name != raised.classes[0]:
+            error.add_note(f"the node has raised the subclass {raised.classes[0]}, which this program has not imported")
+        return error
+
+
+def require_subclasses(records: Iterable[tuple[Any, Any, Any]], in_force: Container[str] | None) -> None:
+    """Raise `Refused` if the `Writer.records` have a subclass that some node may lack."""
+    for record, _, place in records:
+        if in_force is not None and record.is_subclass and subclass_name(record.kind) not in in_force:
+            why = "is not in force; import it in the module of the class, on all nodes"
+            raise Refused(place.path, f"holds {subclass_name(record.kind)}, which {why}")
+
+
+def rebuilt(kind: Any, args: list[Any], attributes: Mapping[str, Any]) -> Exception:
+    """Return an exception without a call of its `__init__`, which may take other arguments."""
+    error: Exception = kind.__new__(kind, *args)
+    vars(BaseException)["args"].__set__(error, tuple(args))
+    slots = _slots(kind)
+    for name, value in attributes.items():
+        if name not in slots:
+            vars(error)[name] = value
+        elif getattr(error, name, None) != value:  # Some cannot be set, and follow from the arguments.
+            slots[name].__set__(error, value)
+    return error
+
+
+def _attributes(error: Exception) -> dict[str, Any]:
+    """Return the attributes of an exception, also such as the `filename` of an OSError."""
+    held = {name: getattr(error, name, None) for name in _slots(type(error))}
+    return {name: value for name, value in held.items() if value is not None} | vars(error)
+
+
+def _slots(kind: type) -> dict[str, Any]:
+    members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
+    is_kept = not issubclass(kind, AttributeError | BaseExceptionGroup)  # The first has the whole object at fault.
+    return {n: e for n, e in members.items() if is_kept and isinstance(e, MemberDescriptorType) and n[:2] != "__"}
+
+
+def _stand_in(value: Any) -> Any:
+    """Return a value in plain types, as the legacy codec does; but nothing whose bytes could differ between nodes."""
+    try:
+        return legacy.sendable(msgspec.to_builtins(value, builtin_types=(bytes,), order="deterministic"))
+    except (TypeError, ValueError, RecursionError):
+        return _placeholder(value)
+
+
+def _placeholder(value: Any) -> str:
+    return f"<{type(value).__name__}>"
+
+
+def _package_of(kind: type) -> str:
+    return kind.__module__.partition(".")[0]

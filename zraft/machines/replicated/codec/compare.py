@@ -1,0 +1,217 @@
+"""Compares a value with a copy of it, in type and value.
+
+``==`` would not do: it takes 1 for 1.0, a Counter for a dict, and 09:00 in Berlin for 08:00 in UTC. This module uses neither the
+hints nor the format, so it also finds what the writer has overlooked.
+"""
+
+import re
+from array import array
+from collections import defaultdict, deque
+from collections.abc import Callable, Container, Iterable, Sequence
+from datetime import datetime, time
+from decimal import Decimal
+from itertools import compress, repeat
+from operator import attrgetter, is_, is_not
+from typing import Any
+
+from zraft.machines.replicated.codec.records import Attribute, flattened, layout_of, values_of
+from zraft.machines.replicated.codec.table import MAPPINGS, Place, Refused, encode, joined
+from zraft.machines.replicated.hints import PLAIN, SEQUENCE
+
+_EQUAL_IS_SAME = PLAIN - {float}
+_ADDRESS = re.compile(r" at 0x[0-9a-f]+")
+
+
+def _zones(values: Sequence[Any]) -> list[str]:
+    zones = list(map(attrgetter("tzinfo"), values))
+    distinct = dict(zip(map(id, zones), zones, strict=True))
+    names = {number: getattr(each, "key", None) or repr(each) for number, each in distinct.items()}
+    return list(map(names.__getitem__, map(id, zones)))
+
+
+_KEYS: dict[type, Callable[[Sequence[Any]], object]] = {
+    float: lambda values: array("d", values).tobytes(),
+    Decimal: lambda values: list(map(str, values)),
+    time: lambda values: (list(map(str, values)), list(map(attrgetter("fold"), values)), _zones(values)),
+    datetime: lambda values: (
+        list(map(datetime.date, values)),
+        list(map(datetime.time, values)),
+        list(map(attrgetter("fold"), values)),
+        _zones(values),
+    ),
+}
+"""For the types whose ``==`` overlooks something: what is compared instead."""
+
+
+class _Pair(Place):
+    """The values at one place, and their copies."""
+
+    __slots__ = ("copies", "values")
+
+    def __init__(self, parent: "_Pair | None", values: list[Any], copies: list[Any], step: str = "") -> None:
+        self.parent, self.step, self.values, self.copies = parent, step, values, copies
+
+    def where(self, chosen: Iterable[object]) -> "_Pair":
+        """Return the pair of some of the values."""
+        marks = list(chosen)
+        return _Pair(self, list(compress(self.values, marks)), list(compress(self.copies, marks)))
+
+
+class Comparer:
+    """Compares some values with their copies.
+
+    Parameters
+    ----------
+    left_out
+        The fields that do not count.
+    takes_flattened
+        Whether a record counts as the dict of its fields, where the other side has one.
+    checks_sharing
+        Whether the copies of one object must be one object.
+    """
+
+    def __init__(
+        self, left_out: Container[Attribute] = (), *, takes_flattened: bool = False, checks_sharing: bool = False
+    ) -> None:
+        self._left_out, self._takes_flattened, self._checks_sharing = left_out, takes_flattened, checks_sharing
+        self._waiting: deque[_Pair] = deque()
+        self._objects: list[_Pair] = []
+        """The pairs of objects that can be shared, until `_copy_of` needs them."""
+        self._copy_of: dict[int, Any] = {}
+        """By the id of an object."""
+        self._attributes: list[tuple[Attribute, _Pair]] = []
+        self._is_in_fields = True
+
+    def compare(self, roots: Iterable[tuple[str, Any, Any]]) -> dict[Attribute, Refused]:
+        """Compare each named value with its copy; raise `Refused` if they differ.
+
+        Attributes that are no fields are compared last. Those that differ are returned.
+        """
+        self._walk(*(_Pair(None, [value], [copy], name) for name, value, copy in roots))
+        if self._checks_sharing or self._attributes:
+            for pair in self._objects:
+                first = map(self._copy_of.setdefault, map(id, pair.values), pair.copies)
+                if any(list(map(is_not, first, pair.copies))) and self._checks_sharing:
+                    raise Refused(pair.path, "holds an object that would not stay one with its other places")
+        self._is_in_fields, differing = False, {}
+        for attribute, pair in self._attributes:
+            try:
+                self._walk(pair)
+            except Refused as refusal:
+                differing[attribute] = refusal
+        return differing
+
+    def _walk(self, *pairs: _Pair) -> None:
+        self._waiting = deque(pairs)
+        while self._waiting:
+            pair = self._waiting.popleft()
+            kinds = set(map(type, pair.values))
+            if len(kinds) > 1 and kinds <= PLAIN and _is_same_plain(pair, kinds):
+                continue
+            if not _has_types_of(pair, kinds):
+                self._flatten(pair)
+                kinds = set(map(type, pair.values))
+            if kinds <= _EQUAL_IS_SAME:
+                _check(pair, pair.values == pair.copies)
+            elif len(kinds) == 1:
+                self._compare(pair, kinds.pop())
+            else:
+                given = list(map(type, pair.values))
+                self._waiting += (pair.where(map(is_, given, repeat(kind))) for kind in dict.fromkeys(given))
+
+    def _flatten(self, pair: _Pair) -> None:
+        """Make the types of a pair equal by flattening records, or raise."""
+        pair.values, pair.copies = list(pair.values), list(pair.copies)
+        for position, (value, copy) in enumerate(zip(pair.values, pair.copies, strict=True)):
+            for side, one, other in ((pair.values, value, copy), (pair.copies, copy, value)):
+                if self._takes_flattened and type(other) in (dict, list) and layout_of(type(one)) is not None:
+                    side[position] = flattened(one, self._left_out)
+            if type(pair.values[position]) is not type(pair.copies[position]):
+                names = type(value).__name__, type(copy).__name__
+                raise Refused(pair.path, "holds a {}, which would come back as a {}".format(*names))
+
+    def _compare(self, pair: _Pair, kind: Any) -> None:
+        if kind in _KEYS:
+            _check(pair, _KEYS[kind](pair.values) == _KEYS[kind](pair.copies))
+            return
+        layout = layout_of(kind)
+        is_container = issubclass(kind, (*SEQUENCE, *MAPPINGS))
+        if not is_container and layout is None and kind.__eq__ is not object.__eq__ and not callable(pair.values[0]):
+            _check(pair, pair.values == pair.copies)
+            self._objects += [pair] if kind is bytearray and self._is_in_fields else []
+            return
+        if not issubclass(kind, tuple):
+            pair = self._note_objects(pair)
+        if is_container:
+            self._containers(pair, kind)
+        elif layout is None:
+            self._others(pair)
+        else:
+            for name in layout.fields.values():
+                if (kind, name) not in self._left_out:
+                    self._waiting.append(_attribute(pair, name))
+            for name in sorted(layout.attributes_in(pair.values) | layout.attributes_in(pair.copies)):
+                if self._is_in_fields:
+                    self._attributes.append(((kind, name), _attribute(pair, name)))
+                else:
+                    self._waiting.append(_attribute(pair, name))
+
+    def _note_objects(self, pair: _Pair) -> _Pair:
+        """Return the objects that are still to compare. An attribute may lead to any object, also back to its own."""
+        if self._is_in_fields:
+            self._objects.append(pair)
+            return pair
+        is_new = []
+        for value, copy in zip(pair.values, pair.copies, strict=True):
+            is_new.append(id(value) not in self._copy_of and value is not copy)
+            _check(pair, value is copy or self._copy_of.setdefault(id(value), copy) is copy)
+        self._objects.append(pair)  # They must stay alive, for their ids.
+        return pair.where(is_new)
+
+    def _containers(self, pair: _Pair, kind: Any) -> None:
+        traits: list[Callable[[Any], Any]] = [len]
+        traits += [attrgetter("maxlen")] if issubclass(kind, deque) else []
+        traits += [attrgetter("default_factory")] if issubclass(kind, defaultdict) else []
+        for trait in traits:
+            _check(pair, list(map(trait, pair.values)) == list(map(trait, pair.copies)))
+        self._waiting.append(_Pair(pair, joined(pair.values), joined(pair.copies)))
+        if issubclass(kind, dict):
+            self._waiting.append(_Pair(pair, joined(pair.values, kind.values), joined(pair.copies, kind.values)))
+
+    def _others(self, pair: _Pair) -> None:
+        """Compare objects that have no ``==``, such as a lock, by all that they show."""
+        pair = pair.where(map(is_not, pair.values, pair.copies))
+        pair = pair.where(not callable(each) for each in pair.values)
+        values, copies = ([_shown(each) for each in side] for side in (pair.values, pair.copies))
+        self._waiting.append(_Pair(pair, values, copies))
+
+
+def _shown(value: object) -> tuple[str, object]:
+    try:
+        state = value.__getstate__()
+    except TypeError:  # Pickle would refuse it.
+        state = None
+    return _ADDRESS.sub("", repr(value)) if state is None else "", state
+
+
+def _attribute(pair: _Pair, name: str) -> _Pair:
+    return _Pair(pair, values_of(pair.values, name), values_of(pair.copies, name), name)
+
+
+def _has_types_of(pair: _Pair, kinds: set[type]) -> bool:
+    if len(kinds) <= 1:
+        return set(map(type, pair.copies)) == kinds
+    return list(map(type, pair.values)) == list(map(type, pair.copies))
+
+
+def _is_same_plain(pair: _Pair, kinds: set[type]) -> bool:
+    """Return whether plain values of several types are certainly the same. Their bytes show that sooner than a split."""
+    try:
+        return set(map(type, pair.copies)) == kinds and encode(pair.values) == encode(pair.copies)
+    except (OverflowError, UnicodeEncodeError):
+        return False
+
+
+def _check(pair: _Pair, is_same: object) -> None:
+    if not is_same:
+        raise Refused(pair.path, "holds a value that would not come back the same")

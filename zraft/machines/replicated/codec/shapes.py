@@ -1,0 +1,253 @@
+"""What a hint takes, in the form in which the codec asks for it."""
+
+import datetime
+import enum
+from collections.abc import Sequence
+from decimal import Decimal
+from typing import Annotated, Any, Literal, Union, get_origin
+from uuid import UUID
+
+import msgspec
+from msgspec import inspect as types
+
+from zraft.machines.replicated.codec.records import Layout, layout_of
+from zraft.machines.replicated.codec.table import encode
+from zraft.machines.replicated.family import subclasses_of
+from zraft.machines.replicated.hints import HINT_ERRORS
+from zraft.machines.replicated.typeinfo import collection_of, type_info
+
+SCALAR_TYPES: dict[type, type] = {
+    types.NoneType: type(None),
+    types.BoolType: bool,
+    types.IntType: int,
+    types.FloatType: float,
+    types.StrType: str,
+    types.BytesType: bytes,
+    types.ByteArrayType: bytearray,
+    types.MemoryViewType: memoryview,
+    types.DateTimeType: datetime.datetime,
+    types.TimeType: datetime.time,
+    types.DateType: datetime.date,
+    types.TimeDeltaType: datetime.timedelta,
+    types.UUIDType: UUID,
+    types.DecimalType: Decimal,
+    types.ExtType: msgspec.msgpack.Ext,
+    types.RawType: msgspec.Raw,
+}
+SEQUENCE_TYPES: dict[type, type] = {
+    types.ListType: list,
+    types.VarTupleType: tuple,
+    types.SetType: set,
+    types.FrozenSetType: frozenset,
+}
+
+
+class Shape:
+    """What one hint takes. msgspec lets a union have one sequence and one mapping at most."""
+
+    is_any = False
+    """Whether it takes all built-in types, and has no class of the user's."""
+    sequence: Any = None
+    """The hinted type of a sequence, and `mapping` that of a dict; None if it takes none."""
+    mapping: Any = None
+    row: "tuple[Shape, ...] | None" = None
+    """The positions of a tuple of fixed length."""
+    keyed: "dict[str, Shape] | None" = None
+    """The keys of a TypedDict; `required` are those that it must have."""
+    required: frozenset[str] = frozenset()
+    item: "Shape"
+    key: "Shape"
+    value: "Shape"
+
+    def __init__(self) -> None:
+        self.scalars: set[type] = set()
+        """The hinted types of values that contain nothing; `unlimited` are those without constraints."""
+        self.unlimited: set[type] = set()
+        self.enums: list[type[enum.Enum]] = []
+        self.records: list[Record] = []
+        self.lengths: dict[bool, range] = {}
+        """The constraint of a mapping (True), and that of a sequence."""
+        self.names: list[str] = []
+        """All that it takes, for a message."""
+        self.scalar_hints: list[Any] = []
+        self._decoder: msgspec.msgpack.Decoder[Any] | None = None
+
+    def converted(self, values: Sequence[Any]) -> list[Any]:
+        """Return values as the hinted scalars, by the rules of msgspec; raise ValueError if any does not fit."""
+        if not self.scalar_hints:
+            raise ValueError(self.expected(values[0]))
+        self._decoder = self._decoder or msgspec.msgpack.Decoder(list[Union[tuple(self.scalar_hints)]])  # type: ignore[misc]  # noqa: UP007
+        try:
+            try:
+                return list(self._decoder.decode(encode(values)))
+            except OverflowError:  # MessagePack has no room for a large int.
+                return list(msgspec.convert(values, self._decoder.type))
+        except (msgspec.MsgspecError, TypeError, ValueError) as error:
+            is_union = len(self.scalar_hints) < len(self.names) and type(values[0]) not in self.scalars
+            raise ValueError(self.expected(values[0]) if is_union else str(error).partition(" - at `$")[0]) from None
+
+    def expected(self, value: object) -> str:
+        """Return that a value is of another type, in the words of msgspec."""
+        return f"Expected `{' | '.join(self.names)}`, got `{type(value).__name__}`"
+
+    def record_of(self, kind: type) -> "Record | None":
+        """Return the record for the objects of a class; None if that is in no hinted family."""
+        for each in self.records:
+            if each.kind is kind:
+                return each
+        return next(filter(None, (each.subclass(kind) for each in self.records if issubclass(kind, each.kind))), None)
+
+
+def _any_shape() -> Shape:
+    shape = Shape()
+    shape.is_any, shape.item, shape.key, shape.value = True, shape, shape, shape
+    return shape
+
+
+ANY = _any_shape()
+"""The shape of `Any`, under which a record is flattened."""
+BUILT_IN = _any_shape()
+"""The shape of a place without a fitting hint, under which a record is refused."""
+Shape.item = Shape.key = Shape.value = BUILT_IN
+
+
+class Record:
+    """A hinted class of records, or one of its subclasses."""
+
+    def __init__(self, info: Any, *, is_subclass: bool = False) -> None:
+        self.kind: Any = get_origin(info.cls) or info.cls
+        layout = layout_of(self.kind)
+        assert layout is not None, "msgspec takes this class for a record"
+        self.layout: Layout = layout
+        self.is_subclass = is_subclass
+        self.tag: str | int | None = getattr(info, "tag", None)
+        self.is_array: bool = getattr(info, "array_like", False)
+        self.fields: dict[str, types.Field] = {each.encode_name: each for each in info.fields}
+        self.shapes: dict[str, Shape] = {}
+        """These two are by the name under which a field is stored."""
+        self._is_generic = self.kind is not info.cls
+        self._subclasses: dict[str, Record] = {}
+
+    def subclass(self, kind: type) -> "Record | None":
+        """Return the record of a subclass; None if its name does not lead to it, or if its hints cannot be read."""
+        known = self._subclasses.get(kind.__name__)
+        if known is None or known.kind is not kind:
+            known = self._look_up(kind.__name__)
+        return known if known is not None and known.kind is kind else None
+
+    def named(self, name: str) -> "Record | None":
+        """Return the record of the subclass with a name; None if this process has none."""
+        return self._subclasses.get(name) or self._look_up(name)
+
+    def _look_up(self, name: str) -> "Record | None":
+        if (kind := subclasses_of(self.kind).get(name)) is None:
+            return None
+        try:
+            msgspec.msgpack.Decoder(kind)
+            record = _Builder().record(type_info(kind), is_subclass=True)
+        except HINT_ERRORS:
+            return None
+        if self._is_generic:  # Only the hint of the base says what its type variables stand for.
+            own = {name for each in kind.__mro__ if each not in self.kind.__mro__ for name in _annotated(each)}
+            record.shapes |= {key: self.shapes[key] for key, each in self.fields.items() if each.name not in own}
+        self._subclasses[name] = record
+        return record
+
+
+def _annotated(kind: type) -> list[str]:
+    return list(getattr(kind, "__annotations__", ()))
+
+
+def shape_of(hint: Any) -> Shape:
+    """Return the shape of a hint that has no mistakes."""
+    return _Builder().shape(type_info(hint))
+
+
+def limits_of(info: types.Type) -> dict[str, Any]:
+    """Return the constraints of a type, by the names that `msgspec.Meta` has for them."""
+    names = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "max_length", "tz")
+    return {name: value for name in names if (value := getattr(info, name, None)) is not None}
+
+
+def is_any(info: types.Type) -> bool:
+    """Return whether a type is `Any` or `object`."""
+    return isinstance(info, types.AnyType) or (isinstance(info, types.CustomType) and info.cls is object)
+
+
+def members_of(info: types.Type, collection: type | None = None) -> list[tuple[Any, type | None]]:
+    """Return the members of a union, or else the type itself, each with the container of `collections` that it stands for."""
+    if isinstance(info, types.Metadata):
+        return members_of(info.type, collection_of(info) or collection)
+    if isinstance(info, types.UnionType):
+        return [member for each in info.types for member in members_of(each)]
+    return [(info, collection)]
+
+
+class _Builder:
+    """Makes the shapes of one description, which may contain itself."""
+
+    def __init__(self) -> None:
+        self._shapes: dict[int, Shape] = {}
+        self._records: dict[int, Record] = {}
+        """These two are by the id of a description."""
+
+    def shape(self, info: types.Type) -> Shape:
+        if id(info) not in self._shapes:
+            members = members_of(info)
+            if any(is_any(each) for each, _ in members):
+                return ANY
+            shape = self._shapes[id(info)] = Shape()
+            for each, collection in members:
+                shape.names.append(self._add(shape, each, collection).__name__.replace("NoneType", "None"))
+        return self._shapes[id(info)]
+
+    def record(self, info: Any, *, is_subclass: bool = False) -> Record:
+        if not is_subclass and id(info) in self._records:
+            return self._records[id(info)]
+        record = Record(info, is_subclass=is_subclass)
+        if not is_subclass:
+            self._records[id(info)] = record
+        record.shapes = {each.encode_name: self.shape(each.type) for each in info.fields}
+        return record
+
+    def _add(self, shape: Shape, info: Any, collection: type | None) -> Any:
+        """Let a shape take one more type, and return that."""
+        limits = limits_of(info)
+        if (scalar := SCALAR_TYPES.get(type(info))) is not None:
+            shape.scalars.add(scalar)
+            shape.unlimited |= set() if limits else {scalar}
+            shape.scalar_hints.append(Annotated[scalar, msgspec.Meta(**limits)] if limits else scalar)
+            return scalar
+        if isinstance(info, types.LiteralType):
+            shape.scalars.update(map(type, info.values))
+            shape.scalar_hints.append(Literal[info.values])
+            return Literal
+        if isinstance(info, types.EnumType):
+            shape.enums.append(info.cls)
+            shape.scalar_hints.append(info.cls)
+        elif isinstance(info, types.StructType | types.DataclassType):
+            shape.records.append(self.record(info))
+        elif not isinstance(info, types.CustomType):
+            if limits:
+                allowed = range(limits.get("min_length", 0), limits.get("max_length", 1 << 62) + 1)
+                shape.lengths[isinstance(info, types.DictType)] = allowed
+            return self._add_container(shape, info, collection)
+        return get_origin(info.cls) or info.cls
+
+    def _add_container(self, shape: Shape, info: Any, collection: type | None) -> Any:
+        if isinstance(info, types.TypedDictType):
+            shape.mapping, shape.keyed = dict, {each.name: self.shape(each.type) for each in info.fields}
+            shape.required = frozenset(each.name for each in info.fields if each.required)
+            return dict
+        if hasattr(info, "key_type"):
+            shape.mapping = collection or dict
+            shape.key, shape.value = self.shape(info.key_type), self.shape(info.value_type)
+            return shape.mapping
+        if isinstance(info, types.TupleType):
+            shape.sequence, shape.row = tuple, tuple(map(self.shape, info.item_types))
+        elif isinstance(info, types.NamedTupleType):
+            shape.sequence = get_origin(info.cls) or info.cls
+            shape.row = tuple(self.shape(each.type) for each in info.fields)
+        else:
+            shape.sequence, shape.item = collection or SEQUENCE_TYPES[type(info)], self.shape(info.item_type)
+        return shape.sequence

@@ -1,0 +1,26 @@
+"""The subclasses of a hinted class: the only classes that received data can pick beside that class itself."""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from operator import attrgetter
+
+_LIBRARIES = ("zraft", "msgspec")
+
+
+def subclasses_of(base: type, name_of: Callable[[type], str] = attrgetter("__name__")) -> dict[str, type]:
+    """Return the subclasses that this process has by now, by name. A name that two of them have stands for neither.
+
+    Of classes with the same definition the newest counts: ``dataclass(slots=True)`` leaves its draft behind.
+    """
+    found: defaultdict[str, dict[tuple[str, str], type]] = defaultdict(dict)
+    for each in _descendants(base):
+        if each.__module__.partition(".")[0] not in _LIBRARIES:
+            found[name_of(each)][each.__module__, each.__qualname__.rpartition(".")[0]] = each
+    return {name: same.popitem()[1] for name, same in sorted(found.items()) if len(same) == 1}
+
+
+def _descendants(base: type) -> Iterator[type]:
+    direct: list[type] = type.__subclasses__(base)
+    for each in direct:
+        yield each
+        yield from _descendants(each)

@@ -1,0 +1,103 @@
+"""The legacy codec: plain MessagePack, decoded by the hints. Its rules stay, byte for byte, with all that they lose.
+
+Released clients speak it, logs hold requests in it, and all snapshots and digests below feature level 6 are in it.
+"""
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Container, Iterator
+from typing import Any, get_origin
+
+import msgspec
+
+from zraft.machines.digest import UNCOMPARED
+from zraft.machines.replicated.hints import UNSTORABLE, Records, without
+from zraft.machines.replicated.legacysharing import Links, Sharing
+from zraft.machines.replicated.typeinfo import COLLECTIONS, plain_hint
+
+LINKED = UNCOMPARED + b"\x92"
+"""Begins a snapshot with shared objects: an array of two, their `Links` and the state."""
+_encode = msgspec.msgpack.Encoder().encode
+_decode_links = msgspec.msgpack.Decoder(tuple[Links, msgspec.Raw]).decode
+
+
+def decoder(hint: Any) -> Callable[[bytes | msgspec.Raw], Any]:
+    """Return the function that decodes a value by its hint."""
+    return msgspec.msgpack.Decoder(hint, dec_hook=_collection).decode
+
+
+def _collection(hint: Any, value: Any) -> Any:
+    """Decode a container of `collections`, which a class may have gained since its client or its snapshot."""
+    kind = get_origin(hint) or hint
+    if kind not in COLLECTIONS:
+        return value
+    plain = decoder(plain_hint(hint))(_encode(value))
+    return defaultdict(None, plain) if kind is defaultdict else Counter(plain) if kind is Counter else kind(plain)
+
+
+def _as_list(value: Any) -> list[Any]:
+    if isinstance(value, deque):
+        return list(value)
+    raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported")
+
+
+encode = msgspec.msgpack.Encoder(enc_hook=_as_list).encode
+"""Encodes requests and answers."""
+
+
+def exception_contents(error: BaseException) -> tuple[list[Any], dict[str, Any]]:
+    """Return the arguments and attributes of an exception."""
+    return [sendable(each) for each in error.args], {name: sendable(value) for name, value in vars(error).items()}
+
+
+def sendable(value: Any) -> Any:
+    """Return a value in plain types; of what cannot be sent, only the name of the type."""
+    try:
+        return msgspec.msgpack.decode(_encode(value))
+    except UNSTORABLE:
+        return f"<{type(value).__name__}>"
+
+
+class Snapshots:
+    """The snapshots of one class with these records."""
+
+    def __init__(self, kind: type, records: Records) -> None:
+        self._kind, self._records, self._decode = kind, records, decoder(kind)
+
+    def in_force(self, value: Any, left_out: Container[tuple[type, str]]) -> Any:
+        """Return a value, for the encoder, without the fields that are left out."""
+        if not left_out:
+            return value
+        return without(value, self._records, lambda record, field, _: (record, field.name) in left_out)
+
+    def restored(self, state: Any, left_out: Container[tuple[type, str]]) -> Any:
+        """Return a state as another node would restore it; raise TypeError if it would not."""
+        state = self.in_force(state, left_out)
+        try:
+            return self._decode(_encode(state))
+        except UNSTORABLE as error:
+            raise TypeError(f"{self._wrong_field(state)} holds what its hint does not allow: {error}") from None
+
+    def _wrong_field(self, state: Any) -> str:
+        for field in msgspec.structs.fields(state):
+            try:
+                if (value := getattr(state, field.name)) is not msgspec.UNSET:
+                    decoder(field.type)(_encode(value))
+            except UNSTORABLE:
+                return f"{self._kind.__name__}.{field.name}"
+        return self._kind.__name__
+
+    def write(self, state: Any, left_out: Container[tuple[type, str]]) -> Iterator[bytes]:
+        """Yield the part of a snapshot that is not compared, which may be empty, and then the rest."""
+        data = _encode(self.in_force(self.restored(state, left_out), left_out))
+        links = Sharing(self._records, left_out).find(state)
+        yield LINKED + _encode(links) if links else b""
+        yield data
+
+    def read(self, data: bytes) -> Any:
+        """Return the state in a snapshot. Fields that it lacks get their defaults."""
+        if not data.startswith(LINKED):
+            return self._decode(data)
+        links, encoded = _decode_links(memoryview(data)[len(UNCOMPARED) :])
+        state = self._decode(encoded)
+        Sharing(self._records).restore(state, links)
+        return state

@@ -1,0 +1,120 @@
+"""Finds the hints of a changed class that take less than those in force. A replay would refuse or change acknowledged calls.
+
+A hint is taken apart into facts: at this place it takes this kind of value, within these constraints. Each fact in force must be
+covered by a fact of the new class.
+"""
+
+from collections import defaultdict
+from collections.abc import Container, Iterable, Iterator
+from math import inf
+from typing import Any, NamedTuple, get_origin
+
+import msgspec
+from msgspec import inspect as types
+
+from zraft.machines.replicated.codec.shapes import SCALAR_TYPES, SEQUENCE_TYPES, is_any, limits_of, members_of
+
+ANYTHING = "anything"
+_KEPT_WITHOUT_HINT = frozenset({ANYTHING, "None", "bool", "int", "float", "str", "bytes", "list", "dict"})
+"""The kinds that the legacy codec also brings back under `Any`. Old requests and snapshots stay in that codec."""
+
+
+class Fact(NamedTuple):
+    """One kind of value that a field or argument takes at one place."""
+
+    name: str
+    place: str
+    """Such as ``[key]``; empty for the value itself."""
+    kind: str
+    limits: str = "{}"
+    """The constraints in JSON; for a record, the name of its class."""
+
+    def __str__(self) -> str:
+        limits = ", ".join(f"{name}={value!r}" for name, value in msgspec.json.decode(self.limits).items())
+        return f"{self.name}{self.place} as {self.kind}" + (f" ({limits})" if limits else "")
+
+
+def packed(facts: Iterable[Fact]) -> bytes:
+    """Return facts as an `Edition` has them. Each answer to a heartbeat carries them, and bytes are cheap to decode."""
+    ordered = sorted(set(facts))
+    return msgspec.msgpack.encode(ordered) if ordered else b""
+
+
+def unpacked(data: bytes) -> set[Fact]:
+    """Return the facts of an `Edition`."""
+    return set(msgspec.msgpack.decode(data, type=list[Fact])) if data else set()
+
+
+def facts_of(name: str, info: types.Type, place: str = "", within: tuple[Any, ...] = ()) -> Iterator[Fact]:
+    """Yield the facts of a field or argument. The fields of a record have their own."""
+    for member, collection in members_of(info):
+        limits = limits_of(member)
+        if isinstance(member, types.StructType | types.DataclassType):
+            limits = {"class": (get_origin(member.cls) or member.cls).__name__}
+        for kind in _kinds(member, collection):
+            yield Fact(name, place, kind, msgspec.json.encode(limits).decode())
+        owner = getattr(member, "cls", None)
+        for step, inner in () if owner is not None and owner in within else _inner(member):
+            yield from facts_of(name, inner, place + step, (*within, owner))
+
+
+def _kinds(info: Any, collection: type | None) -> list[str]:
+    if isinstance(info, types.EnumType):
+        return [f"{each.name} = {each.value!r}" for each in info.cls]
+    if isinstance(info, types.LiteralType):
+        return list(map(repr, info.values))
+    if isinstance(info, types.StructType | types.DataclassType):
+        tag = getattr(info, "tag", None)
+        return ["a record" if tag is None else f"a record with the tag {tag!r}"]
+    if isinstance(info, types.TupleType):
+        return [f"a tuple of {len(info.item_types)}"]
+    kind = collection or SCALAR_TYPES.get(type(info)) or SEQUENCE_TYPES.get(type(info))
+    name = (kind or type(info)).__name__.removesuffix("Type")
+    return [ANYTHING if is_any(info) else "dict" if name == "Dict" else name]
+
+
+def _inner(info: Any) -> list[tuple[str, types.Type]]:
+    if hasattr(info, "key_type"):
+        return [("[key]", info.key_type), ("[value]", info.value_type)]
+    if isinstance(info, types.TypedDictType):
+        return [(f"[{each.name!r}]", each.type) for each in info.fields]
+    if isinstance(info, types.NamedTupleType) or getattr(info, "array_like", False):
+        return [(f"[{position}]", each.type) for position, each in enumerate(info.fields)]
+    if isinstance(info, types.TupleType):
+        return [(f"[{position}]", each) for position, each in enumerate(info.item_types)]
+    return [("[item]", info.item_type)] if hasattr(info, "item_type") else []
+
+
+def uncovered(in_force: set[Fact], own: set[Fact], classes: Container[str]) -> list[Fact]:
+    """Return the facts in force that a class no longer takes; `classes` are the names of its records."""
+    by_name = defaultdict(list)
+    for each in own:
+        by_name[each.name].append(each)
+    known = [each for each in in_force if each.name in by_name]
+    return sorted(old for old in known if not any(_covers(new, old, classes) for new in by_name[old.name]))
+
+
+def _covers(new: Fact, old: Fact, classes: Container[str]) -> bool:
+    if new.kind == ANYTHING:
+        return old.place.startswith(new.place) and old.kind in _KEPT_WITHOUT_HINT
+    if (new.place, new.kind) != (old.place, old.kind):
+        return False
+    ours, theirs = msgspec.json.decode(new.limits), msgspec.json.decode(old.limits)
+    if "class" in theirs:  # A class may be renamed. If it is still there, the hint names another one.
+        return bool(ours["class"] == theirs["class"] or theirs["class"] not in classes)
+    step, old_step = ours.get("multiple_of"), theirs.get("multiple_of")
+    return bool(
+        _lowest(ours) <= _lowest(theirs)
+        and _highest(ours) >= _highest(theirs)
+        and (step is None or (old_step is not None and old_step % step == 0))
+        and all(ours[name] == theirs.get(name) for name in ("pattern", "tz") if name in ours)
+    )
+
+
+def _lowest(limits: dict[str, Any]) -> tuple[float, int]:
+    """Return a lower bound, and 1 if the bound itself is not taken."""
+    return (limits["gt"], 1) if "gt" in limits else (limits.get("ge", limits.get("min_length") or -inf), 0)
+
+
+def _highest(limits: dict[str, Any]) -> tuple[float, int]:
+    return (limits["lt"], -1) if "lt" in limits else (limits.get("le", limits.get("max_length", inf)), 0)

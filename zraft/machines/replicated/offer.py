@@ -1,0 +1,122 @@
+"""What a class offers on this node, as an `Edition`, and whether it fits the edition in force."""
+
+from collections.abc import Iterator
+from typing import Any, get_origin
+
+import msgspec
+from msgspec import inspect as types
+
+from zraft.machines.replicated import defaults, narrowing
+from zraft.machines.replicated.base import Replicated
+from zraft.machines.replicated.family import subclasses_of
+from zraft.machines.replicated.hints import HINT_ERRORS, Records, default_kinds, kinds_in, records_in
+from zraft.machines.replicated.interface import interface_of
+from zraft.machines.replicated.names import EXACT, argument_name, command_name, error_name, field_name, subclass_name
+from zraft.machines.replicated.reading import parameters_of
+from zraft.machines.replicated.typeinfo import parts_of, type_info
+from zraft.raft.types import AS, AS_ANYTHING, Edition
+
+_Slot = tuple[types.Type, Any]
+"""The type and the default of a field or argument."""
+
+
+class Offer:
+    """The parts of one class, with the subclasses that this process has imported by now."""
+
+    def __init__(self, kind: type[Replicated]) -> None:
+        self._kind, self._interface = kind, interface_of(kind)
+        commands = self._interface.commands
+        hints = [kind, *(hint for each in commands for hint in (each.result_hint, *each.hints.values()))]
+        self.hinted: Records = {record: each for hint in hints for record, each in records_in(hint).items()}
+        """The class itself, and the records in its fields and commands."""
+        subclasses = _subclasses_in(hints)
+        self.records: Records = {r: each for hint in subclasses for r, each in records_in(hint).items()} | {
+            **self.hinted
+        }
+        """These, their subclasses, and the records within those."""
+        slots = _fields_of(self.hinted) | dict(self._arguments())
+        names = {*_with_kinds(slots), *(command_name(each.name) for each in commands)}
+        names.update(map(error_name, self._interface.errors.declared.values()))
+        slots = _fields_of(self.records) | slots
+        self._facts = {fact for name, (info, _) in slots.items() for fact in narrowing.facts_of(name, info)}
+        details = {
+            EXACT,
+            *_with_kinds(slots),
+            *map(subclass_name, subclasses + self._interface.errors.own_subclasses()),
+        }
+        details.update(each.name + AS_ANYTHING for each in self._facts if each.kind == narrowing.ANYTHING)
+        ordered = tuple(sorted(names)), tuple(sorted(details - names))
+        self.edition = Edition(kind.version, *ordered, narrowing.packed(self._facts))
+
+    def _arguments(self) -> Iterator[tuple[str, _Slot]]:
+        for method in self._interface.commands:
+            for each in parameters_of(method.function):
+                default = msgspec.NODEFAULT if each.default is each.empty else each.default
+                yield argument_name(method.name, each.name), (type_info(method.hints[each.name]), default)
+
+    def new_fields(self, edition: Edition) -> list[tuple[type, types.Field]]:
+        """Return the fields that an edition lacks. A record that it lacks altogether is new as a whole, or has a new name."""
+        names, found = edition.all_names, list[tuple[type, types.Field]]()
+        for record, fields in self.records.items():
+            new = [field for field in fields if field_name(record, field) not in names]
+            found += [(record, field) for field in new if record is self._kind or len(new) < len(fields)]
+        inherited = [
+            (record, field)
+            for record, fields in self.records.items()
+            for base, new in found
+            for field in fields
+            if record not in self.hinted and base in record.__mro__[1:] and field.name == new.name
+        ]
+        return found + inherited
+
+    def without_default(self, edition: Edition) -> list[str]:
+        """Return what is new since an edition and has no default, so that calls and snapshots of that edition lack it."""
+        names = edition.all_names
+        commands = [each for each in self._interface.commands if command_name(each.name) in names]
+        required = [argument_name(each.name, name) for each in commands for name in sorted(each.required)]
+        required += [field_name(record, field) for record, field in self.new_fields(edition) if field.required]
+        return [name for name in required if name not in names]
+
+    def varying(self, edition: Edition) -> list[str]:
+        """Return the fields that are new since an edition, and whose default differs from call to call."""
+        return [field_name(record, field) for record, field in self.new_fields(edition) if defaults.varies(field)]
+
+    def narrowed(self, edition: Edition) -> list[str]:
+        """Return what the hints of an edition take, and those of this class do not."""
+        classes = {each.__name__ for each in self.records}
+        return list(map(str, narrowing.uncovered(narrowing.unpacked(edition.hints), self._facts, classes)))
+
+
+def _fields_of(records: Records) -> dict[str, _Slot]:
+    return {field_name(kind, each): (each.type, each.default) for kind, fields in records.items() for each in fields}
+
+
+def _with_kinds(slots: dict[str, _Slot]) -> Iterator[str]:
+    for name, (info, default) in slots.items():
+        yield name
+        yield from (f"{name}{AS}{kind}" for kind in kinds_in(info) | default_kinds(default))
+
+
+def _subclasses_in(hints: list[Any]) -> list[type]:
+    """Return the subclasses of all records within some hints, and within these subclasses."""
+    found: dict[type, None] = {}
+    waiting = [type_info(hint) for hint in hints]
+    while waiting:
+        for _, part in parts_of(waiting.pop()):
+            if not isinstance(part, types.StructType | types.DataclassType):
+                continue
+            base = get_origin(part.cls) or part.cls
+            for kind in () if issubclass(base, Replicated) else subclasses_of(base).values():
+                if kind not in found and (info := _usable(kind)) is not None:
+                    found[kind] = None
+                    waiting.append(info)
+    return list(found)
+
+
+def _usable(kind: type) -> types.Type | None:
+    """Return the description of a subclass; None if its hints cannot be used. That is said where its objects are refused."""
+    try:
+        msgspec.msgpack.Decoder(kind)
+        return type_info(kind)
+    except HINT_ERRORS:
+        return None

@@ -1,0 +1,5 @@
+"""Tests a `Replicated` class without a cluster; see ``zraft help state-machines``."""
+
+from zraft.testing.inmemory import StateChanged, advance, machine
+
+__all__ = ["StateChanged", "advance", "machine"]

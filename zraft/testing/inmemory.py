@@ -1,0 +1,193 @@
+"""A `Replicated` class behind the codec of a cluster, in memory. It restarts from its snapshot after each command."""
+
+import contextvars
+import threading
+import warnings
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from copy import copy
+from math import isfinite
+from typing import Any, TypeVar, cast
+
+import msgspec
+
+from zraft.client.proxy import Proxy, RemoteMethod, target_of
+from zraft.errors import InvalidRequest, MachineFailed, StoreFull, WrongArgument, ZraftError
+from zraft.machines import chunks
+from zraft.machines.editions import require_steady_defaults
+from zraft.machines.machine import Applied
+from zraft.machines.places import locate_error
+from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.replicated.answers import is_exception
+from zraft.machines.replicated.base import Replicated
+from zraft.machines.replicated.interface import Method, interface_of
+from zraft.raft.types import FEATURE_LEVEL, Edition, Membership
+
+Machine = TypeVar("Machine", bound=Replicated)
+_NODE = "n1"
+
+
+class StateChanged(ZraftError, AssertionError):
+    """A query, or a command that has refused, has changed the state."""
+
+
+def machine(kind: type[Machine]) -> Machine:
+    """Return an object with the methods of ``client.machine(kind)``, and a state of its own.
+
+    Beside the errors of a client, its calls raise `StateChanged`, and a `StorageError` if the state has no snapshot. A record that
+    comes back as a dict gets a `UserWarning`.
+
+    Raises
+    ------
+    ConfigError
+        A node would not load the class.
+    """
+    target = target_of(cast("Any", None), kind, None, {})
+    return cast("Machine", Proxy(target._replace(caller=cast("Any", _Node(kind, target.name))), _Method))
+
+
+def advance(machine: Replicated, *, seconds: float) -> None:
+    """Move ``self.at.time_ms`` of an object from `machine` forward. Otherwise its time stands still."""
+    node = getattr(getattr(machine, "__target__", None), "caller", None)
+    if not isinstance(node, _Node):
+        raise WrongArgument(f"advance needs what zraft.testing.machine has returned, not {machine!r:.80}")
+    if not (isinstance(seconds, int | float) and isfinite(seconds) and seconds >= 0):
+        raise WrongArgument(f"the cluster's time never goes back; seconds must be a number from 0 on, not {seconds!r}")
+    node.advance(seconds * 1_000)
+
+
+class _Node:
+    """One object of the class, and its place in a log that is not kept."""
+
+    def __init__(self, kind: type[Replicated], name: str) -> None:
+        self._name, self._adapter = name, Adapter(kind)
+        require_steady_defaults(name, self._adapter, Edition())
+        self._at = Applied(1, 1, 0, 1, _NODE, Membership((_NODE,)), FEATURE_LEVEL, version=kind.version)
+        self._time_ms = 0.0
+        self._warned = ""
+        self._saved = self._snapshot()
+        self.changed = threading.Condition()
+        """Guards the state, and is notified after each command."""
+
+    def advance(self, by_ms: float) -> None:
+        with self.changed:
+            self._time_ms += by_ms
+            self._at = msgspec.structs.replace(self._at, time_ms=round(self._time_ms))
+
+    def answer(self, method: Method, request: bytes) -> bytes:
+        """Carry out a call. A context of its own keeps ``self.at`` from the test's plain objects."""
+        with self.changed:
+            try:
+                return contextvars.Context().run(self._answer, method, request)
+            finally:
+                self._warn()
+
+    def _answer(self, method: Method, request: bytes) -> bytes:
+        try:
+            answer = self._call(method, request)
+        except (InvalidRequest, StoreFull):
+            self._require_same(method)
+            raise
+        except Exception as error:
+            self._restart(method)
+            raise MachineFailed(f"the machine {self._name} failed: {locate_error(error)}") from error
+        if is_exception(answer):
+            self._require_same(method)
+        else:
+            self._restart(method)
+        return answer
+
+    def _call(self, method: Method, request: bytes) -> bytes:
+        if not method.is_command:
+            self._adapter.stand_at(msgspec.structs.replace(self._at, session=0))
+            return self._adapter.query(request)
+        self._at = msgspec.structs.replace(self._at, index=self._at.index + 1)
+        return self._adapter.apply(request, self._at)
+
+    def _restart(self, method: Method) -> None:
+        if not method.is_command:
+            self._require_same(method)
+            return
+        self.changed.notify_all()
+        try:
+            self._saved = self._snapshot()
+        finally:  # After a failure the test goes on with the last state that could be stored.
+            chunks.restore(self._name, self._adapter, self._saved)
+
+    def _require_same(self, method: Method) -> None:
+        """Raise `StateChanged`, and undo the change, unless the state is that of the last snapshot."""
+        before = copy(self._adapter)
+        before.restore(self._saved)
+        path = self._adapter.difference_from(before.state)
+        if path:
+            self._adapter.state = before.state
+            what = "has refused, but" if method.is_command else "is a query, but"
+            fix = "check first, then change" if method.is_command else "let it only read, or make it a command"
+            raise StateChanged(f"{method.function.__qualname__} {what} has changed {path}; {fix}")
+
+    def _snapshot(self) -> list[bytes]:
+        return list(chunks.chunks_of(self._name, self._adapter))
+
+    def _warn(self) -> None:
+        if (text := self._adapter.flat_warning.text) and text != self._warned:
+            self._warned = text
+            warnings.warn(f"the machine {self._name} {text}", stacklevel=4)
+
+
+class _Method(RemoteMethod):
+    """A command or query of such an object."""
+
+    def __call__(self, /, *arguments: Any, **options: Any) -> Any:
+        return self._read(self._answer(self._encode(arguments, options)))
+
+    def _answer(self, request: bytes) -> bytes:
+        return self._node.answer(interface_of(self._target.kind).methods[self.__name__], request)
+
+    @property
+    def _node(self) -> _Node:
+        return cast("_Node", self._caller)
+
+    def submit(self, /, *arguments: Any, **options: Any) -> Future[Any]:
+        """Return a future that is done."""
+        request, future = self._encode(arguments, options), Future[Any]()
+        try:
+            future.set_result(self._read(self._answer(request)))
+        except StateChanged:
+            raise  # The test may never look at the future.
+        except Exception as error:  # noqa: BLE001 - the future has it
+            future.set_exception(error)
+        return future
+
+    def watch(self, /, *arguments: Any, **options: Any) -> "_Watch":
+        """Return the answers of a query as commands of other threads change them."""
+        request = self._watched(arguments, options)
+        return _Watch(self._node, lambda: self._answer(request), self._read)
+
+
+class _Watch:
+    """The answers to one query."""
+
+    def __init__(self, node: _Node, ask: Callable[[], bytes], read: Callable[[bytes], Any]) -> None:
+        self._node, self._ask, self._read = node, ask, read
+
+    def __iter__(self) -> Iterator[Any]:
+        last = b""
+        while True:
+            with self._node.changed:
+                while (answer := self._ask()) == last:
+                    self._node.changed.wait()
+            last = answer
+            yield self._read(answer)
+
+    def until(self, predicate: Callable[[Any], object], timeout_s: float | None = None) -> Any:
+        """Return the first answer for which `predicate` is true; raise `TimeoutError` if there is none in time."""
+
+        def found() -> list[Any]:
+            result = self._read(self._ask())
+            return [result] if predicate(result) else []
+
+        with self._node.changed:
+            results = self._node.changed.wait_for(found, timeout_s)
+        if not results:
+            raise TimeoutError(f"the machine had no such answer within {timeout_s:g} s")
+        return results[0]
