@@ -2,6 +2,7 @@
 
 import hashlib
 import threading
+import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -11,6 +12,8 @@ import pytest
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster
 from zraft.client import backup as copies
 from zraft.client.backup import BackupLost, fetch_state
+from zraft.client.leaderrequest import LeaderClient
+from zraft.client.topology import Topology
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.raft.types import EntryId, Membership
 from zraft.wire import requests
@@ -19,6 +22,7 @@ from zraft.wire.requests import BackupPiece, BackupRequest, Outcome, Reply
 PIECES = [bytes([number]) * 50 for number in range(1, 6)]
 WHOLE = b"".join(PIECES)
 MEMBERSHIP = Membership(("n1", "n2", "n3"))
+BEING_MADE = Reply(0, Outcome.REFUSED, requests.IN_PROGRESS, None, "in any words")
 
 
 def piece(offset: int, *, node: str = "n1", sha256: bytes | None = None) -> Reply:
@@ -154,6 +158,48 @@ def test_backup_without_a_leader_is_unavailable(cluster: FakeCluster, fetch: Cal
     cluster.leader = "none of them"
     with pytest.raises(Unavailable, match="no node served the request in time"):
         fetch(timeout_s=0.3)
+
+
+@pytest.mark.parametrize("first", [0, 2])
+def test_timeout_counts_from_the_last_sign_of_progress(
+    cluster: FakeCluster, fetch: Callable[..., BackupPiece], first: int
+) -> None:
+    giver = Giver(cluster, dict.fromkeys(range(first, 150), BEING_MADE))
+    fetch(timeout_s=1.0)
+    assert giver.begun == 1
+    assert len([seen for seen in cluster.of(BackupRequest) if seen.node != "n1"]) < 10, "it stays with its node"
+
+
+def test_backup_starts_again_if_its_node_goes_before_the_first_piece(
+    cluster: FakeCluster, fetch: Callable[..., BackupPiece]
+) -> None:
+    def dies(request: BackupRequest) -> str:
+        cluster.leader = "n2"
+        return SWALLOW
+
+    giver = Giver(cluster, {0: BEING_MADE, 1: dies})
+    assert (fetch(timeout_s=1.0).node, giver.begun) == ("n2", 2)
+
+
+def test_wait_for_one_piece_has_a_limit(
+    cluster: FakeCluster, fetch: Callable[..., BackupPiece], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(copies, "PIECE_S_MAX", 1.2)
+    giver = Giver(cluster, dict.fromkeys(range(1, 10_000), BEING_MADE))
+    with pytest.raises(Unavailable, match=r"not made the next piece of the backup within 1\.2 s"):
+        fetch(timeout_s=1.0)
+    assert giver.begun == 1
+
+
+def test_caller_that_expects_no_progress_just_asks_again(
+    cluster: FakeCluster, fetch: Callable[..., BackupPiece]
+) -> None:
+    Giver(cluster, dict.fromkeys(range(3), BEING_MADE))
+    client = LeaderClient(Topology.of(cluster.config), 1.0)
+    try:
+        assert client.ask(lambda id: BackupRequest(id, 1), time.monotonic() + 5, changes=False).outcome == Outcome.DONE
+    finally:
+        client.close()
 
 
 def test_late_answer_does_not_repeat_a_piece(cluster: FakeCluster, fetch: Callable[..., BackupPiece]) -> None:

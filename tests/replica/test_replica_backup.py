@@ -1,12 +1,14 @@
 """Backups of the whole state: as of a moment after all acknowledged writes, sent in pieces."""
 
 import hashlib
+from collections.abc import Callable, Iterable
 
 import msgspec
 import pytest
 
 from tests.replica.replies import journal
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
+from zraft.errors import StorageError
 from zraft.machines import snapshotformat
 from zraft.machines.kv.commands import Get
 from zraft.machines.kv.store import KeyValueStore
@@ -15,7 +17,8 @@ from zraft.raft.membership import Change
 from zraft.raft.messages import Heartbeat
 from zraft.raft.types import Endpoints
 from zraft.replica import backup as copies
-from zraft.wire.requests import BackupPiece, BackupRequest, From, Outcome, Reply
+from zraft.replica.environment import InstantExport
+from zraft.wire.requests import IN_PROGRESS, BackupPiece, BackupRequest, From, Outcome, Reply
 
 
 @pytest.fixture(autouse=True)
@@ -197,6 +200,71 @@ def test_backup_waits_for_later_heartbeat_round(cluster: VirtualCluster, leader:
     cluster.answered(asked)
     sent = [effect for effect in leader.effects if effect[0] == "send" and isinstance(effect[2], Heartbeat)]
     assert sent, "no heartbeat round was started for it"
+
+
+class Paced(InstantExport):
+    """Has as many pieces ready as a test allows."""
+
+    ready, is_closed, is_killed = 0, False, False
+
+    def take(self) -> bytes | None:
+        if self.is_killed:
+            raise StorageError("the snapshot process was killed by SIGKILL")
+        if not self.ready:
+            return None
+        self.ready -= 1
+        return super().take()
+
+    def close(self) -> None:
+        self.is_closed = True
+
+
+@pytest.fixture
+def exports(cluster: VirtualCluster) -> list[Paced]:
+    def export(make: Callable[[], Iterable[bytes]]) -> Paced:
+        made.append(Paced(make))
+        return made[-1]
+
+    made: list[Paced] = []
+    cluster.export = export
+    return made
+
+
+def test_piece_that_is_not_ready_is_refused_as_in_progress(
+    cluster: VirtualCluster, leader: VirtualNode, session: int, exports: list[Paced]
+) -> None:
+    fill(cluster, leader, session, 12)
+    pieces: list[BackupPiece] = []
+    while not pieces or pieces[-1].sha256 is None:
+        offset = sum(len(piece.data) for piece in pieces)
+        reply = ask(cluster, leader, 1, offset)
+        assert (reply.outcome, reply.result, reply.leader) == (Outcome.REFUSED, IN_PROGRESS, None)
+        fill(cluster, leader, session, 1)
+        exports[0].ready += 1
+        if (reply := ask(cluster, leader, 1, offset)).outcome == Outcome.DONE:
+            pieces.append(piece_of(reply))
+    assert restored(pieces)[1].revision == 13
+    assert [export.is_closed for export in exports] == [True]
+
+
+def test_export_lasts_as_long_as_its_client_asks(
+    cluster: VirtualCluster, leader: VirtualNode, exports: list[Paced]
+) -> None:
+    for _ in range(3):
+        assert ask(cluster, leader, 1, 0).result == IN_PROGRESS
+        cluster.run(copies.IDLE_MS_MAX * 0.6)
+    assert [export.is_closed for export in exports] == [False]
+    cluster.run(copies.IDLE_MS_MAX * 0.6)
+    assert exports[0].is_closed
+
+
+def test_failure_of_the_export_ends_the_backup(
+    cluster: VirtualCluster, leader: VirtualNode, exports: list[Paced]
+) -> None:
+    ask(cluster, leader, 1, 0)
+    exports[0].is_killed = True
+    reply = ask(cluster, leader, 1, 0)
+    assert reply.outcome == Outcome.INVALID and "killed by SIGKILL" in reply.message and exports[0].is_closed
 
 
 class Stubborn(KeyValueStore):

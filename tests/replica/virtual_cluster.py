@@ -24,7 +24,7 @@ from zraft.machines.work import Work
 from zraft.raft.messages import Message
 from zraft.raft.state import Settings
 from zraft.raft.types import Entry, Index, Membership, NodeId, Role, Term
-from zraft.replica.environment import Environment
+from zraft.replica.environment import Environment, Exporter, InstantExport
 from zraft.replica.pilot import Discovery
 from zraft.replica.replica import Replica
 from zraft.storage.datadirectory import start_from
@@ -104,6 +104,7 @@ class VirtualNode:
                 self.disk,
                 self.guard,
                 secrets=Random(self.id),
+                export=lambda make: cluster.export(make),  # noqa: PLW0108 - tests replace it
             ),
             machines=self.machines,
             describers=DESCRIBERS,
@@ -233,6 +234,7 @@ class VirtualCluster:
         self.unfit: dict[NodeId, str] = {}
         """By node: the reason why it should not lead."""
         self.mount = mount
+        self.export: Exporter = InstantExport
         self.snapshot_bytes = snapshot_bytes
         self.options: dict[NodeId, dict[str, dict[str, int]]] = {}
         """By node: sections of its configuration that differ from those of the others."""

@@ -9,6 +9,7 @@ import pytest
 from tests.cluster.cluster_rig import lent
 
 PROGRAM = """
+import time
 import zraft
 
 class Counter(zraft.Replicated):
@@ -24,12 +25,17 @@ if __name__ == "__main__":
     with zraft.run_node(dict(nodes=[node], machines=dict(counter=Counter)), "n1") as node:
         with zraft.Client(node.config, timeout_s=30) as client:
             client.machine(Counter).add()
-            print([each for each in client.status()["n1"].warnings if "another state" in each])
+            until = time.monotonic() + {patience_s}
+            while True:  # A forked process makes the digests.
+                found = [each for each in client.status()["n1"].warnings if "another state" in each]
+                if found or time.monotonic() >= until:
+                    break
+            print(found)
 """
 
 
-def warnings_of(place: Path, environment: dict[str, str], step: str, more: str = "") -> str:
-    (place / "app.py").write_text(PROGRAM.format(step=step, more=more))
+def warnings_of(place: Path, environment: dict[str, str], step: str, more: str = "", patience_s: float = 0) -> str:
+    (place / "app.py").write_text(PROGRAM.format(step=step, more=more, patience_s=patience_s))
     return subprocess.check_output([sys.executable, "-B", "app.py"], cwd=place, env=environment, text=True, timeout=90)
 
 
@@ -39,11 +45,13 @@ def test_another_state_after_a_restart_is_warned_of_until_the_class_is_right() -
         here = (made.place, made.environment)
         assert warnings_of(*here, "1") == "[]\n"
         for _ in range(2):
-            assert "the machine counter has another state after entry" in warnings_of(*here, "10")
+            assert "the machine counter has another state after entry" in warnings_of(*here, "10", patience_s=30)
         right = ("10 if self.at.version > 1 else 1", "version = 2; other: int = 7")
+        log = made.place / "log" / "n1.log"
         assert warnings_of(*here, *right) == "[]\n"
+        assert log.read_text().count("another state") == 2 and "not checked" not in log.read_text()
         (file,) = made.place.glob("data/n1/digests.json")
         assert "no damage found" in made.run("log", "verify", str(file.parent)).stdout
         file.write_bytes(b"\xff")
         assert warnings_of(*here, *right) == "[]\n"
-        assert "digests.json cannot be read" in (made.place / "log" / "n1.log").read_text()
+        assert "digests.json cannot be read" in log.read_text()

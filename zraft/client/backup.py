@@ -14,6 +14,8 @@ from zraft.wire.requests import BackupPiece, BackupRequest, From, Outcome
 
 ATTEMPTS_MAX = 5
 """How often to start a backup again after it was lost on the way."""
+PIECE_S_MAX = 600.0
+"""How long a node may work on one piece, unless the timeout is longer. Before the first, it may encode a whole machine."""
 
 
 class BackupLost(Unavailable):
@@ -36,7 +38,7 @@ def fetch_state(
         The node to fetch the state from; None for the leader. Any node that reaches the leader can serve it: it first
         asks the leader for the index that its own state must include.
     timeout_s
-        How long to wait for each piece.
+        How long to wait for each piece, or for the node to say again that it is making that.
 
     Returns
     -------
@@ -50,7 +52,7 @@ def fetch_state(
     InvalidRequest
         A state machine could not write its state.
     Unavailable
-        No node answered in time, or the backup was lost ATTEMPTS_MAX times.
+        No node answered in time, a piece took longer than PIECE_S_MAX, or the backup was lost ATTEMPTS_MAX times.
     """
     topology = Topology.of(config) if node is None else Topology.of_one(config, node)
     patience_s = config.election.timeout_upper_ms / 1_000
@@ -87,10 +89,22 @@ def _fetch_piece(client: LeaderClient, backup: int, offset: int, source: From, t
     def make_request(id: int) -> BackupRequest:
         return BackupRequest(id, backup, offset, source)
 
+    def on_progress() -> float:
+        nonlocal heard_at
+        heard_at = time.monotonic()
+        return heard_at + timeout_s if heard_at < began + limit_s else heard_at
+
+    began, limit_s = time.monotonic(), max(PIECE_S_MAX, timeout_s)
+    heard_at: float | None = None
     try:
-        reply = client.ask(make_request, time.monotonic() + timeout_s, changes=False)
+        reply = client.ask(make_request, began + timeout_s, changes=False, on_progress=on_progress)
     except Unavailable as error:
-        if offset:
+        if heard_at is not None and heard_at >= began + limit_s:
+            raise Unavailable(
+                f"the node has not made the next piece of the backup within {limit_s:g} s; "
+                "check that the snapshot of each machine ends, or try a node with less load (--node)"
+            ) from error
+        if offset or heard_at is not None:
             raise BackupLost(str(error)) from error
         raise
     if reply.outcome != Outcome.DONE:

@@ -22,6 +22,8 @@ from zraft.wire.waiting import readable
 Result = TypeVar("Result")
 PAUSE_S = 0.05
 """The pause before the next attempt with a node that refused or was not connected."""
+IN_PROGRESS_PAUSE_S = 0.01
+"""The same with a node that is working on the answer."""
 NOT_CONNECTED = "not connected"
 _log = logging.getLogger("zraft.client")
 
@@ -61,6 +63,7 @@ class LeaderClient:
         self._addressee = topology.addressee
         self._answered: NodeId = ""
         """The link on which the last answer has arrived. It need not lead to the node of its name."""
+        self._stays = False
         self._connect(topology.endpoints)
 
     def close(self) -> None:
@@ -73,7 +76,8 @@ class LeaderClient:
         return {node: link.reason for node, link in sorted(self._links.items())}
 
     def stay(self) -> None:
-        """Close all connections but the one on which the last answer has arrived."""
+        """Close all connections but the one on which the last answer has arrived, and make no new ones."""
+        self._stays = True
         for name in self._links.keys() - {self._answered}:
             self._links.pop(name).close()
 
@@ -84,6 +88,7 @@ class LeaderClient:
         *,
         changes: bool,
         check_with: str = "zraft member list",
+        on_progress: Callable[[], float] | None = None,
     ) -> Reply:
         """Send a request until the leader answers; return a reply whose outcome is DONE or INVALID.
 
@@ -97,6 +102,9 @@ class LeaderClient:
             Whether the request changes something, so that a lost answer leaves its outcome unknown.
         check_with
             The command that shows whether it was carried out, for the error message.
+        on_progress
+            Called each time a node says that it is working on the answer; returns the new `until`. The client then
+            stays with that node.
 
         Raises
         ------
@@ -118,16 +126,22 @@ class LeaderClient:
             ready = readable([link.socket for link in self._links.values()], wakes_at - now)
             for name in [name for name, link in self._links.items() if link.socket in ready]:
                 reply = self._receive(self._links[name])
-                if reply is not None:
-                    self._answered = name
+                if reply is None:
+                    continue
+                self._answered = name
+                if reply.outcome != Outcome.REFUSED:
                     return reply
+                if on_progress is not None:
+                    self.stay()
+                    until = on_progress()
+                    break
             if not (changes and any(link.unresolved for link in self._links.values())):
                 check_cluster(self._links.values())
         raise self._timeout_error(changes, check_with)
 
     def _connect(self, endpoints: Mapping[NodeId, str]) -> None:
         for node, endpoint in endpoints.items():
-            if node not in self._links and self._addressee in (None, node):
+            if node not in self._links and self._addressee in (None, node) and not self._stays:
                 self._links[node] = _Link(self._connector, endpoint, self._addressee)
 
     def _send(self, link: _Link, make_request: Callable[[int], requests.Request], now: float) -> None:
@@ -146,7 +160,7 @@ class LeaderClient:
         link.due_at = now + self._patience_s
 
     def _receive(self, link: _Link) -> Reply | None:
-        """Process one message; return it if it is the leader's answer."""
+        """Process one message; return it if it is the leader's answer, or says that this is in progress."""
         if (reply := link.receive()) is None:
             link.reason = f"sent an invalid answer ({link.mistake})"
             return None
@@ -162,6 +176,9 @@ class LeaderClient:
         if reply.outcome == Outcome.REFUSED:
             link.unresolved.remove(reply.id)
         link.reason = reply.message or "refused"
+        if reply.outcome == Outcome.REFUSED and reply.result == requests.IN_PROGRESS:
+            link.due_at = time.monotonic() + IN_PROGRESS_PAUSE_S
+            return reply
         link.due_at = time.monotonic() + PAUSE_S
         if reply.leader is not None and reply.leader not in self._links:
             self._hello_ids.add(link.send(requests.Hello(0)))

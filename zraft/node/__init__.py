@@ -3,7 +3,8 @@
 `server` has the event loop, which is the best place to start reading. `bootstrap` creates what the loop needs from the
 configuration. `transport` has all ZeroMQ sockets, and `heartbeats` lets heartbeats overtake long messages.
 `diskthread` makes writes durable without blocking the loop, and
-`snapshotchild` writes snapshots in a forked process. `eventfile` records the node's events, `counters` counts what it does,
+`snapshotchild` writes snapshots in a forked process, as `digestchild` makes digests and `exportchild` backups.
+`eventfile` records the node's events, `counters` counts what it does,
 `logsinks` writes its log, and `debuglog` adds details to the log at level DEBUG. `failurelog`, `slowcalls` and `slowqueries` deal
 with users' machines that raise or are slow.
 

@@ -29,7 +29,7 @@ class ForkedDigester:
 
     def begin(self, at: Index, make: Callable[[], Digests]) -> None:
         """Fork a child that calls `make`."""
-        self.cancel()
+        self._end(SnapshotChild.abandon)
         self._at = at
         try:
             result = mmap.mmap(-1, _RESULT_BYTES)
@@ -49,16 +49,25 @@ class ForkedDigester:
             return Digests(
                 self._at, failure=f"has failed: {failure.reason if isinstance(failure, Unsaved) else failure}"
             )
-        length = int.from_bytes(result.read(_LENGTH_BYTES))
+        length = int.from_bytes(result[:_LENGTH_BYTES])
         if not length:
             return Digests(self._at, failure="has failed: a state machine has ended the process")
-        return msgspec.msgpack.decode(result.read(length), type=Digests)
+        return msgspec.msgpack.decode(result[_LENGTH_BYTES : _LENGTH_BYTES + length], type=Digests)
+
+    def wait(self, within_s: float) -> None:
+        """Wait until `take` has a result, or the time is over."""
+        if self._running is not None:
+            self._running[0].wait(within_s)
 
     def cancel(self) -> None:
         """Kill the child if there is one, and release its resources."""
+        self._end(SnapshotChild.close)
+
+    def _end(self, end_child: Callable[[SnapshotChild], None]) -> None:
         if self._running is not None:
-            for part in self._running:
-                part.close()
+            child, result = self._running
+            end_child(child)
+            result.close()
         self._running = None
 
 

@@ -9,6 +9,8 @@ from zraft.files import replace_text
 from zraft.wire.comparison import Digests
 
 NAME = "digests.json"
+STOP_MS_MAX = 5_000
+"""How long a clean stop waits for the digests: half of what a supervisor grants a node beyond the time of its scripts."""
 
 
 def read(directory: Path) -> Digests | None:

@@ -40,6 +40,7 @@ from zraft.node.connectionlimit import RareWarning
 from zraft.node.counters import NodeCounters, drops, to_peers
 from zraft.node.digestchild import ForkedDigester
 from zraft.node.diskthread import DiskThread
+from zraft.node.exportchild import ForkedExport
 from zraft.node.failurelog import FailureLog
 from zraft.node.joins import Joins
 from zraft.node.peers import PeerMembership
@@ -200,7 +201,7 @@ class Node:
             config, self._storage, self._mounted, self._failure_log.failed, self._slow_calls
         )
         self._disk = DiskThread(self._storage, self._clock.now_ms, self._counters)
-        self._digester = ForkedDigester()
+        self._digester, self._replay_digester = ForkedDigester(), ForkedDigester()
         self._checkup = bootstrap.health_check(config, node_id)
         self._scheduler = self._new_scheduler()
         self._replica = self._new_replica()
@@ -269,7 +270,15 @@ class Node:
         seed = secrets.randbits(64)
         timing_random, secret_random = random.Random(seed), secrets.SystemRandom()  # noqa: S311 - only for timeouts
         environment = Environment(
-            self._clock, timing_random, self._transport, self._disk, self._guard, secret_random, self._digester
+            self._clock,
+            timing_random,
+            self._transport,
+            self._disk,
+            self._guard,
+            secret_random,
+            self._digester,
+            export=ForkedExport,
+            replay_digester=self._replay_digester,
         )
         if logsinks.shows("DEBUG"):
             environment = debuglog.logged(environment)
@@ -325,9 +334,17 @@ class Node:
         self._clean_stop.check_guard()
         self._transport.leave_clients()
         self._guard.close(self._config.hooks.stopping_ms / 1_000, self._replica.guard_reported, self._signals)
-        if (digests := self._replica.digests_to_keep()) is not None:
-            digestfile.write(self._config.data_directory(self._id), digests)
+        self._keep_digests()
         return 128 + signal.SIGINT if signal.SIGINT in self._signals.numbers else 0
+
+    def _keep_digests(self) -> None:
+        """Write the digests with which the next process checks its replay, unless they take too long."""
+        until = self._clock.now_ms() + digestfile.STOP_MS_MAX
+        digests = self._replica.digests_to_keep(
+            lambda: self._replay_digester.wait((until - self._clock.now_ms()) / 1_000)
+        )
+        if digests is not None:
+            digestfile.write(self._config.data_directory(self._id), digests)
 
     def _turn(self) -> None:
         """Wait for events or a deadline, and handle them."""
@@ -443,6 +460,8 @@ class Node:
         logsinks.detach()
         self._slow_calls.close()
         self._digester.cancel()
+        self._replay_digester.cancel()
+        self._replica.pending.close()
         self._guard.close(0, self._replica.guard_reported)
         if self._checkup is not None:
             self._checkup.close()

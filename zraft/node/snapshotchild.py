@@ -1,14 +1,15 @@
 """The snapshot process: writes a snapshot of the node's state in a forked child. The only fork without exec.
 
 A fork copies the whole state at one moment, for the cost of copying page tables. The child then spends its own time,
-and holds its own interpreter, to write the state out; or, for `digestchild`, to make digests of it.
+and holds its own interpreter, to write the state out; or, for `digestchild`, to make digests of it;
+or, for `exportchild`, to hand it to the node in pieces.
 
 The child inherits everything that the node has, so it must release most of it. A child that kept descriptors held the
 port, lock and pipes of a dead node for seconds. One that did not pace its writes delayed the log's sync by 100 ms. So,
 in this order:
 
 - It disables garbage collection, which would copy every page that it visits.
-- It closes all descriptors, and opens 0, 1 and 2 on /dev/null. It opens what it needs itself.
+- It closes all descriptors but those that it is to keep, and opens 0, 1 and 2 on /dev/null. It opens what it needs itself.
 - It is killed when the node exits for any reason.
 - It lowers its CPU priority. The kernel derives the I/O priority from that. Under SCHED_IDLE, which is lower still,
   heartbeats sometimes reached a node up to a second late.
@@ -17,7 +18,7 @@ in this order:
 - It uses no socket, log or lock of the node, and exits by `os._exit`, so that no other code of the node runs in it.
 
 `storage.snapshots` paces the writes. The exit code is 0, the `errno` of a failed system call, `MACHINE_FAILED` or
-`BROKEN`. The child writes the error message to a page of shared memory, since it has no descriptors.
+`BROKEN`. The child writes the error message to a page of shared memory.
 """
 
 import errno
@@ -26,7 +27,7 @@ import mmap
 import os
 import signal
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import partial
 from typing import NoReturn
@@ -36,7 +37,7 @@ from zraft.machines.chunks import SnapshotFailed
 from zraft.signals import STOPPING, name_of
 from zraft.storage.writequeue import Unsaved
 from zraft.system import family
-from zraft.system.descriptors import Bell, open_descriptors
+from zraft.system.descriptors import Bell, is_readable, open_descriptors
 from zraft.system.exits import ExitWatch
 from zraft.system.parent import die_with_parent
 
@@ -60,6 +61,8 @@ class SnapshotChild:
         By how much the child lowers its priority.
     bell
         Rings when the child has exited.
+    keep
+        The descriptors that stay open in the child.
 
     Attributes
     ----------
@@ -72,7 +75,14 @@ class SnapshotChild:
         The process cannot be started. None is left behind.
     """
 
-    def __init__(self, write: Callable[[], None], niceness: int = NICENESS, bell: Bell | None = None) -> None:
+    def __init__(
+        self,
+        write: Callable[[], None],
+        niceness: int = NICENESS,
+        bell: Bell | None = None,
+        *,
+        keep: Container[int] = (),
+    ) -> None:
         assert threading.current_thread() is threading.main_thread(), (
             "only the main thread may fork the snapshot process"
         )
@@ -86,7 +96,7 @@ class SnapshotChild:
             node = os.getpid()
             self.pid = os.fork()
             if self.pid == 0:
-                _run(write, node, niceness, self._message)
+                _run(write, node, niceness, self._message, keep)
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, before)
         try:
@@ -99,6 +109,10 @@ class SnapshotChild:
     def has_ended(self) -> bool:
         """Return whether the child has exited."""
         return self._exit.code is not None
+
+    def wait(self, within_s: float) -> None:
+        """Wait until the child has exited, or the time is over. Only for a child without a `bell`."""
+        is_readable(self._exit.fileno(), within_s)
 
     def outcome(self) -> Outcome:
         """Return the result of a child that has exited."""
@@ -125,17 +139,23 @@ class SnapshotChild:
         self._exit.wait()
         self._message.close()
 
+    def abandon(self) -> None:
+        """Like `close`, but do not wait: a large child with a low priority takes long to exit. A thread reaps it."""
+        if not self.has_ended():
+            family.send(self.pid, signal.SIGKILL)
+        self._message.close()
+
 
 def _wait(pid: int) -> int:
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
 
-def _run(write: Callable[[], None], node: int, niceness: int, message: mmap.mmap) -> NoReturn:
+def _run(write: Callable[[], None], node: int, niceness: int, message: mmap.mmap, keep: Container[int]) -> NoReturn:
     """Run the child: call `write`, and exit."""
     code = BROKEN
     try:
         gc.disable()
-        _detach(node, niceness)
+        _detach(node, niceness, keep)
         write()
         code = 0
     except MemoryError:
@@ -152,9 +172,9 @@ def _run(write: Callable[[], None], node: int, niceness: int, message: mmap.mmap
         os._exit(code)
 
 
-def _detach(node: int, niceness: int) -> None:
+def _detach(node: int, niceness: int, keep: Container[int]) -> None:
     """Release everything inherited from the node, except its state."""
-    for fd in open_descriptors():
+    for fd in [each for each in open_descriptors() if each not in keep]:
         with suppress(OSError):  # One of them was the descriptor of the listing, which is closed.
             os.close(fd)
     for _ in range(3):  # Or the snapshot file would get one of these numbers, and stray output would end up in it.

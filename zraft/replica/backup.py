@@ -1,29 +1,28 @@
 """Backups: the whole replicated state at one moment, sent to a client in pieces. Used by ``zraft snapshot save``.
 
 The moment is that of a linearizable read, so a backup contains every write acknowledged before the request (thesis
-§6.4). The state machines keep running while they hand out the old state; this needs references, but neither copies nor
-disk space. A backup does not use the snapshots of log compaction, because a newer snapshot replaces them before a slow
-client has read them.
+§6.4). An `Export` makes the pieces outside the event loop, and needs no disk space. A request for a piece that is not ready
+is refused with `IN_PROGRESS`, and the client asks again. A backup does not use the snapshots of log compaction, because a
+newer snapshot replaces them before a slow client has read them.
 
 A backup can only be read forwards. Its newest piece is kept, so that it can be sent again if the reply is lost. A
 backup that is no longer read is dropped, because it keeps old state in memory.
 """
 
 import hashlib
-from collections.abc import Iterator
 
 import msgspec
 
+from zraft.errors import StorageError
 from zraft.machines.chunks import SnapshotFailed
-from zraft.machines.failures import describe_error
 from zraft.machines.keys.commands import Key
 from zraft.machines.state import Machines
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.ready import ReadReady
 from zraft.raft.types import EntryId, Index, Membership
-from zraft.replica.environment import Network
-from zraft.wire.requests import REVOKED, BackupPiece, BackupRequest, From, Outcome, Reply
+from zraft.replica.environment import Export, Exporter, Network
+from zraft.wire.requests import IN_PROGRESS, REVOKED, BackupPiece, BackupRequest, From, Outcome, Reply
 
 BACKUPS_MAX = 4
 """Limit of backups at one node, including those that wait to start."""
@@ -47,30 +46,31 @@ class _Waiting(msgspec.Struct, frozen=True):
 class _Backup:
     """A backup in progress."""
 
-    def __init__(
-        self, last: EntryId, time_ms: int, membership: Membership, pieces: Iterator[bytes], now: float
-    ) -> None:
+    def __init__(self, last: EntryId, time_ms: int, membership: Membership, export: Export, now: float) -> None:
         self.last, self.time_ms, self.membership = last, time_ms, membership
         self.requested_at = now
         """When the client last requested a piece."""
         self.offset, self.piece, self.is_last = 0, b"", False
-        """The newest piece, and its position."""
-        self._pieces = pieces
-        self._next_piece: bytes | None = b""
-        """The piece after the newest; None if there is none."""
+        """The newest piece, and its position; empty until the first one is ready."""
+        self.export = export
+        self._next_piece: bytes | None = None
+        """The piece after the newest, once it is taken from the export."""
         self._digest = hashlib.sha256()
-        self._load_piece()
 
-    def advance(self) -> None:
-        """Advance to the next piece."""
+    def advance(self) -> bool:
+        """Advance to the next piece; return False if that is not ready. Raises as `Export.take` does.
+
+        A piece is ready once it is known whether another one follows.
+        """
+        piece = self._next_piece = self._next_piece or self.export.take()
+        if piece is None or (following := self.export.take()) is None:
+            return False
         self.offset += len(self.piece)
-        self._load_piece()
-
-    def _load_piece(self) -> None:
-        self.piece = self._next_piece or next(self._pieces)
-        self._digest.update(self.piece)
-        self._next_piece = next(self._pieces, None) or None
-        self.is_last = self._next_piece is None
+        self.piece, self._next_piece, self.is_last = piece, following, not following
+        self._digest.update(piece)
+        if self.is_last:
+            self.export.close()
+        return True
 
     @property
     def sha256(self) -> bytes | None:
@@ -89,9 +89,12 @@ class Backups:
         The replicated state.
     network
         Sends the replies.
+    export
+        Makes the pieces.
     """
 
-    def __init__(self, raft: Raft, machines: Machines, network: Network) -> None:
+    def __init__(self, raft: Raft, machines: Machines, network: Network, export: Exporter) -> None:
+        self._export = export
         self._raft = raft
         self._machines = machines
         self._network = network
@@ -130,7 +133,7 @@ class Backups:
         """
         ended = next((number for number, backup in self._backups.items() if backup.is_last), None)
         if ended is not None and len(self._backups) + self.count >= BACKUPS_MAX:
-            del self._backups[ended]
+            self._drop(ended)
         return len(self._backups) + self.count < BACKUPS_MAX
 
     def _due(self) -> list[_Waiting]:
@@ -184,7 +187,15 @@ class Backups:
         if not self._backups:
             return
         for number in [number for number, backup in self._backups.items() if now - backup.requested_at > IDLE_MS_MAX]:
-            del self._backups[number]
+            self._drop(number)
+
+    def close(self) -> None:
+        """Drop all backups."""
+        for number in list(self._backups):
+            self._drop(number)
+
+    def _drop(self, number: int) -> None:
+        self._backups.pop(number).export.close()
 
     def _start(self, waiting: _Waiting, now: float) -> None:
         machines, client, wanted = self._machines, waiting.client, waiting.wanted
@@ -192,23 +203,24 @@ class Backups:
             self._refuse(client, wanted, Outcome.DENIED, REVOKED)
             return
         membership = self._raft.memberships.at(machines.index)
-        try:
-            last = EntryId(machines.term, machines.index)
-            backup = _Backup(last, machines.time_ms, membership, machines.snapshot(), now)
-        except Exception as error:  # noqa: BLE001 - an error in a user's state machine must not stop the node
-            self._fail(client, wanted, error)
-            return
+        last = EntryId(machines.term, machines.index)
+        backup = _Backup(last, machines.time_ms, membership, self._export(machines.snapshot), now)
         self._backups[wanted.copy] = backup
-        self._send(client, wanted, backup)
+        self._send_next(client, wanted, backup)
 
     def _send_next(self, client: bytes, wanted: BackupRequest, backup: _Backup) -> None:
         """Send the newest piece again, or the next one."""
         if wanted.offset == backup.offset + len(backup.piece) and not backup.is_last:
             try:
-                backup.advance()
-            except Exception as error:  # noqa: BLE001 - see above
-                del self._backups[wanted.copy]
+                is_ready = backup.advance()
+            except StorageError as error:
+                self._drop(wanted.copy)
                 self._fail(client, wanted, error)
+                return
+            if not is_ready:  # The reply names no leader: a client would turn to that, which has no such backup.
+                self._network.reply(
+                    client, Reply(wanted.id, Outcome.REFUSED, IN_PROGRESS, None, "is making the backup")
+                )
                 return
         if wanted.offset == backup.offset:
             self._send(client, wanted, backup)
@@ -225,8 +237,8 @@ class Backups:
         result = msgspec.to_builtins(piece, builtin_types=(bytes,))
         self._network.reply(client, Reply(wanted.id, Outcome.DONE, result, self._raft.leader))
 
-    def _fail(self, client: bytes, wanted: BackupRequest, error: Exception) -> None:
-        why = f"a state machine failed to return its state: {describe_error(error)}"
+    def _fail(self, client: bytes, wanted: BackupRequest, error: StorageError) -> None:
+        why = f"{self._raft.id} cannot make the backup: {error}"
         if isinstance(error, SnapshotFailed):
             why = f"{error}; correct the class and restart the nodes"
         self._refuse(client, wanted, Outcome.INVALID, why)

@@ -5,12 +5,15 @@ tests and the simulator supply virtual ones and run the same code.
 """
 
 import random
-from collections.abc import Callable, Iterable
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Protocol
 
 import msgspec
 
 from zraft.discovery.survey import Survey
+from zraft.errors import StorageError
+from zraft.machines.failures import describe_error
 from zraft.raft.types import Index, NodeId
 from zraft.replica.budget import Budget
 from zraft.storage.writequeue import WriteQueue
@@ -20,6 +23,7 @@ from zraft.wire.scriptlease import PeerMessage
 
 Random = random.Random
 """A seeded generator. The core and the replica have no other source of randomness."""
+EXPORT_PIECE_BYTES_MAX = 256 << 10
 
 
 class Clock(Protocol):
@@ -67,7 +71,7 @@ class Digester(Protocol):
         """Call `make` with the state as of this call, which is that after the entry `at`; cancel an earlier call."""
 
     def take(self) -> Digests | None:
-        """Return the result, or why there is none; None if it is not ready. Called until it returns one."""
+        """Return the result, or why there is none; None if it is not ready. It stays until `cancel`."""
 
     def cancel(self) -> None:
         """End the work, if there is any."""
@@ -92,6 +96,59 @@ class InstantDigester:
         self._digests = None
 
 
+class Export(Protocol):
+    """Hands out the state of one moment in pieces, without stopping the event loop."""
+
+    def take(self) -> bytes | None:
+        """Return the next piece, of at most `EXPORT_PIECE_BYTES_MAX`; empty at the end; None if it is not ready yet.
+
+        Raises
+        ------
+        StorageError
+            Making it has failed; `zraft.machines.chunks.SnapshotFailed` if that is the mistake of a user's machine.
+        """
+
+    def close(self) -> None:
+        """End the work, if there is any, and release what it holds."""
+
+
+Exporter = Callable[[Callable[[], Iterable[bytes]]], Export]
+"""Begins an export of what a function returns, and calls that with the state as of this call. Only `Export.take` raises."""
+
+
+def export_pieces(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the pieces of an export: long chunks are cut, and empty ones left out."""
+    for chunk in chunks:
+        for start in range(0, len(chunk), EXPORT_PIECE_BYTES_MAX):
+            yield chunk[start : start + EXPORT_PIECE_BYTES_MAX]
+
+
+class InstantExport:
+    """An `Export` in memory, for virtual time."""
+
+    def __init__(self, make: Callable[[], Iterable[bytes]]) -> None:
+        self._pieces: deque[bytes] = deque()
+        self._failure: StorageError | None = None
+        try:
+            self._pieces.extend(export_pieces(make()))
+        except StorageError as error:
+            self._failure = error
+        except Exception as error:  # noqa: BLE001 - it would only end a forked child
+            self._failure = StorageError(f"cannot write a snapshot: {describe_error(error)}")
+
+    def take(self) -> bytes | None:
+        """Return the next piece; raise after the last one if the function has raised."""
+        if self._pieces:
+            return self._pieces.popleft()
+        if self._failure is not None:
+            raise self._failure
+        return b""
+
+    def close(self) -> None:
+        """Forget the pieces."""
+        self._pieces.clear()
+
+
 class Environment(msgspec.Struct, frozen=True):
     """All interfaces as one value."""
 
@@ -105,6 +162,9 @@ class Environment(msgspec.Struct, frozen=True):
     digester: Digester = msgspec.field(default_factory=InstantDigester)
     budget: Budget | None = None
     """Decides when work pauses, if the clock does not."""
+    export: Exporter = InstantExport
+    replay_digester: Digester = msgspec.field(default_factory=InstantDigester)
+    """For `zraft.replica.replaycheck`, which may run beside a comparison of states."""
 
 
 class Host(Protocol):

@@ -29,7 +29,7 @@ from zraft.raft.types import Entry, EntryId, EntryKind, Index
 from zraft.replica.access import CONTEXTS, Access
 from zraft.replica.backup import Backups
 from zraft.replica.budget import Budget, IsLate
-from zraft.replica.environment import Network
+from zraft.replica.environment import Exporter, InstantExport, Network
 from zraft.replica.expiry import Expiry
 from zraft.replica.featurelevel import LevelRaiser
 from zraft.replica.loglimit import LogLimit
@@ -122,6 +122,8 @@ class PendingRequests:
         The wall clock, by which tokens expire.
     bars
         Whether nodes that a request removes are kept from joining by themselves.
+    export
+        Makes backups outside the event loop.
     """
 
     def __init__(
@@ -133,6 +135,7 @@ class PendingRequests:
         wall_ms: Callable[[], int] = lambda: 0,
         *,
         bars: bool = False,
+        export: Exporter = InstantExport,
     ) -> None:
         self._wall_ms = wall_ms
         self._raft = raft
@@ -157,7 +160,7 @@ class PendingRequests:
         self.deadline = inf
         """When to refuse them if the election is still undecided."""
         self._membership_requests = MembershipRequests(raft, network, addresses or Addresses({}), bars=bars)
-        self._backups = Backups(raft, machines, network)
+        self._backups = Backups(raft, machines, network, export)
         self.expiry = Expiry(raft, machines)
         """Counts the time of leases, and answers questions about it."""
         self.watches = Watches(raft, machines, network)
@@ -325,6 +328,10 @@ class PendingRequests:
         """End the watches and backups that have waited long enough. Called at the end of every turn."""
         self.watches.turn(now)
         self._backups.drop_unused(now)
+
+    def close(self) -> None:
+        """End the backups in progress, because the node stops."""
+        self._backups.close()
 
     def reads_lost(self, contexts: list[int]) -> None:
         """Refuse reads taken as a follower, whose leader has changed since."""

@@ -3,15 +3,21 @@
 Nodes that all get the new class at once replay their logs alike, so no comparison between them would show it. Therefore a node that
 stops cleanly keeps the digests of its `Replicated` classes. After the next start it compares them at the same entry. It only warns:
 the user may have meant it, and a class that is not deterministic would otherwise never start again.
+
+A `Digester` of its own makes the digests, so the event loop goes on, and so does a comparison between nodes.
 """
 
 from collections.abc import Callable
+from functools import partial
+from math import inf
 
 from zraft.machines.state import Machines
+from zraft.replica.confidential import Confidential
+from zraft.replica.environment import Digester
 from zraft.wire.comparison import Digests
 
-SNAPSHOT_BYTES_MAX = 16 << 20
-"""With a larger snapshot, no digests are made: that would hold up the event loop."""
+WITHIN_MS = 600_000
+"""How long the digests after a start may take."""
 
 
 class ReplayCheck:
@@ -21,23 +27,42 @@ class ReplayCheck:
     ----------
     machines
         The replicated state.
+    digester
+        Makes digests outside the event loop.
     before
         What `digests` has returned in an earlier process.
     log
         Called with level and line.
     """
 
-    def __init__(self, machines: Machines, before: Digests | None, log: Callable[[str, str], None]) -> None:
-        self._machines, self._before, self._log = machines, before or Digests(0), log
+    def __init__(
+        self, machines: Machines, digester: Digester, before: Digests | None, log: Callable[[str, str], None]
+    ) -> None:
+        self._machines, self._digester, self._before, self._log = machines, digester, before or Digests(0), log
         self.at = self._before.at
         """The entry after which to call `compare`."""
+        self.is_comparing = False
+        """Whether `turn` has anything to do."""
+        self._until = inf
         self.warnings: list[str] = []
 
-    def compare(self) -> None:
+    def compare(self, now: float) -> None:
+        """Begin to make the digests of the present state."""
+        self.is_comparing, self._until = True, now + WITHIN_MS
+        self._digester.begin(self.at, partial(self._machines.digests, self._before.machines))
+
+    def turn(self, now: float) -> None:
+        """Conclude the comparison if its digests are ready, or late. It needs no deadline: heartbeats cause turns."""
+        found = self._digester.take()
+        if found is not None or now >= self._until:
+            self._conclude()
+
+    def _conclude(self) -> None:
         """Warn of each machine whose state is another one than before the stop."""
-        found = self._machines.digests(self._before.machines).machines
+        self.is_comparing = False
+        found = self._take("the replay of the log")
         for name, digest in self._before.machines.items():
-            if found.get(name, digest) != digest:
+            if found.machines.get(name, digest) != digest:
                 self.warnings.append(
                     f"the machine {name} has another state after entry {self.at} than before this node's restart: its class"
                     " makes something else of the log now. Unless you want that, keep the old way for the entries of the old"
@@ -45,11 +70,31 @@ class ReplayCheck:
                 )
                 self._log("WARNING", self.warnings[-1])
 
-    def digests(self, snapshot_bytes: int) -> Digests | None:
-        """Return what to keep at a stop between two entries; None if there is nothing, or if the earlier digests must stay."""
+    def _take(self, what: str) -> Digests:
+        """End the work of the digester, and return what it has. Log what is not checked for lack of a digest."""
+        found = self._digester.take() or Digests(0, failure="did not finish in time")
+        self._digester.cancel()
+        if found.failure:
+            line = f"{what} is not checked{' in full' if found.machines else ''}"
+            self._log("WARNING", Confidential(f"{line}: this node {found.failure}", line))
+        return found
+
+    def digests(self, wait: Callable[[], object]) -> Digests | None:
+        """Return what to keep at a stop between two entries; None if there is nothing, or if the earlier digests must stay.
+
+        `wait` returns when the digester has finished, or when the stop can wait no longer.
+        """
+        if self.is_comparing:
+            wait()
+            is_late = self._digester.take() is None
+            self._conclude()
+            if is_late:
+                return None
         own = self._machines.own
         names = own.in_force.keys() - own.ungated
-        if not names or self.warnings or self._machines.index < self.at or snapshot_bytes > SNAPSHOT_BYTES_MAX:
+        if not names or self.warnings or self._machines.index < self.at:
             return None
-        digests = self._machines.digests(names)
-        return digests if digests.machines else None
+        self._digester.begin(self._machines.index, partial(self._machines.digests, names))
+        wait()
+        found = self._take("the next replay of the log")
+        return Digests(found.at, found.machines) if found.machines else None

@@ -150,7 +150,13 @@ class Replica:
         """Entries before this index were recovered; their events were published by an earlier process."""
         self._addresses = addresses or Addresses({})
         self.pending = PendingRequests(
-            self.raft, machines, environment.network, self._addresses, environment.clock.wall_ms, bars=bool(discovery)
+            self.raft,
+            machines,
+            environment.network,
+            self._addresses,
+            environment.clock.wall_ms,
+            bars=bool(discovery),
+            export=environment.export,
         )
         self._pilot = None if discovery is None else Pilot(self.raft, discovery, log)
         self._leader_tasks = LeaderTasks(self.raft, machines, environment.random)
@@ -174,7 +180,7 @@ class Replica:
         )
         self._verifier = Verifier(self.raft, self.comparison, environment.network)
         self._query_watches = QueryWatches(self.raft, machines, environment.network, self.comparison.refusal)
-        self._replay_check = ReplayCheck(machines, last_digests, log)
+        self._replay_check = ReplayCheck(machines, environment.replay_digester, last_digests, log)
         self._commit_poll = CommitPoll(self.raft)
         self._waiting: deque[Write] = deque()
         """Writes whose responses wait for the disk, in order."""
@@ -291,10 +297,9 @@ class Replica:
         """Order the scripts of a clean stop: `leader` is ended, then `stop` or `follower` runs."""
         self.lease_holder.stop()
 
-    def digests_to_keep(self) -> Digests | None:
-        """Return the digests that the next process should check its replay with; None to leave those that are kept."""
-        newest = self.raft.snapshots.newest
-        return None if self._committed else self._replay_check.digests(0 if newest is None else newest.size)
+    def digests_to_keep(self, wait: Callable[[], object]) -> Digests | None:
+        """Return the digests that the next process should check its replay with; see `ReplayCheck.digests`."""
+        return None if self._committed else self._replay_check.digests(wait)
 
     def transfer_leadership(self) -> bool:
         """Start a leadership transfer before a clean stop; return False if that is not needed or not possible."""
@@ -312,6 +317,8 @@ class Replica:
         if self._pilot is not None:
             self._pilot.turn(self._now)
         self._verifier.turn(self._now)
+        if self._replay_check.is_comparing:
+            self._replay_check.turn(self._now)
         while not self.busy and (ready := self.raft.ready()) is not None:
             self._carry_out(ready, is_late)
             self.busy = bool(ready.committed) and ready.committed[-1].index < self.raft.log.commit_index
@@ -399,7 +406,7 @@ class Replica:
             if self._machines.own.in_force is not editions:
                 self._report_in_force(level, editions)
             if entry.index == self._replay_check.at:
-                self._replay_check.compare()
+                self._replay_check.compare(self._now)
             self._committed.popleft()
             self._report_applied(entry, result)
             self.raft.applied(entry.index)

@@ -33,6 +33,8 @@ OVERTAKEN = "not applied now"
 REVOKED = "this key was revoked, or has expired; ask for a new one: zraft key create"
 FOREIGN_SESSION = "this session was opened with another key"
 """The messages of two denials that a client tells from the others."""
+IN_PROGRESS = "in progress"
+"""The result of a reply that is REFUSED because the node is still working on the answer: ask the same node again."""
 QUERY_WATCHES = "machines/changes"
 """In place of a machine: the queries are `zraft.wire.querywatch.Watched`, and wait at the leader."""
 QUERY_WATCH_S = 3.0
@@ -239,6 +241,7 @@ class BackupRequest(msgspec.Struct, frozen=True, array_like=True):
 
     All pieces show the state at one moment. With `offset` 0, that moment is after everything acknowledged before the
     request. The answer is INVALID if the node no longer has this backup: then restart with another number.
+    While the piece is being made, the request is refused with `IN_PROGRESS`.
     """
 
     id: int
