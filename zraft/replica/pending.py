@@ -5,6 +5,10 @@ sequence number, and gets the result of the first application.
 
 All waiting requests are limited in number and size. So no client can fill the memory of a node or delay other clients
 for long. A request beyond a limit is refused, as by a node that does not lead; the client tries again later.
+
+The time of the applied state stands still while nothing is written. If a query at the leader reads it, and it is a heartbeat
+interval old, the answer is dropped. The leader commits a tick, unless its last entry is new enough, and then answers once more.
+So a query sees only committed time, which never goes back, and there is at most one tick in a heartbeat interval.
 """
 
 from collections import Counter, deque
@@ -144,6 +148,8 @@ class PendingRequests:
         self._proposals: dict[Index, _Proposal] = {}
         self._reads: dict[int, _Read] = {}
         self._confirmed: deque[tuple[Index, _Read]] = deque()
+        self._timed: deque[tuple[Index, Leader, _Read]] = deque()
+        """Reads that need a newer time: the entry that brings it, and the role in which they began to wait."""
         self._keep_alives: deque[_Read] = deque()
         """Confirmed queries for the times of leases. They wait for no entry, so that no load can make a lease run out."""
         self._commands_waiting = 0
@@ -176,7 +182,7 @@ class PendingRequests:
     def count(self) -> int:
         """Number of waiting requests."""
         own = len(self._proposals) + self._repetitions + len(self._reads) + len(self._confirmed) + len(self._early)
-        return own + len(self._keep_alives) + self._membership_requests.count + self._backups.count
+        return own + len(self._timed) + len(self._keep_alives) + self._membership_requests.count + self._backups.count
 
     def request(self, client: bytes, request: Any, batch: bytes | None, now: float, key: Key | None = None) -> None:
         """Handle a request that concerns the replicated state, the membership or leadership; `access` has checked its key."""
@@ -273,27 +279,50 @@ class PendingRequests:
         return self._can_answer() or self._backups.can_start
 
     def _can_answer(self) -> bool:
-        """Return whether the first confirmed read has its index applied. Indices rise along the queue."""
+        """Return whether a confirmed read has its index applied. Indices rise along each queue."""
+        if self._timed and self._timed[0][0] <= self._raft.log.last_applied:
+            return True
         return bool(self._confirmed) and self._confirmed[0][0] <= self._raft.log.last_applied
 
     def answer_reads(self, is_late: IsLate, now_ms: Callable[[], float]) -> Work[None]:
         """Answer the reads of `has_reads`; a `Job`."""
         self._backups.start(now_ms())
         while self._can_answer():
-            _, read = self._confirmed.popleft()
+            if self._timed and self._timed[0][0] <= self._raft.log.last_applied:
+                _, waited_as, read = self._timed.popleft()
+            else:
+                waited_as, (_, read) = None, self._confirmed.popleft()
             self._count_queries(read.request, -1)
             if self._is_revoked(read):
                 continue
             answering = partial(self._machines.answering, read.request.machine, key=read.key)
+            time_queries = self._machines.time_queries
             try:
                 result = yield from answer_all(answering, read.request.queries, is_late)
             except GeneratorExit:
                 self._refuse(read.client, read.request.id, Outcome.REFUSED, "this node is catching up")
                 raise
-            result = self.levels.explained(result, read.request.machine, now_ms())
-            self._answer_read(read, result)
+            if self._machines.time_queries == time_queries or self._settle_time(read, waited_as, now_ms()):
+                self._answer_read(read, self.levels.explained(result, read.request.machine, now_ms()))
             if is_late():
                 return
+
+    def _settle_time(self, read: _Read, waited_as: Leader | None, now: float) -> bool:
+        """Return whether a read may see the applied time. If not, let it wait for a newer entry, or refuse it."""
+        if not read.led:
+            return True
+        leader, log, interval_ms = self._raft.role, self._raft.log, self._raft.settings.heartbeat_interval_ms
+        if not isinstance(leader, Leader) or waited_as not in (None, leader):
+            self._refuse(read.client, read.request.id, Outcome.REFUSED, "leadership moved")
+            return False
+        if waited_as is leader or leader.time_ms - self._machines.time_ms < interval_ms:
+            return True
+        if leader.time_ms - log.last_time_ms < interval_ms or self._raft.propose(EntryKind.TICK, b"", now) is not None:
+            self._timed.append((log.last_index, leader, read))
+            self._count_queries(read.request, 1)
+        else:
+            self._refuse(read.client, read.request.id, Outcome.REFUSED, "this node accepts no entries at the moment")
+        return False
 
     def _is_revoked(self, read: _Read) -> bool:
         """Deny a read if its key has gone while it waited."""
@@ -353,7 +382,8 @@ class PendingRequests:
             self._refuse(client, request, Outcome.UNKNOWN, "leadership moved while it was under way")
         led = [self._reads.pop(context) for context, read in list(self._reads.items()) if read.led]
         keep_alives, self._keep_alives = self._keep_alives, deque()
-        for read in (*led, *keep_alives):
+        timed, self._timed = self._timed, deque()
+        for read in (*led, *keep_alives, *(read for _, _, read in timed)):
             self._count_queries(read.request, -1)
             self._refuse(read.client, read.request.id, Outcome.REFUSED, "leadership moved")
 

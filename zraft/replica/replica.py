@@ -322,10 +322,11 @@ class Replica:
         while not self.busy and (ready := self.raft.ready()) is not None:
             self._carry_out(ready, is_late)
             self.busy = bool(ready.committed) and ready.committed[-1].index < self.raft.log.commit_index
-        applied = self.raft.log.last_applied
+        applied, last = self.raft.log.last_applied, self.raft.log.last_index
         self.busy = self._worker.run(is_late) or self.busy
         self.busy = (self._led and self.pending.answer_keep_alives(self._budget, now_ms)) or self.busy
         self.busy = self.busy or self.raft.log.last_applied != applied  # The core may have something to say to that.
+        self.busy = self.busy or self.raft.log.last_index != last  # A read has proposed a tick.
         self.pending.turn(self._now)
         self._query_watches.turn(self._now)
         invariants.check(self.raft)
