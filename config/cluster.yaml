@@ -141,6 +141,12 @@ sessions:
   # plus the replies to its last batch, on every node.
   count_max: 10000
 
+comparison:
+  # How often the nodes compare the states of your own machines, as `zraft verify` does. They also do so about 2 s after
+  # a change of leader. Only machines that have had commands or queries since their last comparison count. Each node
+  # spends as much on it as on a snapshot of these. 0 turns both off. The value of the leader counts.
+  every_ms: 600000
+
 storage:
   # Directory for data. Each node uses a subdirectory with its own name. Default: data
   directory: ../.data

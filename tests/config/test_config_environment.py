@@ -26,6 +26,7 @@ SAMPLES = {
     "limits.store_bytes_max": ("4096", 4096),
     "sessions.ttl_ms": ("1000", 1_000),
     "sessions.count_max": ("7", 7),
+    "comparison.every_ms": ("0", 0),
     "cluster.faults": ("disabled", "disabled"),
     "storage.directory": ("/var/zraft", "/var/zraft"),
     "storage.segment_bytes": ("1048576", 1 << 20),

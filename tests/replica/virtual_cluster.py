@@ -115,6 +115,7 @@ class VirtualNode:
             snapshot_bytes=cluster.snapshot_bytes,
             differences=self.differences,
             discovery=cluster.discovery,
+            compare_every_ms=cluster.compare_every_ms,
         )
         self.up = True
         self.replica.turn()
@@ -216,6 +217,8 @@ class VirtualCluster:
         How many nodes there are that are not members until they are added.
     office
         Whether there is a `leader` script, so that leaders acquire the script lease.
+    compare_every_ms
+        How often leaders compare the states of used machines; by default never.
     """
 
     def __init__(
@@ -227,7 +230,9 @@ class VirtualCluster:
         snapshot_bytes: int = 1 << 30,
         spares: int = 0,
         office: bool = False,
+        compare_every_ms: int = 0,
     ) -> None:
+        self.compare_every_ms = compare_every_ms
         self.office = office
         self.discovery: Discovery | None = None
         """Set before the start, if members are to join and leave by themselves."""

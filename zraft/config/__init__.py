@@ -25,6 +25,7 @@ from zraft.config.environment import HOOK_VARIABLES, OTHER_VARIABLES, VARIABLES,
 from zraft.config.loading import apply_container_port, apply_join, apply_priority, listening, load
 from zraft.config.schema import (
     Cluster,
+    Comparison,
     Config,
     Discovery,
     Election,
@@ -50,6 +51,7 @@ __all__ = [
     "OTHER_VARIABLES",
     "VARIABLES",
     "Cluster",
+    "Comparison",
     "Config",
     "Discovery",
     "Election",

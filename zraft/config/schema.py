@@ -118,6 +118,13 @@ class Sessions(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     count_max: Count = 10_000
 
 
+class Comparison(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The automatic comparison of the states of users' machines."""
+
+    every_ms: Annotated[int, msgspec.Meta(ge=0, le=86_400_000)] = 600_000
+    """How often the leader compares the machines that have been used since; 0 for never."""
+
+
 class Storage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The data of the nodes: logs and snapshots."""
 
@@ -274,6 +281,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     security: Security = Security()
     discovery: Discovery = Discovery()
     modules: Modules = Modules()
+    comparison: Comparison = Comparison()
 
     @property
     def cluster_id(self) -> int:
@@ -314,7 +322,7 @@ SECTIONS: dict[str, type[msgspec.Struct]] = {
     if isinstance(field.type, type) and issubclass(field.type, msgspec.Struct)
 }
 """The sections of the file by name, except `nodes`, which is a list, and `machines`, whose keys are not options."""
-SHARED_SECTIONS = ("membership", "election", "heartbeat", "limits", "sessions")
+SHARED_SECTIONS = ("membership", "election", "heartbeat", "limits", "sessions", "comparison")
 """What a node takes over from the leader in ``zraft join``, with `machines`."""
 OPTIONS: dict[str, msgspec.structs.FieldInfo] = {
     f"{section}.{field.name}": field for section, kind in SECTIONS.items() for field in msgspec.structs.fields(kind)

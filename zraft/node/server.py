@@ -298,6 +298,7 @@ class Node:
             addresses=self._peer_membership.addresses,
             differences=self._event_file.differences,
             discovery=bootstrap.discovery(config, self.survey),
+            compare_every_ms=config.comparison.every_ms,
             last_digests=digestfile.read(config.data_directory(self._id)),
         )
         replica.lease_holder.take_over_leases(self._past)

@@ -14,6 +14,6 @@ Read in this order:
 5. `leadertasks`: what a leader proposes without a client request; `pilot`: members that join and leave by themselves.
 6. `scriptlease`: which node may run the `leader` script.
 7. `addressee`: which messages are meant for this node.
-8. `comparison`: whether this node has the state of the others; then `checksums`, `referee` and `verification`.
+8. `comparison`: whether this node has the state of the others; then `checksums`, `usage`, `referee` and `verification`.
 9. `logtext`: all of this as text for people.
 """

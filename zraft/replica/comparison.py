@@ -4,7 +4,8 @@ Raft makes the logs equal. The states are equal only if the machines are determi
 
 * **Answers**, all the time. A node keeps a checksum of the answers to each entry (`checksums`), and reports the new ones when
   the leader asks. That finds a difference within seconds, if it shows in an answer.
-* **States**, on request. The leader appends an entry, at which each node makes a digest of the snapshot of each machine.
+* **States**, on request, and now and then those of the users' machines that have been used (`usage`). The leader appends an
+  entry, at which each node makes a digest of the snapshot of each machine.
 
 The leader only collects and counts (`referee`). Each node decides for itself what a finding means for it. If it differs from a
 majority that agrees, it does not lead while another node can, and answers no reads of that machine. If no majority agrees, no
@@ -26,7 +27,9 @@ from zraft.machines.state import Machines, Result
 from zraft.raft.core import Raft
 from zraft.raft.types import Entry, EntryKind, Index, NodeId
 from zraft.replica.checksums import Checksums
+from zraft.replica.confidential import Confidential
 from zraft.replica.environment import Digester
+from zraft.replica.usage import Usage
 from zraft.wire.comparison import STATE, Difference, Digests, Finding, Inquiry, Report, read_order
 
 _MACHINE_OF = {CHANGES: MACHINE, LEASE_TIMES: MACHINE}
@@ -42,6 +45,8 @@ class Comparison:
         The Raft core of the node, and the replicated state.
     digester
         Makes digests outside the event loop.
+    usage
+        Tracks the machines that need a comparison.
     known
         The differences that an earlier process of this node has recorded.
     log
@@ -55,6 +60,7 @@ class Comparison:
         raft: Raft,
         machines: Machines,
         digester: Digester,
+        usage: Usage,
         *,
         known: Iterable[Difference],
         log: Callable[[str, str], None],
@@ -63,6 +69,7 @@ class Comparison:
         self._raft = raft
         self._machines = machines
         self._digester = digester
+        self._usage = usage
         self._log = log
         self._on_change = on_change
         self.checksums = Checksums(machines.index)
@@ -83,6 +90,8 @@ class Comparison:
         """The newest ones; empty while they are being made."""
         self._digesting_until = inf
         """When to give up the digests that are being made; infinite if none are."""
+        self._is_automatic = False
+        """Whether the leader has ordered them by itself. Then no client learns of a failure."""
         raft.differs = bool(self.refusal())
         for difference in self.differences.values():
             log("ERROR", f"{difference.text}; {difference.advice}")
@@ -91,7 +100,9 @@ class Comparison:
 
     def applied(self, entry: Entry, result: Result, now: float) -> None:
         """Note the answers to the entry that was just applied, or make the digests that it orders."""
-        self.checksums.add(self._machines.last_machine, result)
+        machine = self._machines.last_machine
+        self.checksums.add(machine, result)
+        self._usage.note(machine)
         if entry.kind != EntryKind.TICK or entry.index < self._first_new_index:
             return
         order = read_order(entry.data)
@@ -100,6 +111,8 @@ class Comparison:
         ):
             return  # A node that catches up has many old orders before it.
         self._digests, self._digesting_until = Digests(entry.index), now + order.within_ms
+        self._is_automatic = bool(order.machines)
+        self._usage.ordered(entry.id, order.machines)
         self._digester.begin(entry.index, partial(self._machines.digests, order.machines))
 
     def restored(self) -> None:
@@ -116,6 +129,9 @@ class Comparison:
         self._digester.cancel()
         self._digests = digests or Digests(self._digests.at, failure="did not finish in time")
         self._digesting_until = inf
+        if self._is_automatic and self._digests.failure:
+            line = f"the automatic comparison of states at entry {self._digests.at} is incomplete"
+            self._log("WARNING", Confidential(f"{line}: this node {self._digests.failure}", line))
         return True
 
     def refusal(self, machine: str | None = None) -> str:
@@ -143,6 +159,7 @@ class Comparison:
             differences=tuple(self.differences.values()),
             verified=dict(self._verified),
             is_fresh=is_fresh,
+            used=self._usage.report(inquiry),
         )
 
     def _digests_at(self, index: Index) -> Digests | None:

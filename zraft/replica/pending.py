@@ -38,6 +38,7 @@ from zraft.replica.expiry import Expiry
 from zraft.replica.featurelevel import LevelRaiser
 from zraft.replica.loglimit import LogLimit
 from zraft.replica.members import Addresses, MembershipRequests
+from zraft.replica.usage import Usage
 from zraft.replica.watches import Watches
 from zraft.wire.requests import (
     BATCH_BYTES_MAX,
@@ -175,6 +176,8 @@ class PendingRequests:
         """Checks connections and requests of keys."""
         self.levels = LevelRaiser(raft, machines)
         """Raises the feature level, and explains refusals until then."""
+        self.usage = Usage(machines)
+        """Tracks the machines whose states need a comparison."""
         self.log_limit = LogLimit(machines)
         """Refuses commands if a machine has written no snapshot for too long."""
 
@@ -302,6 +305,7 @@ class PendingRequests:
             except GeneratorExit:
                 self._refuse(read.client, read.request.id, Outcome.REFUSED, "this node is catching up")
                 raise
+            self.usage.note(read.request.machine)
             if self._machines.time_queries == time_queries or self._settle_time(read, waited_as, now_ms()):
                 self._answer_read(read, self.levels.explained(result, read.request.machine, now_ms()))
             if is_late():

@@ -20,6 +20,7 @@ from zraft.raft.core import Raft
 from zraft.raft.types import Entry, EntryKind
 from zraft.replica.budget import IsLate
 from zraft.replica.environment import Network
+from zraft.replica.usage import Usage
 from zraft.replica.watches import WAITING_MAX
 from zraft.wire.querywatch import Watched, answer_digest
 from zraft.wire.requests import QUERY_WATCH_S, REVOKED, Answer, Outcome, Queries, Reply
@@ -64,9 +65,14 @@ class QueryWatches:
         Sends the replies.
     distrust
         Returns why this node must not answer reads of a machine; empty if it may.
+    usage
+        Is told of each query.
     """
 
-    def __init__(self, raft: Raft, machines: Machines, network: Network, distrust: Callable[[str], str]) -> None:
+    def __init__(
+        self, raft: Raft, machines: Machines, network: Network, distrust: Callable[[str], str], usage: Usage
+    ) -> None:
+        self._usage = usage
         self._raft, self._machines, self._network, self._distrust = raft, machines, network, distrust
         self._clients: OrderedDict[bytes, _Client] = OrderedDict()
         """By name, in the order of their `until`."""
@@ -171,6 +177,7 @@ class QueryWatches:
 
     def _look(self, question: _Question) -> Work[None]:
         answer = yield from self._machines.answering(question.machine, question.query)
+        self._usage.note(question.machine)
         question.digest = answer_digest(answer[1:]) if answer[0] == Answer.DONE else _NO_ANSWER
         for digest, clients in question.clients.items():
             if digest != question.digest:

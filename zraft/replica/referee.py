@@ -3,10 +3,14 @@
 The leader holds the checksums of each node against its own. Where two differ, that entry is disputed, and all nodes are asked
 for theirs. The leader may be the one that is wrong: it counts as one node, and gets each inquiry as the others do.
 
+It also compares states by itself: those of the machines that any node reports as used. It does so at an interval, and soon after
+its election, since another node answers queries from then on. If no machine was used, it appends nothing.
+
 Everything here belongs to one term. A node keeps its checksums until a leader is done with them, so the next one goes on.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from math import inf
 
 import msgspec
 
@@ -25,6 +29,8 @@ SILENCE_MS = 5_000.0
 """How long a comparison of states waits for a member that does not answer: it may be about to start again."""
 RECHECK_MS = 600_000
 """How long one may take that the leader has begun by itself."""
+FIRST_AFTER_MS = 2_000.0
+"""When a new leader compares the used machines, from when it is established. The nodes have reported them by then."""
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -45,6 +51,8 @@ class _Poll(msgspec.Struct):
     order: DigestOrder
     began: float
     digests: dict[NodeId, Digests] = {}
+    replaced: tuple[str, ...] = ()
+    """The machines of the comparison that this one has ended."""
 
 
 class Referee:
@@ -58,9 +66,11 @@ class Referee:
         This node's part in the comparisons.
     network
         Sends the inquiries.
+    every_ms
+        How often to compare the states of the used machines; 0 for never.
     """
 
-    def __init__(self, raft: Raft, leader: Leader, own: Comparison, network: Network) -> None:
+    def __init__(self, raft: Raft, leader: Leader, own: Comparison, network: Network, every_ms: int = 0) -> None:
         self._raft = raft
         self.leader = leader
         self._own = own
@@ -74,7 +84,12 @@ class Referee:
         """The newest of each machine and kind."""
         self._poll: _Poll | None = None
         self._recheck: set[str] = set()
-        """Machines whose difference may have ended, or found a majority, because a node has started again."""
+        """Machines whose states are compared as soon as no other comparison is in progress."""
+        self._used: dict[NodeId, tuple[str, ...]] = {}
+        """What each node has reported since the last comparison of states."""
+        self._every_ms = every_ms
+        self._used_due: float | None = None if every_ms else inf
+        """When to compare these; None until this leader is established."""
         self._ask_at = 0.0
 
     # -- input ---------------------------------------------------------------------------------------------------------
@@ -82,7 +97,9 @@ class Referee:
     def take(self, node: NodeId, report: Report, now: float) -> None:
         """Handle the report of a node."""
         self._reports[node] = report
-        if report.is_fresh:
+        if self._poll is None:  # Otherwise the node may not have seen the order yet.
+            self._used[node] = report.used
+        if report.is_fresh:  # A difference may have ended, or found a majority.
             self._recheck |= {each.machine for known in self._reports.values() for each in known.differences}
         for dispute in self._disputes.values():
             if dispute.at in report.disputed:
@@ -107,13 +124,19 @@ class Referee:
         return compared
 
     def compare_states(self, order: DigestOrder, now: float) -> str:
-        """Begin to compare states, unless that is in progress; return what it waits for."""
-        if self._poll is None:
+        """Begin to compare states, unless that is in progress; return what it waits for. An order for all replaces one for some."""
+        replaced = () if self._poll is None else self._poll.order.machines
+        if self._poll is None or (replaced and not order.machines):
             id = self._raft.propose(EntryKind.TICK, _encode(order), now)
             if id is None:
                 return "accepts no entries at the moment"
-            self._poll, self._ask_at = _Poll(id.index, order, now), now
+            self._poll, self._ask_at = _Poll(id.index, order, now, replaced=replaced), now
+            self._used.clear()
         return f"waits for the digests of {' '.join(self._awaited(self._poll, now))}"
+
+    def compare_soon(self, machines: Iterable[str]) -> None:
+        """Compare the states of these machines in the next turn, or after the comparison in progress."""
+        self._recheck.update(machines)
 
     # -- one turn ------------------------------------------------------------------------------------------------------
 
@@ -126,12 +149,23 @@ class Referee:
             self._poll, self._ask_at = None, now
             found = self._conclude(poll)
             verification = None if poll.order.machines else found
+            self.compare_soon(poll.replaced if self._awaited(poll, now) else ())
+        if self._poll is None and (self._used_due is None or now >= self._used_due):
+            self._compare_used(now)
         if self._recheck and self._poll is None:
             self.compare_states(DigestOrder(RECHECK_MS, tuple(sorted(self._recheck))), now)
             self._recheck = self._recheck if self._poll is None else set()
         if now >= self._ask_at:
             self._ask(now)
         return verification
+
+    def _compare_used(self, now: float) -> None:
+        """Have the used machines compared, and plan the next time; a new leader only plans."""
+        if self._used_due is not None:
+            self.compare_soon(machine for used in self._used.values() for machine in used)
+            self._used_due = now + self._every_ms
+        elif self._raft.is_established:
+            self._used_due = now + FIRST_AFTER_MS
 
     def ask_soon(self) -> None:
         """Ask all nodes in this turn."""

@@ -101,6 +101,8 @@ class Replica:
         For a cluster that is found by a name: its members join and are removed by themselves.
     last_digests
         What `digests_to_keep` has returned in an earlier process.
+    compare_every_ms
+        How often a leader compares the states of the users' machines that have been used; 0 for never.
     """
 
     _rounds_lost = 0, -ROUNDS_LOST_EVERY_MS
@@ -131,6 +133,7 @@ class Replica:
         differences: Iterable[Difference] = (),
         discovery: Discovery | None = None,
         last_digests: Digests | None = None,
+        compare_every_ms: int = 0,
     ) -> None:
         machines.own.check_log(
             (each for each in recovered.entries if each.index > machines.index), machines.feature_level
@@ -176,10 +179,18 @@ class Replica:
             log=log,
         )
         self.comparison = Comparison(
-            self.raft, machines, environment.digester, known=differences, log=log, on_change=self._difference_changed
+            self.raft,
+            machines,
+            environment.digester,
+            self.pending.usage,
+            known=differences,
+            log=log,
+            on_change=self._difference_changed,
         )
-        self._verifier = Verifier(self.raft, self.comparison, environment.network)
-        self._query_watches = QueryWatches(self.raft, machines, environment.network, self.comparison.refusal)
+        self._verifier = Verifier(self.raft, self.comparison, environment.network, compare_every_ms)
+        self._query_watches = QueryWatches(
+            self.raft, machines, environment.network, self.comparison.refusal, self.pending.usage
+        )
         self._replay_check = ReplayCheck(machines, environment.replay_digester, last_digests, log)
         self._commit_poll = CommitPoll(self.raft)
         self._waiting: deque[Write] = deque()
@@ -421,6 +432,7 @@ class Replica:
             self._log("INFO", f"the cluster has feature level {self._machines.feature_level} now")
         for name, edition in self._machines.own.in_force.items():
             if edition != editions.get(name):
+                self.pending.usage.note(name)
                 self._log("INFO", f"version {edition.version} of the machine {name} is in force now")
 
     def _report_applied(self, entry: Entry, result: Result) -> None:

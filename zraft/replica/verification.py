@@ -1,5 +1,7 @@
 """Connects the comparison of states with the node's messages, requests and roles; `comparison` has the method."""
 
+from collections.abc import Iterable
+
 import msgspec
 
 from zraft.raft.core import Raft
@@ -23,12 +25,15 @@ class Verifier:
         This node's part in the comparisons.
     network
         Sends messages and replies.
+    every_ms
+        How often a leader compares the states of the used machines; 0 for never.
     """
 
-    def __init__(self, raft: Raft, own: Comparison, network: Network) -> None:
+    def __init__(self, raft: Raft, own: Comparison, network: Network, every_ms: int = 0) -> None:
         self._raft = raft
         self._own = own
         self._network = network
+        self._every_ms = every_ms
         self._referee: Referee | None = None
         self._inquiry: tuple[NodeId, Inquiry] | None = None
         """The newest one, and its sender."""
@@ -53,6 +58,16 @@ class Verifier:
             reply = Reply(request.id, Outcome.REFUSED, None, self._raft.leader_hint, why)
         self._network.reply(client, reply)
 
+    def compare_soon(self, machines: Iterable[str]) -> bool:
+        """Have the states of these machines compared, even with `every_ms` 0; return False if this node does not lead.
+
+        The wish ends with the term. The nodes learn the findings as those of any other comparison.
+        """
+        referee = self._present_referee()
+        if referee is not None:
+            referee.compare_soon(machines)
+        return referee is not None
+
     def turn(self, now: float) -> None:
         """Do what is due. It needs no deadline of its own: heartbeats cause turns on all nodes."""
         referee = self._present_referee()
@@ -69,7 +84,7 @@ class Verifier:
         if not isinstance(role, Leader):
             self._referee = None
         elif self._referee is None or self._referee.leader is not role:
-            self._referee = Referee(self._raft, role, self._own, self._network)
+            self._referee = Referee(self._raft, role, self._own, self._network, self._every_ms)
         return self._referee
 
     def _report(self) -> None:

@@ -95,7 +95,7 @@ class Inquiry(msgspec.Struct, frozen=True, array_like=True):
     findings: tuple[Finding, ...]
 
 
-class Report(msgspec.Struct, frozen=True, array_like=True):
+class Report(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """Answers `Inquiry`."""
 
     term: Term
@@ -112,6 +112,8 @@ class Report(msgspec.Struct, frozen=True, array_like=True):
     """By machine: the last entry at which its state was that of a majority."""
     is_fresh: bool
     """Whether the node has started, or got a snapshot, since its last report."""
+    used: tuple[str, ...] = ()
+    """The users' machines that it has used since their states were last compared. Older versions lack it, and ignore it."""
 
 
 class Verification(msgspec.Struct, frozen=True):
