@@ -27,7 +27,7 @@ NODES = ("n1", "n2", "n3")
 class KeyedCluster:
     """Its configuration is the one that commands find by default."""
 
-    def __init__(self, shell: Clusters, ending: ExitStack) -> None:
+    def __init__(self, shell: Clusters, ending: ExitStack, **sections: Any) -> None:
         self.shell, self.run, self.place, self._ending = shell, shell.run, shell.place, ending
         self.secret = new_pair()
         self._numbers = itertools.count(1)
@@ -40,7 +40,7 @@ class KeyedCluster:
             "election": {"timeout_lower_ms": 1_500, "timeout_upper_ms": 3_000},  # The tests load the machine.
             "nodes": [{"id": id} | {port: f"tcp://127.0.0.1:{free_port()}" for port in ports} for id in NODES],
         }
-        (shell.directory / "cluster.yaml").write_text(yaml.safe_dump(settings))
+        (shell.directory / "cluster.yaml").write_text(yaml.safe_dump(settings | sections))
         self.config = config.load(shell.directory / "cluster.yaml", env={})
         for node in NODES:
             self.start("node", "run", "--id", node, log=node)
@@ -102,6 +102,6 @@ def call(channel: Channel, request: Any, batch: bytes | None = None) -> Reply:
 
 
 @contextmanager
-def keyed_cluster() -> Iterator[KeyedCluster]:
+def keyed_cluster(**sections: Any) -> Iterator[KeyedCluster]:
     with lent("zk") as shell, ExitStack() as ending:
-        yield KeyedCluster(shell, ending)
+        yield KeyedCluster(shell, ending, **sections)

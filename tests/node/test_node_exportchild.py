@@ -1,6 +1,7 @@
 """An export by a forked child: all pieces in order, a bounded lead, and each way in which the child can end."""
 
 import errno
+import mmap
 import os
 import signal
 from collections.abc import Callable, Iterable, Iterator
@@ -40,7 +41,16 @@ def test_pieces_have_the_state_of_the_beginning(exporter: Exporter) -> None:
 
 
 def test_child_never_overwrites_a_piece_that_waits() -> None:
-    with closing(ForkedExport(lambda: (b"%d" % number for number in range(4 * SLOTS)))) as export:
+    def make() -> Iterator[bytes]:
+        for number in range(4 * SLOTS):
+            reached[0] = number
+            yield b"%d" % number
+
+    reached = mmap.mmap(-1, 1)
+    with closing(reached), closing(ForkedExport(make)) as export:
+        eventually("the ring is full", lambda: reached[0] >= SLOTS)
+        export._child.wait(0.2)
+        assert reached[0] == SLOTS
         for number in range(4 * SLOTS):
             assert taken(export) == b"%d" % number
 

@@ -86,6 +86,9 @@ def _pieces(client: LeaderClient, source: From, timeout_s: float) -> Iterator[Ba
 
 
 def _fetch_piece(client: LeaderClient, backup: int, offset: int, source: From, timeout_s: float) -> BackupPiece:
+    began, limit_s = time.monotonic(), max(PIECE_S_MAX, timeout_s)
+    heard_at: float | None = None
+
     def make_request(id: int) -> BackupRequest:
         return BackupRequest(id, backup, offset, source)
 
@@ -94,8 +97,6 @@ def _fetch_piece(client: LeaderClient, backup: int, offset: int, source: From, t
         heard_at = time.monotonic()
         return heard_at + timeout_s if heard_at < began + limit_s else heard_at
 
-    began, limit_s = time.monotonic(), max(PIECE_S_MAX, timeout_s)
-    heard_at: float | None = None
     try:
         reply = client.ask(make_request, began + timeout_s, changes=False, on_progress=on_progress)
     except Unavailable as error:

@@ -37,7 +37,8 @@ Index, term and `Applied.index` then skip far ahead, so values derived from them
 
 **Mounting.** The option `machines` of the configuration names classes to mount beside the built-in state machines. Each
 node creates one object of each class, without arguments, and tries ``restore(snapshot())`` on a copy of it (`mountcheck`).
-If the object has a method ``describe(command: bytes) -> str``, logs and the monitor use it to show commands.
+If the object has a method ``describe(command: bytes) -> str``, logs and the monitor use it to show commands. In
+an encrypted cluster, events and keys below the role ``read`` get only the size of a command.
 
 **Changes.** The current code replays the whole log. So if you change what a command means, raise the class attribute
 ``version``, and keep the old meaning for a lower `Applied.version`; see `editions`.

@@ -6,6 +6,7 @@ For a new built-in state machine, add a line to `DESCRIBERS` and to `builtin_mac
 
 import importlib
 from collections.abc import Callable, Container, Mapping
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -144,9 +145,26 @@ def describer(machine: StateMachine) -> Callable[[bytes], str] | None:
     The function never raises.
     """
     describe = getattr(machine, "describe", None)
-    if not callable(describe):
-        return None
+    return _never_raising(describe) if callable(describe) else None
 
+
+def size_describers(machines: Mapping[str, StateMachine]) -> dict[str, Callable[[bytes], str]]:
+    """Return describers that show no values, for all these machines: names and sizes, or else the size of the command.
+
+    They are for those who may not query the machines. The other built-in describers show no values anyway.
+    """
+    own = {
+        name: _never_raising(each.describe_sizes) if isinstance(each, Adapter) else _size
+        for name, each in machines.items()
+    }
+    return {**own, **DESCRIBERS, catalog.MACHINE: partial(catalog.describe, with_values=False), escort.MACHINE: _size}
+
+
+def _size(command: bytes) -> str:
+    return f"..({len(command)} B)"
+
+
+def _never_raising(describe: Callable[[bytes], object]) -> Callable[[bytes], str]:
     def described(command: bytes) -> str:
         try:
             return one_line(str(describe(command))[:SHOWN_MAX])

@@ -14,10 +14,12 @@ from zraft import __version__
 from zraft.config import Config
 from zraft.machines.state import Machines, Result
 from zraft.machines.work import Work
+from zraft.node import logsinks
 from zraft.raft import describe
 from zraft.raft.messages import InstallSnapshot, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse, TimeoutNow
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryKind, NodeId, Snapshot
+from zraft.replica.confidential import Confidential
 from zraft.replica.environment import Environment, Guard, Network
 from zraft.storage.wal import Storage
 from zraft.storage.writequeue import DiskNews, Draft, State, WriteQueue
@@ -81,7 +83,8 @@ class LoggedNetwork:
         """Answer a client; see `Network`."""
         if reply.outcome not in (Outcome.DONE, Outcome.REFUSED):
             number = client.partition(b" ")[0]  # See `callers`: the rest would help to take its place.
-            logger.debug("replied {} to client {}: {}", Outcome(reply.outcome).name, number.hex(), reply.message)
+            line = f"replied {Outcome(reply.outcome).name} to client {number.hex()}"
+            logsinks.log("DEBUG", Confidential(f"{line}: {reply.message}", line))
         self._network.reply(client, reply)
 
 

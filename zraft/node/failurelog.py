@@ -4,7 +4,9 @@ from collections.abc import Callable
 
 from loguru import logger
 
-from zraft.machines.places import locate_error, place_of, traceback_text
+from zraft.machines.places import locate_error, place_of, traceback_text, with_place
+from zraft.node import logsinks
+from zraft.replica.confidential import Confidential
 
 AGAIN_MS = 10_000
 """For so long after its traceback, an exception of the same type at the same place is only counted."""
@@ -36,7 +38,9 @@ class FailureLog:
             self._others += 1
         else:
             self._repeated[kind] = 0
-            logger.bind(trace=traceback_text(error)).error("the machine {} failed: {}", machine, locate_error(error))
+            head = f"the machine {machine} failed: "
+            line = Confidential(head + locate_error(error), head + with_place(*kind[1:]))
+            logsinks.log("ERROR", line, traceback_text(error))
 
     def log_rest(self) -> None:
         """Log the counts, if that is due."""

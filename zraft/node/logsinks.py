@@ -1,6 +1,7 @@
 """The text log of a node, through loguru: to standard output, to a file, and to the event stream.
 
 Every line has UTC time, level, node, role and term. No sink may stop or delay the node: see `zraft.logwriter`.
+In an encrypted cluster, the event stream gets only the public form of a line (`zraft.replica.confidential`).
 """
 
 import atexit
@@ -22,6 +23,7 @@ from loguru import logger
 from zraft.config import Config
 from zraft.errors import ConfigError
 from zraft.logwriter import LogWriter, RotatingFile
+from zraft.replica.confidential import shown
 from zraft.storage.failures import lacks_memory, out_of_memory
 from zraft.text import one_line, several_lines
 
@@ -74,7 +76,7 @@ def configure(
     global _live  # noqa: PLW0603 - global like loguru's own state
     level = level or config.log.level
     path = file or Path(config.log.directory) / f"{node_id}.log"
-    _live = _Live(node_id, level)
+    _live = _Live(node_id, level, is_encrypted=config.security.secret_file is not None)
     render = _json_line if (config.log.json if json is None else json) else _text_line
     writers = [LogWriter(_opened(path, make_directory=file is None), partial(_live.say_failure, path))]
     if sys.stdout is not None and not quiet:
@@ -95,6 +97,11 @@ def flush(within_s: float = _CLOSE_S) -> None:
     """Wait until the lines so far are written, unless a terminal or a disk stands still."""
     for writer in _live.writers if _live is not None else ():
         writer.flush(within_s)
+
+
+def log(level: str, line: str, trace: str = "") -> None:
+    """Log a line that may be `Confidential`. A traceback is never published."""
+    logger.bind(public=shown(line, with_values=False), trace=trace).log(level, "{}", line)
 
 
 def shows(level: str) -> bool:
@@ -150,8 +157,9 @@ def saying_end() -> Iterator[None]:
 class _Live:
     """The state of the sinks: node, role, term, and records to publish."""
 
-    def __init__(self, node_id: str, level: str) -> None:
+    def __init__(self, node_id: str, level: str, *, is_encrypted: bool) -> None:
         self.node_id = node_id
+        self._is_encrypted = is_encrypted
         self.level = level
         """The lowest level that is logged."""
         self.context: Context = lambda: (None, 0)
@@ -185,7 +193,8 @@ class _Live:
 
     def publish(self, message: "Message") -> None:
         record = message.record
-        self._pending.append((record["level"].name, record["message"]))
+        text = record["extra"].get("public", record["message"]) if self._is_encrypted else record["message"]
+        self._pending.append((record["level"].name, text))
         self.publish_pending()
 
     def publish_pending(self) -> None:

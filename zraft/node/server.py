@@ -33,7 +33,8 @@ from zraft.hooks.previousruns import LOCK, read_previous_runs
 from zraft.hooks.programs import hook_settings, with_bundled
 from zraft.hooks.scheduler import HookScheduler
 from zraft.keys import Keyring, fingerprint
-from zraft.machines.registry import mount
+from zraft.machines.chunks import RestoreFailed
+from zraft.machines.registry import mount, size_describers
 from zraft.node import bootstrap, debuglog, digestfile, logsinks, memory, servicemanager
 from zraft.node.admission import Admission
 from zraft.node.connectionlimit import RareWarning
@@ -292,13 +293,14 @@ class Node:
             scheduler=self._scheduler,
             publisher=self._publisher,
             host=self,
-            log=logger.log,
+            log=logsinks.log,
             heartbeats=config.events.heartbeats,
             snapshot_bytes=config.storage.snapshot_bytes,
             addresses=self._peer_membership.addresses,
             differences=self._event_file.differences,
             discovery=bootstrap.discovery(config, self.survey),
             compare_every_ms=config.comparison.every_ms,
+            size_describers=size_describers(self._mounted) if self._secret else None,
             last_digests=digestfile.read(config.data_directory(self._id)),
         )
         replica.lease_holder.take_over_leases(self._past)
@@ -454,7 +456,9 @@ class Node:
         The guard then ends the leader script and runs the cleanup script, before it announces that the lease has ended.
         """
         self._guard.leave_alone()
-        self._publisher.publish("stopping", reason=f"{type(error).__name__}: {error}")
+        is_confidential = self._secret and isinstance(error, RestoreFailed)  # It has the text of a user's exception.
+        text = "a machine cannot restore its snapshot; see the log of the node" if is_confidential else error
+        self._publisher.publish("stopping", reason=f"{type(error).__name__}: {text}")
 
     def close(self) -> None:
         """Close everything; raise if the disk fails now. Every acknowledged write is durable already."""

@@ -1,6 +1,7 @@
 """Watches the calls of users' machines. The event loop stands still during each, so a long one must not go unnamed.
 
-* A long call is named in the log, and for a while in the status. While it runs, a thread logs where it is.
+* A long call is named in the log, and for a while in the status. While it runs, a thread logs where it is. Its
+  arguments are `Confidential`.
 * The supervisor does not take the node for hung meanwhile (`zraft.system.callrecord`). A command has to run to its end:
   after a restart, the node would only begin it again.
 * A query changes nothing, so one that takes too long is interrupted. One that has cost more than an election timeout is
@@ -21,9 +22,12 @@ from zraft.config import Config
 from zraft.errors import InvalidRequest
 from zraft.machines.machine import StateMachine
 from zraft.machines.places import place_in, with_place
+from zraft.machines.registry import size_describers
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.watch import COMMAND, QUERY
+from zraft.node import logsinks
 from zraft.node.slowqueries import SlowQueries
+from zraft.replica.confidential import Confidential
 from zraft.system import callrecord
 from zraft.system.clock import boot_ms
 from zraft.text import one_line
@@ -69,6 +73,7 @@ class SlowCalls:
         self._describers |= {
             (name, QUERY): describers[name] for name in machines if isinstance(machines[name], Adapter)
         }
+        self._size_describers = size_describers(machines)
         self._long_ms = config.election.timeout_lower_ms / 2
         self._query_ms_max = max(QUERY_MS_MIN, config.supervisor.hung_after_ms)
         self._record = callrecord.inherited()
@@ -138,15 +143,16 @@ class SlowCalls:
         self.spent_ms += took_ms
         if kind == QUERY and self.has_peers():
             self._slow_queries.note(machine, data, took_ms, now)
-        text = (
-            f"the machine {machine} took {took_ms / 1_000:.1f} s for {self._describe(call)}; a node does nothing else"
-            f" meanwhile, so keep each call below {self._long_ms:.0f} ms"
+        head, whole = f"the machine {machine} took {took_ms / 1_000:.1f} s for ", self._describe(call)
+        public = f"the {kind} {self._size_describers[machine](data)}" if kind in (COMMAND, QUERY) else whole
+        text = Confidential(head + whole, head + public).extended(
+            f"; a node does nothing else meanwhile, so keep each call below {self._long_ms:.0f} ms"
         )
         self._newest[machine] = now, text
         logged_ms, longest_ms = self._logged.get(machine, (-inf, 0.0))
         if now >= logged_ms + LOGGED_EVERY_MS or took_ms >= 2 * longest_ms:
             self._logged[machine] = now, took_ms
-            logger.warning("{}", text)
+            logsinks.log("WARNING", text)
 
     def _describe(self, call: Call) -> str:
         machine, kind, data = call

@@ -15,5 +15,5 @@ Read in this order:
 6. `scriptlease`: which node may run the `leader` script.
 7. `addressee`: which messages are meant for this node.
 8. `comparison`: whether this node has the state of the others; then `checksums`, `usage`, `referee` and `verification`.
-9. `logtext`: all of this as text for people.
+9. `logtext`: all of this as text for people; `confidential`: texts that not every key may see.
 """

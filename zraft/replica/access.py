@@ -174,6 +174,11 @@ class Access:
         self._network.reply(client, Reply(request, Outcome.DENIED, prefix or None, None, reason))
 
 
+def sees_values(key: Key | None) -> bool:
+    """Return whether a key may see data of the machines in the log and in warnings: if it may query them."""
+    return key is None or not rights.OWN_QUERIES.refusal(key)
+
+
 def shown_to(key: Key | None, status: Status) -> Status:
     """Return a status for a key. One with a prefix does not learn what scripts print, nor data of users' machines."""
     if key is None or not key.prefix:

@@ -190,7 +190,7 @@ class Compaction:
         self.deadline = now + max(self._pause_ms, PAUSE_FACTOR * (now - self._started_ms))
         self._pause_ms = min(2 * self._pause_ms, PAUSE_UPPER_MS)
         self.limit.failed(failure, self._period())
-        self._log("WARNING", f"{self.limit.warning()}; trying again in {(self.deadline - now) / 1_000:.0f} s")
+        self._log("WARNING", self.limit.warning().extended(f"; trying again in {(self.deadline - now) / 1_000:.0f} s"))
 
     def _end_failures(self) -> None:
         """Note that the snapshot which was started or installed last is on disk."""

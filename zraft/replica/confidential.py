@@ -8,7 +8,7 @@ from typing import Self
 
 
 class Confidential(str):
-    """A text that only those may see who may query the machines. A text that is made from it has no public form."""
+    """A text that only those may see who may query the machines. Add to it with `extended`: other operations lose the public form."""
 
     __slots__ = ("public",)
     public: str
@@ -19,6 +19,10 @@ class Confidential(str):
         made = super().__new__(cls, text)
         made.public = public
         return made
+
+    def extended(self, end: str) -> "Confidential":
+        """Return both forms with a public text after them."""
+        return Confidential(self + end, self.public + end)
 
 
 def shown(text: str, *, with_values: bool) -> str:

@@ -10,6 +10,7 @@ from zraft.errors import StoreFull
 from zraft.machines.keys.commands import MACHINE as KEYS
 from zraft.machines.state import Machines
 from zraft.raft.types import ENTRY_BYTES
+from zraft.replica.confidential import Confidential
 from zraft.storage.writequeue import Unsaved
 from zraft.text import size_text
 from zraft.wire.requests import Batch
@@ -61,13 +62,14 @@ class LogLimit:
         self.may_be_cured |= batch.machine == self.failure.machine
         return None
 
-    def warning(self) -> str:
+    def warning(self) -> Confidential:
         """Return what an operator should know; empty if snapshots succeed."""
         if self.failure is None:
-            return ""
+            return Confidential("", "")
         limit = size_text(self._bytes_max)
         effect = f"has reached {limit}, so" if self.is_reached else f"is kept, and from {limit} on"
-        return f"{self.failure.reason}; the log {effect} a leader refuses commands; {self._cure(self.failure.machine)}"
+        reason = Confidential(self.failure.reason, f"the machine {self.failure.machine} cannot write its snapshot")
+        return reason.extended(f"; the log {effect} a leader refuses commands; {self._cure(self.failure.machine)}")
 
     @staticmethod
     def _cure(machine: str) -> str:

@@ -24,11 +24,12 @@ from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Editions, Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
 from zraft.replica import logtext
-from zraft.replica.access import shown_to
+from zraft.replica.access import sees_values, shown_to
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.commitpoll import CommitPoll
 from zraft.replica.compaction import Compaction
 from zraft.replica.comparison import Comparison
+from zraft.replica.confidential import shown
 from zraft.replica.environment import Environment, Host
 from zraft.replica.leadertasks import ROUND, LeaderTasks
 from zraft.replica.logtext import Describer
@@ -103,6 +104,9 @@ class Replica:
         What `digests_to_keep` has returned in an earlier process.
     compare_every_ms
         How often a leader compares the states of the users' machines that have been used; 0 for never.
+    size_describers
+        For an encrypted cluster: like `describers`, but without values. Keys below the role ``read`` get these texts, and
+        so do all events, since such keys may subscribe. None for a cluster without keys.
     """
 
     _rounds_lost = 0, -ROUNDS_LOST_EVERY_MS
@@ -134,6 +138,7 @@ class Replica:
         discovery: Discovery | None = None,
         last_digests: Digests | None = None,
         compare_every_ms: int = 0,
+        size_describers: Mapping[str, Describer] | None = None,
     ) -> None:
         machines.own.check_log(
             (each for each in recovered.entries if each.index > machines.index), machines.feature_level
@@ -143,7 +148,8 @@ class Replica:
         self.raft = Raft(settings, recovered, bootstrap, environment.random, now)
         self._now = now  # When this turn began. Everything that the turn handles counts as received at this time.
         self._machines = machines
-        self._describers = describers
+        self._describers, self._size_describers = describers, size_describers or {}
+        self._events_have_values = size_describers is None
         self._publisher = publisher
         self._host = host
         self._log = log
@@ -251,7 +257,8 @@ class Replica:
                 hello = self.hello()
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, hello, self.raft.leader))
             case StatusRequest():
-                status = msgspec.to_builtins(shown_to(key, self.status(request.log, request.until)))
+                whole = self.status(request.log, request.until, with_values=sees_values(key))
+                status = msgspec.to_builtins(shown_to(key, whole))
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, status, self.raft.leader))
             case RecentEvents():
                 recent = [msgspec.to_builtins(event) for event in self._publisher.recent(request.count)]
@@ -455,8 +462,11 @@ class Replica:
             "index": entry.index,
             "term": entry.term,
             "kind": kind,
-            "text": logtext.entry_text(entry, self._describers),
+            "text": logtext.entry_text(entry, self._describers_for(with_values=self._events_have_values)),
         }
+
+    def _describers_for(self, *, with_values: bool) -> Mapping[str, Describer]:
+        return self._describers if with_values else self._size_describers
 
     def _change_role(self, change: RoleChange) -> None:
         leads = change.leader == self.raft.id
@@ -506,9 +516,13 @@ class Replica:
 
     # -- status --------------------------------------------------------------------------------------------------------
 
-    def status(self, log: int = 0, until: Index = 0) -> Status:
-        """Return the status of this node, with up to `log` log entries, ending at index `until` (0: the last one)."""
+    def status(self, log: int = 0, until: Index = 0, *, with_values: bool = True) -> Status:
+        """Return the status of this node, with up to `log` log entries, ending at index `until` (0: the last one).
+
+        Without values, its entries and warnings show no data of the machines.
+        """
         raft, role = self.raft, self.raft.role
+        warnings = self._warnings() + self.lease_holder.warnings() + self._host.warnings()
         return Status(
             node=raft.id,
             role=role.name,
@@ -520,9 +534,9 @@ class Replica:
             last_index=raft.log.last_index,
             election_timer_ms=self._election_timer_ms(),
             election_timeout_ms=int(role.timeout_ms),
-            warnings=self._warnings() + self.lease_holder.warnings() + self._host.warnings(),
+            warnings=[shown(each, with_values=with_values) for each in warnings],
             first_index=raft.log.first_index,
-            log=logtext.recent_entries(raft.log, log, until, self._describers),
+            log=logtext.recent_entries(raft.log, log, until, self._describers_for(with_values=with_values)),
             members=self.endpoints(),
             office=self.lease_holder.view(),
             role_s=round((self._environment.clock.now_ms() - self._role_since) / 1_000, 1),
@@ -557,7 +571,7 @@ class Replica:
         self._publisher.publish_made("status", self._status_data)
 
     def _status_data(self) -> dict[str, Any]:
-        status: dict[str, Any] = msgspec.to_builtins(self.status())
+        status: dict[str, Any] = msgspec.to_builtins(self.status(with_values=self._events_have_values))
         status.pop("log")
         return status
 

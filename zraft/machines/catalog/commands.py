@@ -283,8 +283,11 @@ def describe_key(key: Key) -> str:
     raise AssertionError(f"no key: {key}")
 
 
-def describe(command: bytes) -> str:
-    """Describe a command on one line, like ``change broker 1: status=FENCED``; never raises, even for invalid bytes."""
+def describe(command: bytes, *, with_values: bool = True) -> str:
+    """Describe a command on one line, like ``change broker 1: status=FENCED``; never raises, even for invalid bytes.
+
+    Without values, each field has its size instead.
+    """
     try:
         decoded = decode_command(command)
     except (msgspec.MsgspecError, ValueError, RecursionError):
@@ -301,7 +304,10 @@ def describe(command: bytes) -> str:
         case _:
             key = decoded.key
     verb = "delete" if type(decoded) is Delete else "register" if isinstance(decoded, Register) else "change"
-    fields = [f"{name}={_shown(value)}" for name, value in _given(decoded)]
+    fields = [
+        f"{name}={_shown(value)}" if with_values else f"{name}=..({len(msgspec.msgpack.encode(value))} B)"
+        for name, value in _given(decoded)
+    ]
     return f"{verb} {describe_key(key)}" + (f": {' '.join(fields)}" if fields else "")
 
 

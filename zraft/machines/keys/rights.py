@@ -49,7 +49,7 @@ UNLISTED = Rule(ADMIN, "send this")
 WRITING = Rule(WRITE, "write", with_prefix=True)
 READING = Rule(READ, "read values", with_prefix=True)
 LOG = Rule(MONITOR, "read the log")
-"""For a `StatusRequest` with entries of the log, which name keys of the store."""
+"""For a `StatusRequest` with entries of the log, which name keys of the store. Arguments have values only with `OWN_QUERIES`."""
 RENEWING = Rule(WRITE, "keep leases alive", with_prefix=True)
 """For a `KeepAlive` that renews."""
 
