@@ -108,8 +108,8 @@ class StateMachine(Protocol):
         """Return the state as of this call in chunks, even if commands are applied while they are read.
 
         A node calls this method and reads the chunks in a forked child process. The child has the memory of the node,
-        but no descriptors and no threads, and its changes are lost. It is also called in the node itself: on a copy when
-        the class is loaded, and for a backup or a digest at a clean stop.
+        but no descriptors and no threads, and its changes are lost. The node itself calls it only on a copy, when the class
+        is loaded.
 
         Chunks of about 100 KiB are best: each one is held in memory as a whole. Equal histories must give equal chunks
         on every node, however the node reached its state. Plain bytes count as one chunk.
