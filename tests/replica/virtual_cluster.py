@@ -24,7 +24,7 @@ from zraft.machines.work import Work
 from zraft.raft.messages import Message
 from zraft.raft.state import Settings
 from zraft.raft.types import Entry, Index, Membership, NodeId, Role, Term
-from zraft.replica.environment import Environment
+from zraft.replica.environment import Environment, Exporter, InstantExport
 from zraft.replica.pilot import Discovery
 from zraft.replica.replica import Replica
 from zraft.storage.datadirectory import start_from
@@ -104,6 +104,7 @@ class VirtualNode:
                 self.disk,
                 self.guard,
                 secrets=Random(self.id),
+                export=lambda make: cluster.export(make),  # noqa: PLW0108 - tests replace it
             ),
             machines=self.machines,
             describers=DESCRIBERS,
@@ -114,6 +115,7 @@ class VirtualNode:
             snapshot_bytes=cluster.snapshot_bytes,
             differences=self.differences,
             discovery=cluster.discovery,
+            compare_every_ms=cluster.compare_every_ms,
         )
         self.up = True
         self.replica.turn()
@@ -215,6 +217,8 @@ class VirtualCluster:
         How many nodes there are that are not members until they are added.
     office
         Whether there is a `leader` script, so that leaders acquire the script lease.
+    compare_every_ms
+        How often leaders compare the states of used machines; by default never.
     """
 
     def __init__(
@@ -226,13 +230,16 @@ class VirtualCluster:
         snapshot_bytes: int = 1 << 30,
         spares: int = 0,
         office: bool = False,
+        compare_every_ms: int = 0,
     ) -> None:
+        self.compare_every_ms = compare_every_ms
         self.office = office
         self.discovery: Discovery | None = None
         """Set before the start, if members are to join and leave by themselves."""
         self.unfit: dict[NodeId, str] = {}
         """By node: the reason why it should not lead."""
         self.mount = mount
+        self.export: Exporter = InstantExport
         self.snapshot_bytes = snapshot_bytes
         self.options: dict[NodeId, dict[str, dict[str, int]]] = {}
         """By node: sections of its configuration that differ from those of the others."""

@@ -37,7 +37,8 @@ Index, term and `Applied.index` then skip far ahead, so values derived from them
 
 **Mounting.** The option `machines` of the configuration names classes to mount beside the built-in state machines. Each
 node creates one object of each class, without arguments, and tries ``restore(snapshot())`` on a copy of it (`mountcheck`).
-If the object has a method ``describe(command: bytes) -> str``, logs and the monitor use it to show commands.
+If the object has a method ``describe(command: bytes) -> str``, logs and the monitor use it to show commands. In
+an encrypted cluster, events and keys below the role ``read`` get only the size of a command.
 
 **Changes.** The current code replays the whole log. So if you change what a command means, raise the class attribute
 ``version``, and keep the old meaning for a lower `Applied.version`; see `editions`.
@@ -107,8 +108,8 @@ class StateMachine(Protocol):
         """Return the state as of this call in chunks, even if commands are applied while they are read.
 
         A node calls this method and reads the chunks in a forked child process. The child has the memory of the node,
-        but no descriptors and no threads, and its changes are lost. It is also called in the node itself: on a copy when
-        the class is loaded, and for a backup or a digest at a clean stop.
+        but no descriptors and no threads, and its changes are lost. The node itself calls it only on a copy, when the class
+        is loaded.
 
         Chunks of about 100 KiB are best: each one is held in memory as a whole. Equal histories must give equal chunks
         on every node, however the node reached its state. Plain bytes count as one chunk.

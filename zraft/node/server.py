@@ -33,13 +33,15 @@ from zraft.hooks.previousruns import LOCK, read_previous_runs
 from zraft.hooks.programs import hook_settings, with_bundled
 from zraft.hooks.scheduler import HookScheduler
 from zraft.keys import Keyring, fingerprint
-from zraft.machines.registry import mount
+from zraft.machines.chunks import RestoreFailed
+from zraft.machines.registry import mount, size_describers
 from zraft.node import bootstrap, debuglog, digestfile, logsinks, memory, servicemanager
 from zraft.node.admission import Admission
 from zraft.node.connectionlimit import RareWarning
 from zraft.node.counters import NodeCounters, drops, to_peers
 from zraft.node.digestchild import ForkedDigester
 from zraft.node.diskthread import DiskThread
+from zraft.node.exportchild import ForkedExport
 from zraft.node.failurelog import FailureLog
 from zraft.node.joins import Joins
 from zraft.node.peers import PeerMembership
@@ -200,7 +202,7 @@ class Node:
             config, self._storage, self._mounted, self._failure_log.failed, self._slow_calls
         )
         self._disk = DiskThread(self._storage, self._clock.now_ms, self._counters)
-        self._digester = ForkedDigester()
+        self._digester, self._replay_digester = ForkedDigester(), ForkedDigester()
         self._checkup = bootstrap.health_check(config, node_id)
         self._scheduler = self._new_scheduler()
         self._replica = self._new_replica()
@@ -269,7 +271,15 @@ class Node:
         seed = secrets.randbits(64)
         timing_random, secret_random = random.Random(seed), secrets.SystemRandom()  # noqa: S311 - only for timeouts
         environment = Environment(
-            self._clock, timing_random, self._transport, self._disk, self._guard, secret_random, self._digester
+            self._clock,
+            timing_random,
+            self._transport,
+            self._disk,
+            self._guard,
+            secret_random,
+            self._digester,
+            export=ForkedExport,
+            replay_digester=self._replay_digester,
         )
         if logsinks.shows("DEBUG"):
             environment = debuglog.logged(environment)
@@ -283,12 +293,14 @@ class Node:
             scheduler=self._scheduler,
             publisher=self._publisher,
             host=self,
-            log=logger.log,
+            log=logsinks.log,
             heartbeats=config.events.heartbeats,
             snapshot_bytes=config.storage.snapshot_bytes,
             addresses=self._peer_membership.addresses,
             differences=self._event_file.differences,
             discovery=bootstrap.discovery(config, self.survey),
+            compare_every_ms=config.comparison.every_ms,
+            size_describers=size_describers(self._mounted) if self._secret else None,
             last_digests=digestfile.read(config.data_directory(self._id)),
         )
         replica.lease_holder.take_over_leases(self._past)
@@ -325,9 +337,17 @@ class Node:
         self._clean_stop.check_guard()
         self._transport.leave_clients()
         self._guard.close(self._config.hooks.stopping_ms / 1_000, self._replica.guard_reported, self._signals)
-        if (digests := self._replica.digests_to_keep()) is not None:
-            digestfile.write(self._config.data_directory(self._id), digests)
+        self._keep_digests()
         return 128 + signal.SIGINT if signal.SIGINT in self._signals.numbers else 0
+
+    def _keep_digests(self) -> None:
+        """Write the digests with which the next process checks its replay, unless they take too long."""
+        until = self._clock.now_ms() + digestfile.STOP_MS_MAX
+        digests = self._replica.digests_to_keep(
+            lambda: self._replay_digester.wait((until - self._clock.now_ms()) / 1_000)
+        )
+        if digests is not None:
+            digestfile.write(self._config.data_directory(self._id), digests)
 
     def _turn(self) -> None:
         """Wait for events or a deadline, and handle them."""
@@ -436,13 +456,17 @@ class Node:
         The guard then ends the leader script and runs the cleanup script, before it announces that the lease has ended.
         """
         self._guard.leave_alone()
-        self._publisher.publish("stopping", reason=f"{type(error).__name__}: {error}")
+        is_confidential = self._secret and isinstance(error, RestoreFailed)  # It has the text of a user's exception.
+        text = "a machine cannot restore its snapshot; see the log of the node" if is_confidential else error
+        self._publisher.publish("stopping", reason=f"{type(error).__name__}: {text}")
 
     def close(self) -> None:
         """Close everything; raise if the disk fails now. Every acknowledged write is durable already."""
         logsinks.detach()
         self._slow_calls.close()
         self._digester.cancel()
+        self._replay_digester.cancel()
+        self._replica.pending.close()
         self._guard.close(0, self._replica.guard_reported)
         if self._checkup is not None:
             self._checkup.close()

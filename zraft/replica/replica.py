@@ -24,11 +24,12 @@ from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Editions, Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
 from zraft.replica import logtext
-from zraft.replica.access import shown_to
+from zraft.replica.access import sees_values, shown_to
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.commitpoll import CommitPoll
 from zraft.replica.compaction import Compaction
 from zraft.replica.comparison import Comparison
+from zraft.replica.confidential import shown
 from zraft.replica.environment import Environment, Host
 from zraft.replica.leadertasks import ROUND, LeaderTasks
 from zraft.replica.logtext import Describer
@@ -101,6 +102,11 @@ class Replica:
         For a cluster that is found by a name: its members join and are removed by themselves.
     last_digests
         What `digests_to_keep` has returned in an earlier process.
+    compare_every_ms
+        How often a leader compares the states of the users' machines that have been used; 0 for never.
+    size_describers
+        For an encrypted cluster: like `describers`, but without values. Keys below the role ``read`` get these texts, and
+        so do all events, since such keys may subscribe. None for a cluster without keys.
     """
 
     _rounds_lost = 0, -ROUNDS_LOST_EVERY_MS
@@ -131,6 +137,8 @@ class Replica:
         differences: Iterable[Difference] = (),
         discovery: Discovery | None = None,
         last_digests: Digests | None = None,
+        compare_every_ms: int = 0,
+        size_describers: Mapping[str, Describer] | None = None,
     ) -> None:
         machines.own.check_log(
             (each for each in recovered.entries if each.index > machines.index), machines.feature_level
@@ -140,7 +148,8 @@ class Replica:
         self.raft = Raft(settings, recovered, bootstrap, environment.random, now)
         self._now = now  # When this turn began. Everything that the turn handles counts as received at this time.
         self._machines = machines
-        self._describers = describers
+        self._describers, self._size_describers = describers, size_describers or {}
+        self._events_have_values = size_describers is None
         self._publisher = publisher
         self._host = host
         self._log = log
@@ -150,7 +159,13 @@ class Replica:
         """Entries before this index were recovered; their events were published by an earlier process."""
         self._addresses = addresses or Addresses({})
         self.pending = PendingRequests(
-            self.raft, machines, environment.network, self._addresses, environment.clock.wall_ms, bars=bool(discovery)
+            self.raft,
+            machines,
+            environment.network,
+            self._addresses,
+            environment.clock.wall_ms,
+            bars=bool(discovery),
+            export=environment.export,
         )
         self._pilot = None if discovery is None else Pilot(self.raft, discovery, log)
         self._leader_tasks = LeaderTasks(self.raft, machines, environment.random)
@@ -170,11 +185,19 @@ class Replica:
             log=log,
         )
         self.comparison = Comparison(
-            self.raft, machines, environment.digester, known=differences, log=log, on_change=self._difference_changed
+            self.raft,
+            machines,
+            environment.digester,
+            self.pending.usage,
+            known=differences,
+            log=log,
+            on_change=self._difference_changed,
         )
-        self._verifier = Verifier(self.raft, self.comparison, environment.network)
-        self._query_watches = QueryWatches(self.raft, machines, environment.network, self.comparison.refusal)
-        self._replay_check = ReplayCheck(machines, last_digests, log)
+        self._verifier = Verifier(self.raft, self.comparison, environment.network, compare_every_ms)
+        self._query_watches = QueryWatches(
+            self.raft, machines, environment.network, self.comparison.refusal, self.pending.usage
+        )
+        self._replay_check = ReplayCheck(machines, environment.replay_digester, last_digests, log)
         self._commit_poll = CommitPoll(self.raft)
         self._waiting: deque[Write] = deque()
         """Writes whose responses wait for the disk, in order."""
@@ -234,7 +257,8 @@ class Replica:
                 hello = self.hello()
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, hello, self.raft.leader))
             case StatusRequest():
-                status = msgspec.to_builtins(shown_to(key, self.status(request.log, request.until)))
+                whole = self.status(request.log, request.until, with_values=sees_values(key))
+                status = msgspec.to_builtins(shown_to(key, whole))
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, status, self.raft.leader))
             case RecentEvents():
                 recent = [msgspec.to_builtins(event) for event in self._publisher.recent(request.count)]
@@ -291,10 +315,9 @@ class Replica:
         """Order the scripts of a clean stop: `leader` is ended, then `stop` or `follower` runs."""
         self.lease_holder.stop()
 
-    def digests_to_keep(self) -> Digests | None:
-        """Return the digests that the next process should check its replay with; None to leave those that are kept."""
-        newest = self.raft.snapshots.newest
-        return None if self._committed else self._replay_check.digests(0 if newest is None else newest.size)
+    def digests_to_keep(self, wait: Callable[[], object]) -> Digests | None:
+        """Return the digests that the next process should check its replay with; see `ReplayCheck.digests`."""
+        return None if self._committed else self._replay_check.digests(wait)
 
     def transfer_leadership(self) -> bool:
         """Start a leadership transfer before a clean stop; return False if that is not needed or not possible."""
@@ -312,13 +335,16 @@ class Replica:
         if self._pilot is not None:
             self._pilot.turn(self._now)
         self._verifier.turn(self._now)
+        if self._replay_check.is_comparing:
+            self._replay_check.turn(self._now)
         while not self.busy and (ready := self.raft.ready()) is not None:
             self._carry_out(ready, is_late)
             self.busy = bool(ready.committed) and ready.committed[-1].index < self.raft.log.commit_index
-        applied = self.raft.log.last_applied
+        applied, last = self.raft.log.last_applied, self.raft.log.last_index
         self.busy = self._worker.run(is_late) or self.busy
         self.busy = (self._led and self.pending.answer_keep_alives(self._budget, now_ms)) or self.busy
         self.busy = self.busy or self.raft.log.last_applied != applied  # The core may have something to say to that.
+        self.busy = self.busy or self.raft.log.last_index != last  # A read has proposed a tick.
         self.pending.turn(self._now)
         self._query_watches.turn(self._now)
         invariants.check(self.raft)
@@ -399,7 +425,7 @@ class Replica:
             if self._machines.own.in_force is not editions:
                 self._report_in_force(level, editions)
             if entry.index == self._replay_check.at:
-                self._replay_check.compare()
+                self._replay_check.compare(self._now)
             self._committed.popleft()
             self._report_applied(entry, result)
             self.raft.applied(entry.index)
@@ -413,6 +439,7 @@ class Replica:
             self._log("INFO", f"the cluster has feature level {self._machines.feature_level} now")
         for name, edition in self._machines.own.in_force.items():
             if edition != editions.get(name):
+                self.pending.usage.note(name)
                 self._log("INFO", f"version {edition.version} of the machine {name} is in force now")
 
     def _report_applied(self, entry: Entry, result: Result) -> None:
@@ -435,8 +462,11 @@ class Replica:
             "index": entry.index,
             "term": entry.term,
             "kind": kind,
-            "text": logtext.entry_text(entry, self._describers),
+            "text": logtext.entry_text(entry, self._describers_for(with_values=self._events_have_values)),
         }
+
+    def _describers_for(self, *, with_values: bool) -> Mapping[str, Describer]:
+        return self._describers if with_values else self._size_describers
 
     def _change_role(self, change: RoleChange) -> None:
         leads = change.leader == self.raft.id
@@ -486,9 +516,13 @@ class Replica:
 
     # -- status --------------------------------------------------------------------------------------------------------
 
-    def status(self, log: int = 0, until: Index = 0) -> Status:
-        """Return the status of this node, with up to `log` log entries, ending at index `until` (0: the last one)."""
+    def status(self, log: int = 0, until: Index = 0, *, with_values: bool = True) -> Status:
+        """Return the status of this node, with up to `log` log entries, ending at index `until` (0: the last one).
+
+        Without values, its entries and warnings show no data of the machines.
+        """
         raft, role = self.raft, self.raft.role
+        warnings = self._warnings() + self.lease_holder.warnings() + self._host.warnings()
         return Status(
             node=raft.id,
             role=role.name,
@@ -500,9 +534,9 @@ class Replica:
             last_index=raft.log.last_index,
             election_timer_ms=self._election_timer_ms(),
             election_timeout_ms=int(role.timeout_ms),
-            warnings=self._warnings() + self.lease_holder.warnings() + self._host.warnings(),
+            warnings=[shown(each, with_values=with_values) for each in warnings],
             first_index=raft.log.first_index,
-            log=logtext.recent_entries(raft.log, log, until, self._describers),
+            log=logtext.recent_entries(raft.log, log, until, self._describers_for(with_values=with_values)),
             members=self.endpoints(),
             office=self.lease_holder.view(),
             role_s=round((self._environment.clock.now_ms() - self._role_since) / 1_000, 1),
@@ -537,7 +571,7 @@ class Replica:
         self._publisher.publish_made("status", self._status_data)
 
     def _status_data(self) -> dict[str, Any]:
-        status: dict[str, Any] = msgspec.to_builtins(self.status())
+        status: dict[str, Any] = msgspec.to_builtins(self.status(with_values=self._events_have_values))
         status.pop("log")
         return status
 
