@@ -13,7 +13,7 @@ import msgspec
 
 from zraft.config import Config
 from zraft.errors import ConfigError, UnfitMachine
-from zraft.machines import featurelevel, mountcheck
+from zraft.machines import featurelevel, handover, mountcheck
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.escort import commands as escort
@@ -40,8 +40,9 @@ DESCRIBERS: Mapping[str, Callable[[bytes], str]] = {
     history.MACHINE: history.describe,
     keys.MACHINE: keys.describe,
     featurelevel.MACHINE: featurelevel.describe,
+    handover.MACHINE: handover.describe,
 }
-"""For each built-in machine, and for the feature level, the function that describes one of its commands on one line; never raises."""
+"""For each built-in machine, for the feature level and for a handover, the function that describes one of its commands on one line; never raises."""
 
 
 def mount(

@@ -137,6 +137,7 @@ class Follower:
             # and hold leftovers now. An entry of this term certainly came from this leader, and then all entries before
             # it match too (paper figure 3).
             state.commit(min(message.commit_index, state.log.last_index))
+        state.heard_time_ms = max(state.heard_time_ms, message.time_ms)
         lost_from = state.log.last_index + 1 if state.lacks_entries else 0
         standing = (state.priority, lost_from, state.is_busy)
         software = (settings.version, settings.python, FEATURE_LEVEL)

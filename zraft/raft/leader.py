@@ -53,7 +53,7 @@ class Leader:
         """When it was elected."""
         self.timeout_ms: float = state.settings.election_timeout_upper_ms
         """How long it continues to lead without answers of a quorum."""
-        self._time_base_ms = state.log.last_time_ms
+        self._time_base_ms = max(state.log.last_time_ms, state.heard_time_ms)
         """Cluster time at its election."""
         self.first_own_index: Index = state.log.last_index + 1
         """Index of this term's first entry: the no-op, or the registration of voters before it. When it is committed,
@@ -73,7 +73,7 @@ class Leader:
 
     @property
     def time_ms(self) -> int:
-        """Cluster time: continues from the log, and counts only periods in which a quorum answered."""
+        """Cluster time: continues from the log or the last heartbeat, and counts only periods in which a quorum answered."""
         own = self.rounds.confirmed_sent_at - self.timer_from
         return max(self.state.log.last_time_ms, self._time_base_ms + int(own))
 
@@ -234,10 +234,11 @@ class Leader:
         state = self.state
         number = self.rounds.start(state.now)
         self.next_heartbeat_at = state.now + state.settings.heartbeat_interval_ms
+        state.heard_time_ms = self.time_ms
         for peer, progress in self.progress.items():
             known = min(progress.match_index, state.log.commit_index)
             required = state.required_machines if progress.lacks_any(state.required_machines) else None
-            state.send(peer, Heartbeat(state.term, known, number, required))
+            state.send(peer, Heartbeat(state.term, known, number, required, state.heard_time_ms))
         self._confirm_rounds()
 
     def _confirm_rounds(self) -> None:

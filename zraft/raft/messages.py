@@ -109,6 +109,8 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
     """Number of the heartbeat round; increases within a term."""
     required: Editions | None = None
     """The users' machines in force, for a receiver that lacks some of them. It cannot take part, and says so."""
+    time_ms: Index = 0
+    """Cluster time. The next leader continues from it, so an idle period since the last entry is not lost."""
 
 
 class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):

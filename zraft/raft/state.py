@@ -137,6 +137,8 @@ class State(ABC):
         """Set by the caller: leadership must not be transferred to this node now. It may still win elections."""
         self.required_level = 0
         """Set by the caller: nodes that know only older feature levels get no entries."""
+        self.heard_time_ms = 0
+        """The cluster time of the newest heartbeat, received or sent."""
         self.required_machines: Editions = {}
         """Set by the caller: nor do nodes that lack something of these users' machines."""
         self.machines: Editions = {}

@@ -12,6 +12,7 @@ Read in this order:
    backups.
 4. `compaction`: when to take a snapshot, and how snapshots move; `loglimit`: what follows if a machine cannot write one.
 5. `leadertasks`: what a leader proposes without a client request; `pilot`: members that join and leave by themselves.
+   `featurelevel`, `rollout` and `handover`: upgrades of zraft, and changes of a class.
 6. `scriptlease`: which node may run the `leader` script.
 7. `addressee`: which messages are meant for this node.
 8. `comparison`: whether this node has the state of the others; then `checksums`, `usage`, `referee` and `verification`.

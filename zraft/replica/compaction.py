@@ -103,6 +103,10 @@ class Compaction:
     def is_due(self) -> bool:
         """Return whether to start a snapshot now. Called between two entries, in every turn that gets there."""
         after_heartbeat, self.after_heartbeat = self.after_heartbeat, False
+        if self._machines.handover is not None:  # It is in no snapshot, so the one that is due must wait.
+            if self.deadline < math.inf:
+                self.deadline = self._clock.now_ms() + HEARTBEAT_MS
+            return False
         if self.limit.may_be_cured and not self._saving:
             self.limit.may_be_cured = False
             self.deadline = min(self.deadline, self._clock.now_ms() + PAUSE_LOWER_MS)

@@ -10,7 +10,7 @@ from math import inf
 
 import msgspec
 
-from zraft.machines import featurelevel
+from zraft.machines import featurelevel, handover
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys import rights
 from zraft.machines.keys.commands import Key
@@ -28,6 +28,7 @@ from zraft.wire.requests import QUERY_WATCH_S, REVOKED, Answer, Outcome, Queries
 WATCHED_MAX, WATCHED_BYTES_MAX = 100_000, 64 << 20
 """Limits of the watched queries of all clients: their number and their bytes."""
 _DIFFERS, _SAME = bytes([Answer.DONE]), bytes([Answer.DEFERRED])
+_FOR_ALL = (featurelevel.MACHINE, handover.MACHINE)
 _NO_ANSWER = b"none"
 """The digest of a query that fails. The client learns why when it asks itself."""
 _decode = msgspec.msgpack.Decoder(Watched).decode
@@ -152,7 +153,7 @@ class QueryWatches:
         machine = self._machines.last_machine
         if machine in self._questions:
             self._changed[machine] = None
-        elif machine == featurelevel.MACHINE or entry.kind == EntryKind.MEMBERSHIP:  # Any machine may follow these.
+        elif machine in _FOR_ALL or entry.kind == EntryKind.MEMBERSHIP:  # Any machine may follow these.
             self._changed |= dict.fromkeys(self._questions)
         elif machine == keys.MACHINE:
             revoked = [each for each in self._clients.values() if self._machines.keys.is_revoked(each.key)]

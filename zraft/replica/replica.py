@@ -31,6 +31,7 @@ from zraft.replica.compaction import Compaction
 from zraft.replica.comparison import Comparison
 from zraft.replica.confidential import shown
 from zraft.replica.environment import Environment, Host
+from zraft.replica.handover import Handovers
 from zraft.replica.leadertasks import ROUND, LeaderTasks
 from zraft.replica.logtext import Describer
 from zraft.replica.members import Addresses
@@ -198,6 +199,7 @@ class Replica:
             self.raft, machines, environment.network, self.comparison.refusal, self.pending.usage
         )
         self._replay_check = ReplayCheck(machines, environment.replay_digester, last_digests, log)
+        self._handovers = Handovers(self.raft, machines, environment.export, log)
         self._commit_poll = CommitPoll(self.raft)
         self._waiting: deque[Write] = deque()
         """Writes whose responses wait for the disk, in order."""
@@ -362,6 +364,7 @@ class Replica:
         )
         if self._led:
             self.deadline = min(self.deadline, self.pending.expiry.deadline, self._leader_tasks.deadline(now))
+            self.deadline = min(self.deadline, self._handovers.deadline(now))
 
     def _propose(self, is_late: IsLate) -> None:
         """Propose what a leader does without a request."""
@@ -369,6 +372,8 @@ class Replica:
         if not self._levels.is_done:
             self._levels.propose(self._now)
         self.pending.expiry.propose(self._now, is_late)
+        if self._machines.own.classes:
+            self._handovers.turn(self._now)
         if self._machines.keys.next_end_ms:
             self._leader_tasks.forget_expired(self._environment.clock.wall_ms(), self._now)
 
@@ -446,6 +451,11 @@ class Replica:
         self.pending.applied(entry, result)
         self.comparison.applied(entry, result, self._now)
         self._query_watches.applied(entry)
+        if self._led and self._machines.own.classes:
+            self._handovers.applied(entry.id, self._now)
+        if (done := self._machines.last_handover) is not None:
+            self._handovers.completed(done, is_replayed=entry.index < self._first_new_index)
+            self._verifier.compare_soon([done.machine])  # That ends a divergence which was found earlier.
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX and self._machines.last_batch is not None:
             entry = logtext.abridged(entry, self._machines.last_batch)
         if len(entry.data) > ENTRY_KEPT_BYTES_MAX:
@@ -473,6 +483,7 @@ class Replica:
         if self._led and not (leads and change.term == self._publisher.term):
             self.pending.leadership_lost()
             self._query_watches.refuse_all("leadership moved")
+            self._handovers.close()
         before, self._led = self._publisher.role, leads
         self._publisher.term, self._publisher.role = change.term, change.role
         data = {"role": change.role, "term": change.term, "leader": change.leader, "reason": change.reason}
@@ -557,6 +568,7 @@ class Replica:
         own += filter(
             None, [self._machines.quota.warning(), self._compaction.limit.warning(), *self._replay_check.warnings]
         )
+        own += self._machines.own.warnings() + self._handovers.warnings
         if self._committed and self._now > self._behind_since + BEHIND_MS:
             own.append("is still applying its log, which has heavy requests; reads and writes wait for that")
         if not isinstance(role, Leader):
