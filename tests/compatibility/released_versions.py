@@ -21,8 +21,8 @@ FOURTH = "232baa3"
 """Version 0.6.0; its data format is number 4."""
 FIFTH = "8664eba"
 """Version 0.8.0; its data format is number 5."""
-LATEST = "1f5234e"
-"""Version 0.9.0; its data format is number 6."""
+LATEST = "333c29ca"
+"""Version 0.10.0; its data format is number 6."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 

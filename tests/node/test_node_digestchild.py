@@ -34,7 +34,8 @@ def test_new_order_ends_the_child_of_the_old_one(digester: ForkedDigester) -> No
     digester.begin(1, signal.pause)
     hanging = digester._running[0].pid
     digester.begin(2, lambda: Digests(2))
-    assert not alive(hanging) and eventually("the digests", digester.take) == Digests(2)
+    eventually("the old child is gone", lambda: not alive(hanging))
+    assert eventually("the digests", digester.take) == Digests(2)
 
 
 @pytest.mark.parametrize(

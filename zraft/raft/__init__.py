@@ -283,7 +283,7 @@ Cluster time
 ============
 
 Entries carry *cluster time*, in milliseconds (`Leader.time_ms`). Data expires by it, so it expires at the same point of
-the log on every node and in every replay. A new leader continues from the time of its last entry. It counts only
+the log on every node and in every replay. A new leader continues from its last entry or heartbeat. It counts only
 periods in which a quorum answered, so a deposed leader cannot advance the time.
 
 What is not implemented

@@ -22,7 +22,8 @@ class Replicated(msgspec.Struct):
     Its fields are the state. Each has a hint and a default. Methods that are marked `command` change the state, on every node
     alike: they use no clock, no randomness, and no input or output. Methods that are marked `query` only read it.
 
-    Without a cluster, an object of the class is an ordinary object, so you can test it as any other.
+    Without a cluster, an object of the class is an ordinary object, so you can test it as any other. `zraft.testing.machine` also
+    tests what a cluster makes of its values.
     """
 
     version: ClassVar[int] = 1
