@@ -4,6 +4,7 @@
     pip install pysyncobj
     scripts/bench_class.py                  # one blocking caller; 256 and 5,000 calls in flight
     scripts/bench_class.py --rounds 5 256
+    scripts/bench_class.py --against 333c29ca 256   # beside an earlier commit instead, with the CPU time of snapshots
 
 zraft has its default settings: it syncs each call to the disks of a majority, and the caller is a process of its own.
 PySyncObj ticks and sends every 2 ms (by default every 50 and 100 ms), and is called inside its leader. It is measured
@@ -14,9 +15,13 @@ Figures are medians of all rounds. After each measurement the class must have co
 """
 
 import argparse
+import json
 import logging
 import multiprocessing
 import os
+import statistics
+import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -28,6 +33,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench import free_ports, run
+from bench_snapshots import snapshot_costs
 
 import zraft
 from zraft.client.load import Speed, median
@@ -39,6 +45,7 @@ TICK_S = 0.002
 BUFFER_BYTES = 1 << 20
 """For PySyncObj's sockets; a little faster than its default of 64 KiB."""
 PATIENCE_S = 60
+ROOT = Path(__file__).resolve().parents[1]
 
 
 class Methods(NamedTuple):
@@ -105,8 +112,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=5.0, help="how long each load lasts in a round")
+    parser.add_argument("--against", metavar="COMMIT", help="compare with this commit in place of PySyncObj")
+    parser.add_argument("--one-round", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("loads", nargs="*", type=int, default=[1, 256, 5_000], metavar="IN_FLIGHT")
     args = parser.parse_args()
+    if args.against:
+        print("\n".join(against(args.against, args.rounds, args.seconds, args.loads)))
+        return
+    if args.one_round:
+        print(json.dumps(one_round(args.seconds, args.loads)))
+        return
     with our_table() as table:
         systems = {
             "zraft": partial(ours, table),
@@ -182,7 +197,7 @@ def many(methods: Methods, in_flight: int, until: float) -> list[float]:
 @contextmanager
 def our_table() -> Iterator[Table]:
     """Run a cluster in a temporary directory, and give its table."""
-    os.environ["PYTHONPATH"] = str(Path(__file__).parent.resolve())
+    os.environ["PYTHONPATH"] = os.pathsep.join([str(Path(zraft.__file__).parents[1]), str(ROOT / "scripts")])
     with tempfile.TemporaryDirectory(prefix="zb-") as place, ExitStack() as stack:
         run(place, "cluster", "up", "--nodes", str(NODES), "--detach", "--machine", "bench_class:Table")
         stack.callback(run, place, "cluster", "down")
@@ -198,6 +213,30 @@ def ours(table: Table, in_flight: int, seconds: float) -> Speed:
         lambda future: future.exception(),
     )
     return measure(methods, in_flight, seconds)
+
+
+# -- an earlier commit ---------------------------------------------------------------------------------------------------
+
+
+def against(commit: str, rounds: int, seconds: float, loads: list[int]) -> Iterator[str]:
+    """Yield the figures of a commit beside those of this checkout. They take turns, each with its own nodes and client."""
+    words = [sys.executable, __file__, "--one-round", f"--seconds={seconds}", *map(str, loads)]
+    with tempfile.TemporaryDirectory(prefix="zb-") as place:
+        archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)  # noqa: S603, S607
+        subprocess.run(["tar", "-x", "--no-same-permissions"], input=archive, cwd=place, check=True)  # noqa: S607
+        sides = [os.environ | {"PYTHONPATH": str(code)} for code in (place, ROOT)]
+        found = [[json.loads(subprocess.check_output(words, env=each)) for each in sides] for _ in range(rounds)]  # noqa: S603
+    for name in found[0][0]:
+        before, after = (statistics.median(each[side][name] for each in found) for side in (0, 1))
+        ratios = ", ".join(f"{new[name] / old[name]:.2f}" for old, new in found)
+        yield f"{name:52}{before:>9,.0f} ->{after:>9,.0f}{after / before:>7.2f}x  (by round: {ratios})"
+
+
+def one_round(seconds: float, loads: list[int]) -> dict[str, float]:
+    """Return the figures of the zraft that this process has imported."""
+    with our_table() as table:
+        calls = {f"calls a second, {each:,} in flight": ours(table, each, seconds).per_second for each in loads}
+    return calls | {f"CPU ms of a snapshot, {name}": each for name, each in snapshot_costs()}
 
 
 # -- PySyncObj -----------------------------------------------------------------------------------------------------------

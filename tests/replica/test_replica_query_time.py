@@ -6,7 +6,7 @@ import pytest
 import zraft
 from tests.replica.virtual_classes import WithClasses
 from tests.replica.virtual_cluster import HEARTBEAT_MS, VirtualNode
-from zraft.machines.replicated.interface import interface_of
+from zraft.machines.replicated.interface import as_watched, interface_of
 from zraft.raft.types import EntryKind
 from zraft.wire.querywatch import Watched
 from zraft.wire.requests import QUERY_WATCHES, From, Outcome, Queries
@@ -129,3 +129,19 @@ def test_time_never_goes_back_across_leaders(cluster: WithClasses) -> None:
         seen.append(cluster.do("own", "now"))
         cluster.run(1_000)
     assert seen == sorted(seen) and seen[-1] >= IDLE_MS + 3_000
+
+
+def test_failover_keeps_the_idle_time_before_it(cluster: WithClasses) -> None:
+    before, leader = cluster.do("own", "now"), cluster.led()
+    cluster.run(10_000)
+    leader.kill()
+    cluster.led(other_than=leader.id)
+    assert 9_800 <= cluster.do("own", "now") - before <= 10_500
+
+
+def test_query_that_a_watch_repeats_causes_no_tick(cluster: WithClasses) -> None:
+    query = as_watched(interface_of(cluster.kinds["own"]).methods["now"].encode((), {}))
+    leader = cluster.led()
+    last = leader.replica.raft.log.last_index
+    assert cluster.result(cluster.ask(leader, Queries(0, "own", [query])), "own", "now") == leader.machines.time_ms
+    assert leader.replica.raft.log.last_index == last

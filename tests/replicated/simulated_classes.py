@@ -167,6 +167,19 @@ class Popping(Names):
         return self.names.pop() if self.names else ""
 
 
+class HalfRefused(Names):
+    errors = (Empty,)
+
+    def answer(self) -> None:
+        if len(self.names) > 2:
+            raise Empty
+
+
+class HalfInvalid(Names):
+    def answer(self) -> None:
+        raise zraft.InvalidRequest("no")
+
+
 class WrongType(Names):
     def answer(self) -> None:
         self.names.append(7)

@@ -54,6 +54,8 @@ def rare(*case):
         ("LateCounter", r"after command \d\d+\. The module's variable NUMBERS is"),
         ("NoRoom", rf"^{ADD} 1, raises AttributeError: .*'last'\. Only fields are stored"),
         ("Popping", r"^last\(\), a query after command \d+, changes the state\. The field names goes from \['"),
+        ("HalfRefused", rf"^{ADD} 3, gives Empty\(\), but changes the state\. The field names goes from"),
+        ("HalfInvalid", rf"^{ADD} 1, gives the refusal 'no', but changes the state\."),
         ("WrongType", rf"^after {ADD} 1, snapshot\(\) fails: TypeError: WrongType\.names holds"),
         ("Exiting", "has ended, with status 7"),
         ("Misspelled", r"simulated_calls\(\) returned \[\('opne'.* one of open"),

@@ -122,16 +122,10 @@ class Errors:
         is_foreign = self._name_of(kind) != kind.__name__
         return in_force is None or kind in declared or is_foreign or subclass_name(kind) in in_force
 
-    def _shapes_of(self, kind: Any) -> dict[str, Shape]:
-        """Return the shapes of the hints that an exception has for its attributes and for the parameters of its `__init__`."""
+    def _shapes_of(self, kind: type) -> dict[str, Shape]:
         if kind not in self._shapes:
-            try:
-                hints = typing.get_type_hints(kind.__init__) | typing.get_type_hints(kind)
-            except HINT_ERRORS:  # Then its values travel as under `Any`, which says what it loses.
-                hints = {}
-            usable = {name: each for name, each in hints.items() if not any(mistakes_in(each, name))}
-            shapes = {name: shape_of(each) for name, each in usable.items()}
-            self._shapes[kind] = {name: each for name, each in shapes.items() if not each.is_any and name != "return"}
+            shapes = {name: shape_of(each) for name, each in hints_in(kind).items()}
+            self._shapes[kind] = {name: each for name, each in shapes.items() if not each.is_any}
         return self._shapes[kind]
 
     # -- in a client ---------------------------------------------------------------------------------------------------
@@ -155,6 +149,15 @@ class Errors:
         if name != raised.classes[0]:
             error.add_note(f"the node has raised the subclass {raised.classes[0]}, which this program has not imported")
         return error
+
+
+def hints_in(kind: Any) -> dict[str, Any]:
+    """Return the usable hints that an exception has for its attributes, and for the parameters of its `__init__`."""
+    try:
+        hints = typing.get_type_hints(kind.__init__) | typing.get_type_hints(kind)
+    except HINT_ERRORS:  # Then its values travel as under `Any`, which says what it loses.
+        return {}
+    return {name: each for name, each in hints.items() if name != "return" and not any(mistakes_in(each, name))}
 
 
 def require_subclasses(records: Iterable[tuple[Any, Any, Any]], in_force: Container[str] | None) -> None:

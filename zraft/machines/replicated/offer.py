@@ -7,6 +7,7 @@ import msgspec
 from msgspec import inspect as types
 
 from zraft.machines.replicated import defaults, narrowing
+from zraft.machines.replicated.answers import hints_in
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.family import subclasses_of
 from zraft.machines.replicated.hints import HINT_ERRORS, Records, default_kinds, kinds_in, records_in
@@ -29,20 +30,22 @@ class Offer:
         hints = [kind, *(hint for each in commands for hint in (each.result_hint, *each.hints.values()))]
         self.hinted: Records = {record: each for hint in hints for record, each in records_in(hint).items()}
         """The class itself, and the records in its fields and commands."""
-        subclasses = _subclasses_in(hints)
-        self.records: Records = {r: each for hint in subclasses for r, each in records_in(hint).items()} | {
-            **self.hinted
-        }
-        """These, their subclasses, and the records within those."""
+        errors = self._interface.errors
+        raised = errors.own_subclasses()
+        in_errors = [hint for each in (*errors.declared.values(), *raised) for hint in hints_in(each).values()]
+        subclasses = _subclasses_in(hints + in_errors)
+        others = {record: each for hint in (*in_errors, *subclasses) for record, each in records_in(hint).items()}
+        self.records: Records = {**others, **self.hinted}
+        """These, those in its exceptions, their subclasses, and the records within those."""
         slots = _fields_of(self.hinted) | dict(self._arguments())
         names = {*_with_kinds(slots), *(command_name(each.name) for each in commands)}
-        names.update(map(error_name, self._interface.errors.declared.values()))
+        names.update(map(error_name, errors.declared.values()))
         slots = _fields_of(self.records) | slots
         self._facts = {fact for name, (info, _) in slots.items() for fact in narrowing.facts_of(name, info)}
         details = {
             EXACT,
             *_with_kinds(slots),
-            *map(subclass_name, subclasses + self._interface.errors.own_subclasses()),
+            *map(subclass_name, subclasses + raised),
         }
         details.update(each.name + AS_ANYTHING for each in self._facts if each.kind == narrowing.ANYTHING)
         ordered = tuple(sorted(names)), tuple(sorted(details - names))

@@ -118,8 +118,8 @@ class Trial:
             changes = _differences(before, after, "{} goes from {} to {}", FIELD)
             what, cure = "changes the state", "A query runs on one node only; let it only read, or make it a command"
             if step.is_command:
-                what = f"is refused with {self._answer(step, outcome)}, but changes the state"
-                cure = "Nothing is rolled back; check first, then change"
+                what = f"gives {self._answer(step, outcome)}, but changes the state"
+                cure = "A refusal rolls nothing back; check first, then change"
             return Finding("I4", _sentences(f"{self._call(number)} {what}", changes, cure))
         return None
 

@@ -1,0 +1,88 @@
+"""The CPU time of a snapshot of a replicated class, for states of several kinds; a part of ``bench_class.py --against``."""
+
+import gc
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from typing import Any
+
+import msgspec
+
+import zraft
+from zraft.machines.replicated.adapter import Adapter
+
+COUNT = 100_000
+TRIES = 3
+
+
+@dataclass
+class Order:
+    """An ordinary record."""
+
+    number: int
+    name: str
+    tags: list[str]
+
+
+@dataclass
+class Payment:
+    """A record with values that MessagePack has no type for."""
+
+    when: datetime
+    amount: Decimal
+
+
+class Job(msgspec.Struct):
+    """A record as small as those of the manual."""
+
+    number: int
+    task: str
+
+
+class State(zraft.Replicated):
+    """Has one of these filled."""
+
+    texts: dict[str, str] = msgspec.field(default_factory=dict)
+    orders: list[Order] = msgspec.field(default_factory=list)
+    index: dict[int, Order] = msgspec.field(default_factory=dict)
+    jobs: list[Job] = msgspec.field(default_factory=list)
+    payments: list[Payment] = msgspec.field(default_factory=list)
+    untyped: list[Any] = msgspec.field(default_factory=list)
+
+
+def _orders() -> list[Order]:
+    return [Order(number, f"order {number}", ["new"]) for number in range(COUNT)]
+
+
+def _indexed(orders: list[Order]) -> State:
+    return State(orders=orders, index={each.number: each for each in orders})
+
+
+def _payment(number: int) -> Payment:
+    return Payment(datetime(2027, 1, 1, tzinfo=UTC) + timedelta(seconds=number), Decimal(number))
+
+
+STATES: dict[str, Callable[[], State]] = {
+    "a dict of texts": lambda: State(texts={f"key{number}": f"{number:100}" for number in range(COUNT)}),
+    "structs": lambda: State(jobs=[Job(number, f"task {number}") for number in range(COUNT)]),
+    "dataclasses": lambda: State(orders=_orders()),
+    "the same in a list and an index": lambda: _indexed(_orders()),
+    "times and decimals": lambda: State(payments=list(map(_payment, range(COUNT)))),
+    "dicts without hints": lambda: State(untyped=[{"id": number, "tags": ["new"]} for number in range(COUNT)]),
+}
+
+
+def snapshot_costs() -> Iterator[tuple[str, float]]:
+    """Yield the least milliseconds that a snapshot of each state has taken; without the collector, as in a node's child."""
+    gc.disable()
+    for name, make in STATES.items():
+        took_s = []
+        for _ in range(TRIES):
+            machine = Adapter(State)
+            machine.state = make()
+            began = time.process_time()
+            list(machine.snapshot())
+            took_s.append(time.process_time() - began)
+        yield name, min(took_s) * 1e3
