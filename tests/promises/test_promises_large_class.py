@@ -1,6 +1,5 @@
 """A backup of a large class under load costs no election, and restores: a million records with ``ZRAFT_SOAK=1``."""
 
-import os
 import shutil
 import subprocess
 import time
@@ -9,9 +8,10 @@ import pytest
 
 from tests.cluster.cluster_rig import lent
 from tests.promises import records
+from tests.promises.promises_rig import size
 from zraft import Client
 
-COUNT = 1_000_000 if os.environ.get("ZRAFT_SOAK") else 50_000
+COUNT = size(50_000, 1_000_000)
 AT_ONCE = 5_000
 
 

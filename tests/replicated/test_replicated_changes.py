@@ -203,3 +203,36 @@ def test_subclass_that_is_not_in_force_is_in_no_answer_or_snapshot() -> None:
     node.state.tasks.append(mail("a"))
     with pytest.raises(TypeError, match="Office.tasks holds the subclass Mail, which is not in force"):
         node.snapshot()
+
+
+def stamped(default: float | None) -> type:
+    order = dataclasses.make_dataclass("Order", [("item", str), *([] if default is None else [("at", float, default)])])
+    return msgspec.defstruct("Orders", [("every", list[order], [])], bases=(zraft.Replicated,))
+
+
+def test_new_field_waits_while_nodes_have_different_defaults_for_it() -> None:
+    """As with ``at: float = time.time()``."""
+    cluster = Changing(*[stamped(None)] * 3)
+    for number, id in enumerate(cluster.ids):
+        cluster.change(stamped(float(number)), id)
+    assert "Order.at" not in cluster.led().machines.own.in_force["own"].names
+    assert "make the default a constant" in cluster.warnings()[0]
+    cluster.change(stamped(0.0), "n2", "n3")
+    assert "Order.at" in cluster.led().machines.own.in_force["own"].names and not cluster.warnings()
+
+
+def test_field_of_a_new_machine_is_stored_whatever_its_defaults() -> None:
+    cluster = Changing(stamped(0.0), stamped(1.0), stamped(2.0))
+    cluster.run(1_000)
+    assert "Order.at" in cluster.led().machines.own.in_force["own"].names
+
+
+@pytest.mark.parametrize("is_factory", [False, True])
+def test_maxlen_of_a_default_stays(is_factory: bool) -> None:
+    def recent(maxlen: int) -> Adapter:
+        default = msgspec.field(default_factory=lambda: deque(maxlen=maxlen)) if is_factory else deque(maxlen=maxlen)
+        return Adapter(msgspec.defstruct("Own", [("last", deque[int], default)], bases=(zraft.Replicated,)))
+
+    OwnMachines({"own": recent(3)}).require({"own": recent(3).edition})
+    with pytest.raises(UnfitMachine, match='lacks the field last with the default .*"maxlen":3'):
+        OwnMachines({"own": recent(10)}).require({"own": recent(3).edition})

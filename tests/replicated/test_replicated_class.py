@@ -145,7 +145,7 @@ def test_values_keep_their_types(bank: Adapter) -> None:
         (("a", 1, "note"), {}, "too many arguments"),
         (("a",), {"account": "a"}, "given by name and position"),
         (("a",), {"amout": 1}, "Unexpected keyword argument 'amout'"),
-        ((object(),), {}, "type object is unsupported - at `account`"),
+        ((object(),), {}, "got `object` - at `account`"),
         (("a", -1 << 70), {}, ">= 0 - at `amount`"),
         (("\udcff",), {}, "account holds a str with a lone surrogate"),
     ],

@@ -19,7 +19,7 @@ import pytest
 
 import zraft
 from tests.replicated.likeness import picture
-from zraft.errors import MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
+from zraft.errors import ConfigError, MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.codec import checked, scalars
 from zraft.machines.replicated.codec.compare import Comparer
@@ -157,6 +157,7 @@ KEPT = {
     "subclass": (Job, lambda: Mail("greet", "ada")),
     "field that __post_init__ sets": (Account, lambda: with_balance(100)),
     "field that __post_init__ multiplies": (Invoice, lambda: Invoice(5)),
+    "Counter with arguments": (Counter[str], lambda: Counter[str]("aa")),
     "Counter under dict": (dict[str, int], lambda: Counter(a=2)),
     "midnight in Berlin": (datetime, lambda: datetime(2027, 3, 27, 0, 30, tzinfo=BERLIN)),
     "built-in types under Any": (Any, lambda: [(1, 1.0, True), Decimal("1.0"), UUID(int=1), 1 << 70, {(1,): b""}]),
@@ -233,11 +234,12 @@ def test_value_is_refused_as_argument_result_and_state(case: str) -> None:
     [
         (Job, Other("a"), "Holder.held holds what its hint does not allow: Expected `Job`, got `Other`"),
         (Job, Mail("a", 5), "Holder.held.to holds what its hint does not allow: Expected `str`, got `int`"),
-        (str, Colour.RED, "Expected `str`, got `Colour`"),
+        (str, Colour.RED, "holds a Colour, .* or use its .value"),
+        (float, Decimal(1), "Expected `float`, got `Decimal`"),
         (Annotated[list[int], msgspec.Meta(max_length=1)], [1, 2], "a length of 2"),
         (Link, endless(), "holds an object that contains itself"),
     ],
-    ids=["another record", "field", "enum", "length", "cycle"],
+    ids=["another record", "field", "enum", "Decimal", "length", "cycle"],
 )
 def test_snapshot_fails_with_the_path(hint: Any, value: Any, words: str) -> None:
     with pytest.raises(TypeError, match=words):
@@ -419,3 +421,62 @@ def test_log_shows_exact_arguments_and_their_sizes() -> None:
     request = node.interface.methods["echo"].encode((Mail("secret"),), {})
     assert node.describe(request) == "echo(value=Mail(task='secret', to=''))"
     assert re.fullmatch(r"echo\(value: \d+ B\)", node.describe_sizes(request))
+
+
+@pytest.mark.parametrize("has_post_init", [False, True])
+def test_collection_as_a_default_is_not_shared(has_post_init: bool) -> None:
+    class Recent(zraft.Replicated):
+        last: deque[int] = deque(maxlen=2)
+        seen: Counter[str] = Counter()
+        groups: defaultdict[str, list[int]] = defaultdict(list)
+
+        if has_post_init:
+
+            def __post_init__(self) -> None:
+                pass
+
+    node = Adapter(Recent)
+    for snapshot in ([], [encode({})], []):
+        node.restore(snapshot)
+        assert picture(msgspec.structs.astuple(node.state)) == picture((deque([], 2), Counter(), defaultdict(list)))
+        node.state.last.append(1), node.state.seen.update("a"), node.state.groups["a"].append(1)
+    assert has_post_init or Recent().last is not Recent().last
+
+
+def test_collection_as_a_default_within_a_record_is_refused() -> None:
+    with pytest.raises(ConfigError, match="Holder.held.last: all objects would share this deque"):
+        holding(msgspec.defstruct("Inner", [("last", deque[int], deque())]))
+
+
+def test_stored_attribute_can_become_a_field() -> None:
+    job = Job("a")
+    job.tries = 3
+    new = holding(dataclasses.make_dataclass("Job", [("task", str), ("tries", int, 0)]))
+    new.restore(holding(Job, job).snapshot())
+    assert new.state.held[0].tries == 3
+
+
+def test_first_state_shares_nothing_with_the_class_or_its_module() -> None:
+    constant = [Job("a")]
+
+    class Configured(zraft.Replicated):
+        job: Job = Job("a")
+        jobs: list[Job] = msgspec.field(default_factory=lambda: constant)
+
+    state = Adapter(Configured).state
+    state.job.task = state.jobs[0].task = Configured().job.task = "changed"
+    assert Adapter(Configured).state == Configured(Job("a"), [Job("a")])
+
+
+def test_cached_property_is_stored_once_it_differs_from_a_new_read() -> None:
+    @dataclasses.dataclass
+    class Noted:
+        @functools.cached_property
+        def notes(self) -> list[str]:
+            return []
+
+    node = holding(Noted, Noted(), Noted())
+    unread = list(node.snapshot())
+    assert node.state.held[0].notes == [] and list(node.snapshot()) == unread
+    node.state.held[0].notes.append("x")
+    assert restarted(node).notes == ["x"] and not vars(node.state.held[1])

@@ -17,7 +17,7 @@ from zraft.machines.machine import Observer, StateMachine, not_in_force
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.narrowing import packed, unpacked
-from zraft.raft.types import AS_DEFAULT, Edition, Editions, Entry, EntryKind
+from zraft.raft.types import AS, AS_DEFAULT, Edition, Editions, Entry, EntryKind
 from zraft.text import one_line
 from zraft.wire.requests import Batch, BatchHead, MachineView
 
@@ -41,9 +41,24 @@ def edition_of(machine: StateMachine) -> Edition:
     return Edition(version if type(version) is int and 1 <= version < 1 << 63 else 1)
 
 
-def common(editions: Iterable[Edition]) -> Edition:
-    """Return what all of some editions have."""
-    return _combined(list(editions), min, set.intersection)
+def common(editions: Iterable[Edition], in_force: Edition | None = None) -> Edition:
+    """Return what all of some editions have.
+
+    A field that is new since `in_force` is left out while its defaults differ: stored records would begin with these.
+    """
+    given = list(editions)
+    shared = _combined(given, min, set.intersection)
+    if in_force is None or shared is given[0]:
+        return shared
+    disputed = {
+        name.partition(AS)[0] for each in given for name in each.all_names - shared.all_names if AS_DEFAULT in name
+    }
+    owners = {name.partition(AS)[0].rpartition(".")[0] for name in in_force.all_names}
+    held = {name for name in disputed - in_force.all_names if name.rpartition(".")[0] in owners}
+    names, details = (
+        tuple(n for n in each if n.partition(AS)[0] not in held) for each in (shared.names, shared.details)
+    )
+    return msgspec.structs.replace(shared, names=names, details=details)
 
 
 def merged(known: Editions, more: Editions) -> Editions:

@@ -3,7 +3,7 @@
 from zraft.machines.editions import THE_MACHINE, OwnMachines, common, merged
 from zraft.machines.replicated.names import EXACT
 from zraft.raft.leader import Leader
-from zraft.raft.types import Edition, Editions, NodeId
+from zraft.raft.types import AS, AS_DEFAULT, Edition, Editions, NodeId
 
 
 class Rollout:
@@ -30,7 +30,7 @@ class Rollout:
         """Return what all members have, of the machines in which that is more than is in force."""
         offers, in_force = self._offers.values(), self._own.in_force
         names = [name for name in self._own.offered if all(name in each for each in offers)]
-        shared = {name: common(each[name] for each in offers) for name in names}
+        shared = {name: common((each[name] for each in offers), in_force.get(name)) for name in names}
         return {name: shared[name] for name, each in merged(in_force, shared).items() if each != in_force.get(name)}
 
     def is_known(self, machine: str) -> bool:
@@ -50,9 +50,11 @@ class Rollout:
         """Return which members hold something up, and the cure."""
         lagging = self.lagging(machine, name)
         silent, old = ([node for node in lagging if node in group] for group in (self.silent, self._old))
-        cure = "upgrade zraft" if name == EXACT else "restart with the new class"
+        cure = "upgrade zraft there" if name == EXACT else "restart with the new class there"
+        if AS_DEFAULT in name:
+            cure += ", or make the default a constant if it is computed at the import"
         groups = {
-            f"it is missing on {{}}; {cure} there": [n for n in lagging if n not in silent + old],
+            f"it is missing on {{}}; {cure}": [n for n in lagging if n not in silent + old],
             "it needs zraft 0.9 or later on {}": old,
             "there is no answer from {}; all members must have it": silent,
         }
@@ -66,10 +68,17 @@ class Rollout:
             in_force = self._own.in_force.get(machine)
             if in_force is not None and EXACT not in in_force.details:  # An upgrade of zraft is no change of the class.
                 edition = Edition(edition.version, edition.names)  # noqa: PLW2901
-            names = [THE_MACHINE] if in_force is None else in_force.lacks(edition)
-            if names and self.lagging(machine, names[0]):
-                found.setdefault(machine, names[0])
+            for name in [THE_MACHINE] if in_force is None else _new_names(edition, in_force):
+                if machine not in found and self.lagging(machine, name):
+                    found[machine] = name
         return sorted(found.items())
+
+
+def _new_names(edition: Edition, in_force: Edition) -> list[str]:
+    """Return what an edition has beyond what is in force. All members may have a new field, but with different defaults."""
+    names = in_force.lacks(edition)
+    defaults = (name for name in edition.all_names if AS_DEFAULT in name and name.partition(AS)[0] in names)
+    return names + sorted(defaults)
 
 
 def _has(edition: Edition | None, name: str) -> bool:

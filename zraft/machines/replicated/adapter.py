@@ -28,7 +28,7 @@ from zraft.machines.replicated.codec.reader import read
 from zraft.machines.replicated.codec.shapes import shape_of
 from zraft.machines.replicated.codec.table import Column, Links, Refused, Table, encode
 from zraft.machines.replicated.flatwarning import FlatWarning, described
-from zraft.machines.replicated.hints import PLAIN, reset
+from zraft.machines.replicated.hints import PLAIN, copy_defaults, reset
 from zraft.machines.replicated.interface import (
     EXACT_CODEC,
     LEGACY_CODEC,
@@ -87,10 +87,18 @@ class Adapter:
         self.state: Replicated = self._first_state()
         """The object of the class."""
 
-    def _first_state(self) -> Replicated:
-        if self.is_exact:
-            return Converter(keeps_ints=True).convert(self._kind(), self._shape, self._kind.__name__)  # type: ignore[no-any-return]
-        return self._legacy.restored(self._kind(), self._left_out)  # type: ignore[no-any-return]
+    def _first_state(self) -> Any:
+        """Return the state of a new cluster. It shares nothing with the class or its module."""
+        if not self.is_exact:
+            return self._legacy.restored(self._kind(), self._left_out)
+        name, state = self._kind.__name__, self._kind()
+        copy_defaults(state)  # The class may have a __post_init__ of its own.
+        state = Converter(keeps_ints=True).convert(state, self._shape, name)
+        try:
+            table, writer = checked.write([(name, state, self._shape)], always_compares=True)
+        except Refused:
+            return state  # The class loads all the same, and its first snapshot says what is wrong.
+        return state if writer.flattened else read(table, [(name, self._shape)])[0]
 
     # -- calls ---------------------------------------------------------------------------------------------------------
 

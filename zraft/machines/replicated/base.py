@@ -10,6 +10,7 @@ import msgspec
 from zraft.machines.machine import Applied
 from zraft.machines.replicated.calls import Command, Parameters, Query, Result
 from zraft.machines.replicated.checks import check
+from zraft.machines.replicated.hints import copy_defaults
 from zraft.machines.replicated.reading import MARK, Mark
 
 AT = ContextVar[Applied]("at")
@@ -33,6 +34,7 @@ class Replicated(msgspec.Struct):
 
     def __post_init__(self) -> None:
         check(type(self))
+        copy_defaults(self)
 
     @property
     def at(self) -> Applied:

@@ -1,5 +1,6 @@
 """The mistakes for which a replicated class is refused when it is loaded, each with its cure."""
 
+import dataclasses
 import functools
 import inspect
 from collections.abc import Iterator
@@ -51,7 +52,7 @@ def _mistakes_in_attributes(kind: Any) -> Iterator[str]:
 
 
 def _mistakes_in_fields(kind: Any) -> Iterator[str]:
-    mistakes = list(mistakes_in(kind, kind.__name__))
+    mistakes = list(mistakes_in(kind, kind.__name__, is_state=True))
     yield from mistakes
     for field in () if mistakes else msgspec.structs.fields(kind):
         if field.required:
@@ -62,6 +63,8 @@ def _mistakes_in_fields(kind: Any) -> Iterator[str]:
 
 def _mistake_in_default(field: msgspec.structs.FieldInfo) -> str:
     default = field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+    if isinstance(default, dataclasses.Field):
+        return "write msgspec.field in place of dataclasses.field"
     if callable(default):
         return "a method has the name of this field; give one of them another"
     shape = shape_of(field.type)

@@ -6,13 +6,13 @@ A record is a Struct or a dataclass. It is stored with the names of its fields, 
 import zlib
 from collections import deque
 from collections.abc import Callable, Container, Iterator, Mapping
-from copy import copy
+from copy import copy, deepcopy
 from typing import Any, get_origin
 
 import msgspec
 from msgspec import inspect as types
 
-from zraft.machines.replicated.typeinfo import inner_types, parts_of, type_info
+from zraft.machines.replicated.typeinfo import COLLECTIONS, inner_types, is_collection, parts_of, type_info
 
 Records = Mapping[type, tuple[types.Field, ...]]
 UNSTORABLE = (msgspec.MsgspecError, TypeError, ValueError, OverflowError)
@@ -37,7 +37,7 @@ _KINDS: Mapping[type, tuple[str, ...]] = {
 _STORABLE = "numbers, str, bytes, list, tuple, dict, a datetime, an Enum, a dataclass or a msgspec.Struct"
 
 
-def mistakes_in(hint: Any, where: str, *, is_replicated: bool = True) -> Iterator[str]:
+def mistakes_in(hint: Any, where: str, *, is_replicated: bool = True, is_state: bool = False) -> Iterator[str]:
     """Yield why values of a type cannot be stored, each with the cure; sets are wrong only in what `is_replicated`."""
     try:
         parts = list(parts_of(type_info(hint), where))
@@ -46,11 +46,20 @@ def mistakes_in(hint: Any, where: str, *, is_replicated: bool = True) -> Iterato
         yield f"{where}: the hint cannot be used: {error}"
         return
     for place, part in parts:
+        if not is_state or part is not parts[0][1]:  # The state gets copies of its defaults.
+            yield from _shared_defaults(part, place)
         if is_replicated and isinstance(part, types.SetType | types.FrozenSetType):
             yield f"{place}: {NO_SET}"
         elif isinstance(part, types.CustomType) and part.cls is not object:
             name = getattr(part.cls, "__name__", str(part.cls))
             yield f"{place}: values of the type {name} cannot be stored; use {_INSTEAD.get(name, _STORABLE)}"
+
+
+def _shared_defaults(part: types.Type, place: str) -> Iterator[str]:
+    for field in getattr(part, "fields", ()):
+        if type(field.default) in COLLECTIONS and is_collection(field.type):
+            name = type(field.default).__name__
+            yield f"{place}.{field.name}: all objects would share this {name}; write msgspec.field(default_factory=...)"
 
 
 def records_in(hint: Any) -> Records:
@@ -90,6 +99,7 @@ def default_kinds(default: Any) -> set[str]:
     if default is msgspec.NODEFAULT:
         return set()
     try:
+        default = {"maxlen": default.maxlen, "items": list(default)} if type(default) is deque else default
         text = msgspec.json.encode(default, order="deterministic").decode()
     except UNSTORABLE:  # As a sentinel, which stands for no value.
         return set()
@@ -101,7 +111,22 @@ def default_of(field: types.Field) -> Any:
     """Return a new default of a field; UNSET if it has none."""
     if field.default_factory is not msgspec.NODEFAULT:
         return field.default_factory()
+    if _is_shared(field.default):
+        return deepcopy(field.default)
     return msgspec.UNSET if field.default is msgspec.NODEFAULT else field.default
+
+
+def _is_shared(default: Any) -> bool:
+    """Return whether a default can change, and msgspec hands it out as it is. It copies only an empty list or dict."""
+    options = getattr(type(default), "__dataclass_params__", None)
+    return type(default) in COLLECTIONS or (options is not None and not options.frozen)
+
+
+def copy_defaults(record: msgspec.Struct) -> None:
+    """Give a Struct copies of those defaults that it still shares with its class, such as ``deque()``."""
+    for name, default in zip(reversed(record.__struct_fields__), reversed(record.__struct_defaults__), strict=False):
+        if _is_shared(default) and getattr(record, name) is default:
+            set_field(record, name, deepcopy(default))
 
 
 def is_default(field: types.Field, value: Any) -> bool:

@@ -10,7 +10,7 @@ from typing import Any, get_origin
 import msgspec
 
 from zraft.machines.digest import UNCOMPARED
-from zraft.machines.replicated.hints import UNSTORABLE, Records, without
+from zraft.machines.replicated.hints import UNSTORABLE, Records, copy_defaults, without
 from zraft.machines.replicated.legacysharing import Links, Sharing
 from zraft.machines.replicated.typeinfo import COLLECTIONS, plain_hint
 
@@ -61,7 +61,12 @@ class Snapshots:
     """The snapshots of one class with these records."""
 
     def __init__(self, kind: type, records: Records) -> None:
-        self._kind, self._records, self._decode = kind, records, decoder(kind)
+        self._kind, self._records, self._decoder = kind, records, decoder(kind)
+
+    def _decode(self, data: bytes | msgspec.Raw) -> Any:
+        state = self._decoder(data)
+        copy_defaults(state)
+        return state
 
     def in_force(self, value: Any, left_out: Container[tuple[type, str]]) -> Any:
         """Return a value, for the encoder, without the fields that are left out."""

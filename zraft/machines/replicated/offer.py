@@ -10,11 +10,11 @@ from zraft.machines.replicated import defaults, narrowing
 from zraft.machines.replicated.answers import hints_in
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.family import subclasses_of
-from zraft.machines.replicated.hints import HINT_ERRORS, Records, default_kinds, kinds_in, records_in
+from zraft.machines.replicated.hints import HINT_ERRORS, Records, default_kinds, default_of, kinds_in, records_in
 from zraft.machines.replicated.interface import interface_of
 from zraft.machines.replicated.names import EXACT, argument_name, command_name, error_name, field_name, subclass_name
 from zraft.machines.replicated.reading import parameters_of
-from zraft.machines.replicated.typeinfo import parts_of, type_info
+from zraft.machines.replicated.typeinfo import is_collection, parts_of, type_info
 from zraft.raft.types import AS, AS_ANYTHING, Edition
 
 _Slot = tuple[types.Type, Any]
@@ -91,7 +91,12 @@ class Offer:
 
 
 def _fields_of(records: Records) -> dict[str, _Slot]:
-    return {field_name(kind, each): (each.type, each.default) for kind, fields in records.items() for each in fields}
+    """Return the fields by name. The factory of a collection counts as its default, for the `maxlen` of a deque."""
+    return {
+        field_name(kind, each): (each.type, default_of(each) if is_collection(each.type) else each.default)
+        for kind, fields in records.items()
+        for each in fields
+    }
 
 
 def _with_kinds(slots: dict[str, _Slot]) -> Iterator[str]:

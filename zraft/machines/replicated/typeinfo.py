@@ -24,6 +24,12 @@ def collection_of(info: types.Type) -> type | None:
     return (info.extra or {}).get(_EXTRA) if isinstance(info, types.Metadata) else None
 
 
+def is_collection(info: types.Type) -> bool:
+    """Return whether a type is one of the `COLLECTIONS`, or a union with one. No class had such a hint before version 0.11."""
+    is_wrapper = isinstance(info, types.Metadata | types.UnionType)
+    return collection_of(info) is not None or (is_wrapper and any(map(is_collection, inner_types(info))))
+
+
 def plain_hint(hint: Any) -> Any:
     """Return the hint of the plain container for a hint of one of the `COLLECTIONS`."""
     origin, arguments = get_origin(hint) or hint, get_args(hint)

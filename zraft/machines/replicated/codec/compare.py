@@ -151,10 +151,11 @@ class Comparer:
                 if (kind, name) not in self._left_out:
                     self._waiting.append(_attribute(pair, name))
             for name in sorted(layout.attributes_in(pair.values) | layout.attributes_in(pair.copies)):
+                holders = pair.where(name in vars(each) for each in pair.values) if name in layout.caches else pair
                 if self._is_in_fields:
-                    self._attributes.append(((kind, name), _attribute(pair, name)))
+                    self._attributes.append(((kind, name), _attribute(holders, name)))
                 else:
-                    self._waiting.append(_attribute(pair, name))
+                    self._waiting.append(_attribute(holders, name))
 
     def _note_objects(self, pair: _Pair) -> _Pair:
         """Return the objects that are still to compare. An attribute may lead to any object, also back to its own."""

@@ -143,7 +143,8 @@ def _open_record(node: _Node, info: table.RecordInfo) -> None:
     if found is None:
         lacking = f"the subclass {info.subclass:.60}; import it" if info.subclass else "a hint for this record"
         raise ValueError(f"this process lacks {lacking}")
-    if not all(map(found.layout.may_store, info.attributes)):
+    fields = found.layout.fields.values()  # A changed class may have made a field of an attribute.
+    if not all(found.layout.may_store(name) or name in fields for name in info.attributes):
         raise ValueError("no such attribute can be stored")
     node.record = found
     node.within = [_Node(node, found.shapes.get(name, _SKIPPED), name) for name in info.fields]

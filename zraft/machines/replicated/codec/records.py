@@ -25,11 +25,11 @@ class Layout:
         self.is_struct = issubclass(kind, msgspec.Struct)
         post_init = getattr(kind, "__post_init__", None) or getattr(kind, "__attrs_post_init__", None)
         self.post_init: Any = None if getattr(post_init, "__module__", "").startswith("zraft.") else post_init
-        """The user's ``__post_init__``, if any. That of `Replicated` only checks the class."""
+        """The user's ``__post_init__``, if any. That of `Replicated` derives nothing."""
         members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
-        # A read fills a cached property, so it is no part of the state.
-        caches = [name for name, each in members.items() if isinstance(each, functools.cached_property)]
-        self._known = frozenset({*fields.values(), *caches})
+        self.caches = {name for name, each in members.items() if isinstance(each, functools.cached_property)}
+        """A read fills these, on one node. So they count only if they differ from what a new read gives."""
+        self._known = frozenset(fields.values())
         self._has_dict = bool(kind.__dictoffset__)
         self._slots = [name for name, each in members.items() if isinstance(each, MemberDescriptorType)]
         self._slots = [name for name in self._slots if self.may_store(name)]
@@ -43,6 +43,10 @@ class Layout:
         names = set(chain.from_iterable(map(vars, records))) - self._known if self._has_dict else set()
         names.update(name for name in self._slots if any(map(hasattr, records, repeat(name))))
         return set(filter(self.may_store, names))
+
+    def held(self, records: Sequence[Any], name: str) -> list[Any]:
+        """Return one attribute of each record, without filling a cache; `ABSENT` where it is not set."""
+        return [vars(each).get(name, ABSENT) for each in records] if name in self.caches else values_of(records, name)
 
 
 def _layout_of(kind: Any) -> Layout | None:

@@ -13,7 +13,7 @@ from msgspec import inspect as types
 from zraft.machines.replicated.codec.records import Layout, layout_of
 from zraft.machines.replicated.codec.table import encode
 from zraft.machines.replicated.family import subclasses_of
-from zraft.machines.replicated.hints import HINT_ERRORS
+from zraft.machines.replicated.hints import HINT_ERRORS, PLAIN
 from zraft.machines.replicated.typeinfo import collection_of, type_info
 
 SCALAR_TYPES: dict[type, type] = {
@@ -83,8 +83,10 @@ class Shape:
             except OverflowError:  # MessagePack has no room for a large int.
                 return list(msgspec.convert(values, self._decoder.type))
         except (msgspec.MsgspecError, TypeError, ValueError) as error:
-            is_union = len(self.scalar_hints) < len(self.names) and type(values[0]) not in self.scalars
-            raise ValueError(self.expected(values[0]) if is_union else str(error).partition(" - at `$")[0]) from None
+            # msgspec knows only the scalars of a union, and sees a Decimal as a str.
+            kind, is_union = type(values[0]), len(self.scalar_hints) < len(self.names)
+            is_other = kind not in self.scalars and (is_union or kind not in PLAIN)
+            raise ValueError(self.expected(values[0]) if is_other else str(error).partition(" - at `$")[0]) from None
 
     def expected(self, value: object) -> str:
         """Return that a value is of another type, in the words of msgspec."""

@@ -185,7 +185,7 @@ class Writer:
         shape, values = job.shape, job.values
         lengths = list(map(len, values))
         self._check(job, lengths, fits=shape.mapping is not None or bool(shape.records), is_mapping=True)
-        if kind.__dictoffset__ and any(map(vars, values)):
+        if kind.__dictoffset__ and set(table.joined(values, vars)) - {"__orig_class__"}:  # As of Counter[str]().
             raise Refused(job.path, f"holds a {kind.__name__} with attributes of its own; use a dataclass")
         self._note_objects(job, kind)
         keys = _Job(job, table.joined(values), shape.key)
@@ -216,7 +216,9 @@ class Writer:
                 self._waiting.append(_Job(job, values_of(values, field.name), record.shapes[stored], field.name))
         if self._stored:
             info.attributes = sorted(name for owner, name in self._stored if owner is kind)
-            self._waiting += (_Attribute(job, values_of(values, name), BUILT_IN, name) for name in info.attributes)
+            self._waiting += (
+                _Attribute(job, record.layout.held(values, name), BUILT_IN, name) for name in info.attributes
+            )
         return Column(table.RECORD, Raw(encode(bytes(len(values)))), Raw(encode(info)))
 
     def _check(self, job: _Job, lengths: list[int], *, fits: bool, is_mapping: bool) -> None:
@@ -259,8 +261,10 @@ def _why_not(kind: type, job: _Job) -> str:
         return f"holds a {name}, and is neither a field nor as __post_init__ would make it; declare it as a field"
     if any(issubclass(kind, each.kind) for each in shape.records):
         return f"holds a {name}, a subclass that has the name of another, or hints that cannot be read"
-    if not shape.is_any:
+    if issubclass(kind, enum.Enum):
+        return f"holds a {name}, which is kept only under a hint that names its class; or use its .value"
+    if not shape.is_any and not issubclass(kind, tuple):
         return f"holds what its hint does not allow: {shape.expected(job.values[0])}"
-    if issubclass(kind, enum.Enum) or hasattr(kind, "_fields") or layout_of(kind) is not None:
+    if hasattr(kind, "_fields") or layout_of(kind) is not None:
         return f"holds a {name}, which is kept only under a hint that names its class"
     return f"holds an object of the type {name}, which cannot be stored"
