@@ -109,6 +109,10 @@ CHECKS = {
         _pytest("tests/replica/test_replica_query_time.py", "tests/replica/test_replica_automatic_comparison.py"),
         _failed_test,
     ),
+    "codec": Check(
+        _pytest(*(f"tests/replicated/test_replicated_{each}.py" for each in ("values", "testing", "changes"))),
+        _failed_test,
+    ),
     "export": Check(_pytest("tests/node/test_node_exportchild.py"), _failed_test),
     "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
     "disk": Check(

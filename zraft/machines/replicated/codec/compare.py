@@ -46,15 +46,19 @@ _KEYS: dict[type, Callable[[Sequence[Any]], object]] = {
 class _Pair(Place):
     """The values at one place, and their copies."""
 
-    __slots__ = ("copies", "values")
+    __slots__ = ("copies", "kind", "values")
 
     def __init__(self, parent: "_Pair | None", values: list[Any], copies: list[Any], step: str = "") -> None:
         self.parent, self.step, self.values, self.copies = parent, step, values, copies
+        self.kind: type | None = None
+        """The type of all values and copies, if that is known already."""
 
-    def where(self, chosen: Iterable[object]) -> "_Pair":
+    def where(self, chosen: Iterable[object], kind: type | None = None) -> "_Pair":
         """Return the pair of some of the values."""
         marks = list(chosen)
-        return _Pair(self, list(compress(self.values, marks)), list(compress(self.copies, marks)))
+        pair = _Pair(self, list(compress(self.values, marks)), list(compress(self.copies, marks)))
+        pair.kind = kind
+        return pair
 
 
 class Comparer:
@@ -105,19 +109,18 @@ class Comparer:
         self._waiting = deque(pairs)
         while self._waiting:
             pair = self._waiting.popleft()
-            kinds = set(map(type, pair.values))
-            if len(kinds) > 1 and kinds <= PLAIN and _is_same_plain(pair, kinds):
-                continue
-            if not _has_types_of(pair, kinds):
+            given = [pair.kind] if pair.kind is not None else list(map(type, pair.values))
+            if pair.kind is None and given != list(map(type, pair.copies)):
                 self._flatten(pair)
-                kinds = set(map(type, pair.values))
+                given = list(map(type, pair.values))
+            kinds = set(given)
             if kinds <= _EQUAL_IS_SAME:
                 _check(pair, pair.values == pair.copies)
             elif len(kinds) == 1:
                 self._compare(pair, kinds.pop())
-            else:
-                given = list(map(type, pair.values))
-                self._waiting += (pair.where(map(is_, given, repeat(kind))) for kind in dict.fromkeys(given))
+            elif not (kinds <= PLAIN and _has_same_bytes(pair)):
+                kinds_in_order = sorted(kinds, key=given.index)
+                self._waiting += (pair.where(map(is_, given, repeat(kind)), kind) for kind in kinds_in_order)
 
     def _flatten(self, pair: _Pair) -> None:
         """Make the types of a pair equal by flattening records, or raise."""
@@ -199,16 +202,10 @@ def _attribute(pair: _Pair, name: str) -> _Pair:
     return _Pair(pair, values_of(pair.values, name), values_of(pair.copies, name), name)
 
 
-def _has_types_of(pair: _Pair, kinds: set[type]) -> bool:
-    if len(kinds) <= 1:
-        return set(map(type, pair.copies)) == kinds
-    return list(map(type, pair.values)) == list(map(type, pair.copies))
-
-
-def _is_same_plain(pair: _Pair, kinds: set[type]) -> bool:
+def _has_same_bytes(pair: _Pair) -> bool:
     """Return whether plain values of several types are certainly the same. Their bytes show that sooner than a split."""
     try:
-        return set(map(type, pair.copies)) == kinds and encode(pair.values) == encode(pair.copies)
+        return encode(pair.values) == encode(pair.copies)
     except (OverflowError, UnicodeEncodeError):
         return False
 

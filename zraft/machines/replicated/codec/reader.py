@@ -195,7 +195,11 @@ def _contents(node: _Node) -> Iterator[Iterable[Any]]:
     for each in columns:
         _counted(each, sum(lengths))
     items: Iterable[Any] = zip(*columns) if is_mapping else columns[0]  # noqa: B905 - counted above
-    return iter([items]) if len(lengths) == 1 else map(islice, repeat(iter(items)), lengths)
+    if len(lengths) == 1:
+        return iter([items])
+    if len(set(lengths)) == 1 and lengths[0]:  # This is faster.
+        return zip(*repeat(iter(items), lengths[0]), strict=True)
+    return map(islice, repeat(iter(items)), lengths)
 
 
 def _sequences(node: _Node) -> list[Any]:

@@ -89,15 +89,14 @@ class Writer:
 
     def _column(self, job: _Job) -> Column:
         if job.keys is not None:
-            return self._split(job, job.keys)
+            return self._split(job, job.keys, {})
         kinds = set(map(type, job.values))
         if kinds <= PLAIN:
             return self._scalars(job, kinds)
         if job.shape is ANY and any(map(layout_of, kinds)):
             kinds = self._flatten(job)
         if len(kinds) > 1:
-            groups = {kind: None if kind in PLAIN else kind for kind in kinds}
-            return self._split(job, list(map(groups.__getitem__, map(type, job.values))))
+            return self._split(job, list(map(type, job.values)), dict.fromkeys(PLAIN))
         return self._column_of(job, kinds.pop())
 
     def _column_of(self, job: _Job, kind: type) -> Column:
@@ -129,10 +128,11 @@ class Writer:
             above = above.parent
         return set(map(type, values))
 
-    def _split(self, job: _Job, groups: list[Any]) -> Column:
-        """Write one column for each group of values, in the order in which the groups first come."""
-        numbers = {group: number for number, group in enumerate(dict.fromkeys(groups))}
-        numbered = list(map(numbers.__getitem__, groups))
+    def _split(self, job: _Job, labels: list[Any], groups: dict[Any, None]) -> Column:
+        """Write one column for each label of the values, in the order in which these first come; some share `groups`."""
+        numbers: dict[Any, int] = {}
+        of_label = {each: numbers.setdefault(groups.get(each, each), len(numbers)) for each in dict.fromkeys(labels)}
+        numbered = list(map(of_label.__getitem__, labels))
         keyed = job.shape.keyed if job.keys is not None else None
         for group, number in numbers.items():
             values = list(compress(job.values, map(eq, numbered, repeat(number))))
