@@ -23,7 +23,9 @@ from zraft.errors import ConfigError, MachineFailed, OutcomeUnknown, Unavailable
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.codec import checked, scalars
 from zraft.machines.replicated.codec.compare import Comparer
-from zraft.machines.replicated.codec.table import Refused, encode
+from zraft.machines.replicated.codec.reader import read
+from zraft.machines.replicated.codec.shapes import BUILT_IN
+from zraft.machines.replicated.codec.table import Refused, Unreadable, encode
 from zraft.machines.replicated.interface import decode_request
 
 BERLIN = ZoneInfo("Europe/Berlin")
@@ -480,3 +482,10 @@ def test_cached_property_is_stored_once_it_differs_from_a_new_read() -> None:
     assert node.state.held[0].notes == [] and list(node.snapshot()) == unread
     node.state.held[0].notes.append("x")
     assert restarted(node).notes == ["x"] and not vars(node.state.held[1])
+
+
+def test_link_between_a_list_and_a_dict_is_unreadable() -> None:
+    written, _ = checked.write([("one", [], BUILT_IN), ("other", {}, BUILT_IN)])
+    written.links = {0: [0], 2: [0]}
+    with pytest.raises(Unreadable, match="a link joins objects of two types"):
+        read(written, [("one", BUILT_IN), ("other", BUILT_IN)])
