@@ -9,7 +9,7 @@ from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from tests.replica.virtual_members import at, found, listed, members_in
 from zraft.machines.kv.commands import Get
 from zraft.raft.types import Endpoints, Membership, Role
-from zraft.replica.members import Addresses
+from zraft.replica.addresses import Addresses
 from zraft.wire.requests import (
     Joining,
     Member,

@@ -16,12 +16,12 @@ import zmq
 from zraft import config as configuration
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile, Timeout, Yes, confirm_removal
-from zraft.cli.target import client_config, find_config
+from zraft.cli.target import client_config, find_config, load_config
 from zraft.cli.terminal import Line, grid, text_or_dash
 from zraft.client.client import Client
 from zraft.client.members import absolute
 from zraft.client.status import ask_all, newest, other_node_at
-from zraft.cluster import resize
+from zraft.cluster import moving, resize
 from zraft.cluster.control import listens
 from zraft.cluster.launch import patience_s
 from zraft.config import Config
@@ -217,6 +217,25 @@ def replace(
             known = client.members.add(new, endpoints, manual=_is_manual(config, manual), replaces=old, http=url)
             _note_secret(config, [old])
     show(known, as_json=as_json)
+
+
+@app.command()
+def move(
+    moves: Annotated[list[str], typer.Argument(metavar="NODE=ADDRESS...", show_default=False)],
+    config_file: ConfigFile = None,
+) -> None:
+    """Tell this host the new addresses of members.
+
+    Run it on each host, with the same arguments, when the addresses of all hosts have changed, or the other voters are no majority. Otherwise
+    the leader moves a member by itself. ADDRESS is as for zraft join --listen: zraft member move b=tcp://10.0.1.2:7100
+
+    A node that runs follows at once. Start the others afterwards.
+
+    Exit code 2: a member still answers at its old address; nothing is changed.
+    """
+    for line in moving.order(load_config(config_file), moving.read_moves(moves), os.environ):
+        print(line)
+    print_note("run the same command on each other host, and start the nodes that are down")
 
 
 def _check_members(client: Client, nodes: Sequence[NodeId], replaced_by: NodeId | None = None) -> Members:

@@ -1,14 +1,14 @@
 """The sockets of a client, and the event loop that serves them for its `ClientSession`."""
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import TYPE_CHECKING
 
 import msgspec
 import zmq
 
 from zraft.client.session import ClientSession, PendingRequest
-from zraft.client.topology import Topology, read_endpoints, read_topology
+from zraft.client.topology import Topology, read_endpoints, read_moved, read_topology
 from zraft.errors import ClusterReplaced, KeyRefused, ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
@@ -278,11 +278,11 @@ class EventLoop:
             return self._links.get(name) is not link
         elif reply.id == self._asked_for_nodes.get(name):
             del self._asked_for_nodes[name]
-            self._add_nodes(read_endpoints(reply), now)
+            self._add_nodes(read_endpoints(reply), now, read_moved(reply, self._topology.endpoints))
             return link.mistake is None
         else:
             self._session.received(name, reply, now, self._send_due)
-            if reply.leader is not None and not self._reaches(reply.leader, now):
+            if reply.leader not in (None, name) and not self._may_serve(reply.leader or "", now):
                 self._ask_for_nodes(name)  # The leader joined later, or has moved to another endpoint.
         return False
 
@@ -291,18 +291,23 @@ class EventLoop:
     def _reaches(self, node: NodeId, now: float) -> bool:
         return node in self._links and not self._session.route.is_unreachable(node, now)
 
+    def _may_serve(self, leader: NodeId, now: float) -> bool:
+        """Return whether the link to the leader may be right. If that has refused, it may lead to a copy that was left behind."""
+        return self._reaches(leader, now) and not self._session.route.knows_no_leader(leader)
+
     def _ask_for_nodes(self, name: str) -> None:
         """Ask a node for the list of nodes, unless it was asked already or the client uses a single node."""
         is_fixed = self._topology is None or self._topology.single_node
         if not is_fixed and name not in self._asked_for_nodes and (id := self._links[name].send(requests.Hello(0))):
             self._asked_for_nodes[name] = id
 
-    def _add_nodes(self, endpoints: dict[NodeId, str], now: float) -> None:
-        """Connect to nodes that have joined, and to unreachable nodes that have moved to another endpoint."""
+    def _add_nodes(self, endpoints: dict[NodeId, str], now: float, moved: Container[NodeId] = ()) -> None:
+        """Connect to nodes that have joined or `moved`, and to unreachable nodes that have another endpoint."""
         known = {} if self._topology is None else self._topology.endpoints
         if self._topology is not None and self._surveys is not None:
             endpoints = self._topology.endpoints_of(endpoints)
-        new = {node: at for node, at in endpoints.items() if known.get(node) != at and not self._reaches(node, now)}
+        others = {node: at for node, at in endpoints.items() if known.get(node) != at}
+        new = {node: at for node, at in others.items() if node in moved or not self._reaches(node, now)}
         if not new or self._topology is None:
             return
         links = self._connect(new)

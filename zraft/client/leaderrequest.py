@@ -11,7 +11,7 @@ from typing import TypeVar
 
 import msgspec
 
-from zraft.client.topology import Topology, read_endpoints
+from zraft.client.topology import Topology, read_endpoints, read_moved
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.raft.types import NodeId
 from zraft.wire import requests
@@ -125,7 +125,7 @@ class LeaderClient:
             wakes_at = min([until, *(link.due_at for link in self._links.values())])
             ready = readable([link.socket for link in self._links.values()], wakes_at - now)
             for name in [name for name, link in self._links.items() if link.socket in ready]:
-                reply = self._receive(self._links[name])
+                reply = self._receive(self._links[name]) if name in self._links else None
                 if reply is None:
                     continue
                 self._answered = name
@@ -143,6 +143,13 @@ class LeaderClient:
         for node, endpoint in endpoints.items():
             if node not in self._links and self._addressee in (None, node) and not self._stays:
                 self._links[node] = _Link(self._connector, endpoint, self._addressee)
+
+    def _follow(self, hello: Reply) -> None:
+        """Connect to the nodes that have joined or moved."""
+        if self._addressee is None and not self._stays:
+            for node in read_moved(hello, {node: link.endpoint for node, link in self._links.items()}):
+                self._links.pop(node).close()
+        self._connect(read_endpoints(hello))
 
     def _send(self, link: _Link, make_request: Callable[[int], requests.Request], now: float) -> None:
         if link.unresolved and link.is_transferring():  # A second answer would have to wait for the first.
@@ -166,7 +173,7 @@ class LeaderClient:
             return None
         if reply.id in self._hello_ids:
             self._hello_ids.remove(reply.id)
-            self._connect(read_endpoints(reply))
+            self._follow(reply)
             return None
         if reply.id not in link.unresolved:
             return None
@@ -180,7 +187,8 @@ class LeaderClient:
             link.due_at = time.monotonic() + IN_PROGRESS_PAUSE_S
             return reply
         link.due_at = time.monotonic() + PAUSE_S
-        if reply.leader is not None and reply.leader not in self._links:
+        leads = self._links.get(reply.leader or "")
+        if reply.leader is not None and leads is not link and (leads is None or leads.reason != "silent"):
             self._hello_ids.add(link.send(requests.Hello(0)))
         return None
 

@@ -40,6 +40,8 @@ class Route:
         """Why each node did not serve its last request; absent if it did."""
         self._logged: dict[NodeId, str] = {}
         """The last trouble of each node that was logged. It is not logged again under the same leader."""
+        self._leaderless: set[NodeId] = set()
+        """The nodes whose last refusal has named no leader."""
         self._served_by: NodeId | None = None
         self._busy: tuple[NodeId, float] | None = None
         """The leader that has left calls of this client waiting with its last answer, and until when that explains a timeout."""
@@ -77,6 +79,7 @@ class Route:
     def served(self, node: NodeId) -> None:
         """Record that `node` served a request for the leader, and so is the leader."""
         self.leader, self.absence = node, ""
+        self._leaderless.discard(node)
         if node != self._served_by:
             _log.info("%s%s leads%s", node, self.of_cluster, f", after {self._served_by}" if self._served_by else "")
             self._served_by = node
@@ -99,12 +102,17 @@ class Route:
         self._reasons[node] = reason or "refused"
         self._tell(logging.INFO, node, "has refused a request", reason)
         self._suspected_until.pop(node, None)
+        (self._leaderless.add if leader is None else self._leaderless.discard)(node)
         if leader is None or leader == node or leader not in self._nodes:
             self._forget_leader(node)
             return False
         is_new = leader != self.leader and self._suspected_until.get(leader, 0.0) <= now
         self.leader = leader
         return is_new
+
+    def knows_no_leader(self, node: NodeId) -> bool:
+        """Return whether `node` has named no leader in its last answer."""
+        return node in self._leaderless
 
     def refused_any(self, node: NodeId, reason: str) -> None:
         """Record that `node` refused a read that any node may answer. The leader stays as it is."""

@@ -78,7 +78,7 @@ def ask_all(config: Config, log: int = 0) -> tuple[Config, dict[NodeId, Status |
         config = _exchanged(config, moved)
         answers |= ask_statuses(config, moved, log)
     whole = grown(config, answers.values())
-    new = [node.id for node in whole.nodes if node.id not in answers]
+    new = [node.id for node in whole.nodes if node not in config.nodes]
     return whole, answers | (ask_statuses(whole, new, log) if new else {})
 
 
@@ -158,18 +158,32 @@ def differences(statuses: Iterable[Status | None]) -> list[Difference]:
 
 
 def grown(config: Config, statuses: Iterable[Status | None]) -> Config:
-    """Return the configuration with the nodes added that only these statuses name."""
-    nodes = list(config.nodes)
-    for members in newest(statuses):
-        nodes += newcomers(config, members, [node.id for node in nodes])
-    return config if len(nodes) == len(config.nodes) else msgspec.structs.replace(config, nodes=tuple(nodes))
+    """Return the configuration with the nodes added that only these statuses name, and with the moves that they know."""
+    best = _most_advanced(statuses)
+    if best is None:
+        return config
+    nodes = [followed(node, best.members, best.former) for node in config.nodes]
+    nodes += newcomers(config, best.members, [node.id for node in nodes])
+    return config if tuple(nodes) == config.nodes else msgspec.structs.replace(config, nodes=tuple(nodes))
+
+
+def followed(node: Node, members: Mapping[NodeId, Endpoints], former: Mapping[NodeId, Iterable[Endpoints]]) -> Node:
+    """Return an entry of a configuration with the present endpoints, if the member has left those in it."""
+    if node.id not in members or all(each.client != node.client for each in former.get(node.id, ())):
+        return node
+    at = members[node.id]
+    return msgspec.structs.replace(node, peer=at.peer, client=at.client, events=at.events, listen=None)
 
 
 def newest(statuses: Iterable[Status | None]) -> list[Mapping[NodeId, Endpoints]]:
     """Return the members that the most advanced node reports, in a list of one; an empty list if no node does."""
-    reporting = [status for status in statuses if status is not None and status.members]
-    best = max(reporting, key=lambda status: (status.term, status.last_applied), default=None)
+    best = _most_advanced(statuses)
     return [] if best is None else [best.members]
+
+
+def _most_advanced(statuses: Iterable[Status | None]) -> Status | None:
+    reporting = [status for status in statuses if status is not None and status.members]
+    return max(reporting, key=lambda status: (status.term, status.last_applied), default=None)
 
 
 def is_removed(status: Status, others: Iterable[Status | None]) -> bool:

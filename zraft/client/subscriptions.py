@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 import zmq
 
-from zraft.client.status import newcomers
+from zraft.client.status import followed, newcomers
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of
 from zraft.errors import ClusterReplaced, KeyRefused
@@ -105,19 +105,26 @@ class Subscriptions:
             raise KeyRefused(why) from error
 
     def meet(self, statuses: Iterable[object]) -> None:
-        """Subscribe to the members in these undecoded statuses that are new, or have joined again at other endpoints."""
+        """Subscribe to the members in these undecoded statuses that are new, have moved, or have joined again at other endpoints."""
         for status in statuses if self._adds_joined else ():
             with suppress(msgspec.ValidationError):  # From another version of zraft.
-                self._meet_nodes(newcomers(self.config, msgspec.convert(status, _Members).members, ()))
+                told = msgspec.convert(status, _Members)
+                self._meet_nodes(newcomers(self.config, told.members, ()))
+                for node in self.config.nodes if told.former else ():
+                    if (moved := followed(node, told.members, told.former)) != node:
+                        self._replace(moved)
 
     def _meet_nodes(self, nodes: Iterable[Node]) -> None:
         for node in nodes:
             known, has_moved = self.nodes.get(node.id), self._announced.setdefault(node.id, node) != node
             if known is None or (has_moved and not known.is_connected):
-                others = [each for each in self.config.nodes if each.id != node.id]
-                self.config = msgspec.structs.replace(self.config, nodes=(*others, node))
                 self._announced[node.id] = node
-                self._subscribe(node)
+                self._replace(node)
+
+    def _replace(self, node: Node) -> None:
+        others = [each for each in self.config.nodes if each.id != node.id]
+        self.config = msgspec.structs.replace(self.config, nodes=(*others, node))
+        self._subscribe(node)
 
     def _follow_surveys(self, surveys: "SurveyReader") -> None:
         """Subscribe to the members that a new survey shows, and leave those that have left."""
@@ -153,6 +160,7 @@ class _Members(msgspec.Struct):
     """The part of a status that names the members."""
 
     members: dict[NodeId, Endpoints] = {}
+    former: dict[NodeId, tuple[Endpoints, ...]] = {}
 
 
 class Delivery(NamedTuple):

@@ -1,6 +1,6 @@
 """The nodes, endpoints and limits of a cluster, and how a client that knows only some endpoints learns them."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -124,6 +124,7 @@ class _Hello(msgspec.Struct, frozen=True):
     nodes: dict[NodeId, str]
     limits: dict[str, int] = {}
     discovery: str | None = None
+    former: dict[NodeId, list[str]] = {}
 
 
 def read_topology(cluster_id: int, endpoint: str, reply: requests.Reply, keyring: Keyring | None = None) -> Topology:
@@ -165,3 +166,12 @@ def read_endpoints(reply: requests.Reply) -> dict[NodeId, str]:
         return msgspec.convert(reply.result, _Hello).nodes
     except msgspec.ValidationError:
         return {}
+
+
+def read_moved(reply: requests.Reply, known: Mapping[NodeId, str]) -> set[NodeId]:
+    """Return the nodes that have left their `known` client endpoint, by an answer to a hello. A copy may still answer there."""
+    try:
+        former = msgspec.convert(reply.result, _Hello).former
+    except msgspec.ValidationError:
+        return set()
+    return {node for node, left in former.items() if known.get(node) in left}

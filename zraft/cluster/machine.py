@@ -67,7 +67,13 @@ class Machine(NamedTuple):
             raise ConfigError(f"--bind: {error}") from None
         absolute = Scripts(*(path and path.absolute() for path in scripts))
         return cls(
-            RunDirectory(directory.absolute()), _names(node), _endpoints(listen), bind, absolute, {**os.environ}, choice
+            RunDirectory(directory.absolute()),
+            _names(node),
+            endpoints_at(listen),
+            bind,
+            absolute,
+            {**os.environ},
+            choice,
         )
 
     def text(self, node: NodeId, cluster: str, cluster_id: int, shared: Mapping[str, Mapping[str, Any]]) -> str:
@@ -165,26 +171,26 @@ def _names(given: NodeId | None) -> tuple[NodeId, ...]:
     return host, f"{host}-{secrets.token_hex(2)}"
 
 
-def _endpoints(listen: str) -> Endpoints:
-    """Return the three endpoints for the value of ``--listen``."""
+def endpoints_at(listen: str, option: str = "--listen") -> Endpoints:
+    """Return the three endpoints for the value of ``--listen``, or of another `option`."""
     listen = listen.strip().removesuffix("/")
     place = listen.rpartition("://")[2]
     host, port = place.rsplit(":", 1) if re.search(r"^[^:]*:\d*$|\]:\d*$", place) else (place, "")
     if host in ("0.0.0.0", "*", "[::]", "::", ""):  # noqa: S104 - refused
         raise ConfigError(
-            f"--listen {listen}: the other machines connect to this address, so it must be one of this machine, such as"
+            f"{option} {listen}: the other machines connect to this address, so it must be one of this machine, such as"
             f" tcp://10.0.0.1:{port or 7100}; behind NAT, add --bind 0.0.0.0"
         )
     if not listen.startswith("tcp://") or not port:
         shown = "HOST" if "/" in host or listen.startswith("ipc:") else host
         shown = f"[{shown}]" if ":" in shown and not shown.startswith("[") else shown
-        raise ConfigError(f"--listen {listen}: must be tcp://HOST:PORT, such as tcp://{shown}:{port or 7100}")
+        raise ConfigError(f"{option} {listen}: must be tcp://HOST:PORT, such as tcp://{shown}:{port or 7100}")
     try:
         peer = endpoints.endpoint(listen, Path("/"), {})
     except ValueError as error:
-        raise ConfigError(f"--listen: {error}") from None
+        raise ConfigError(f"{option}: {error}") from None
     if int(port) + _PORTS - 1 > _PORT_MAX:
-        raise ConfigError(f"--listen {listen}: a node also takes the next two ports; choose one up to {_PORT_MAX - 2}")
+        raise ConfigError(f"{option} {listen}: a node also takes the next two ports; choose one up to {_PORT_MAX - 2}")
     return Endpoints(*(endpoints.with_port(peer, int(port) + step) for step in range(_PORTS)))
 
 

@@ -376,7 +376,8 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
     ends = [end for each in found for end in (each.last, each.lost)]
     highest = EntryId(max([each.term for each in found] + [end.term for end in ends]), max(end.index for end in ends))
     disk_id = secrets.token_hex(16)
-    endpoints = {node: at for node, at in plan.membership.endpoints.items() if node == chosen.node}
+    own = config.node(chosen.node)
+    endpoints = {own.id: Endpoints(own.peer, own.client, own.events)} if own.id in plan.membership.endpoints else {}
     snapshot, pieces = new_cluster_snapshot(
         machines,
         {chosen.node: disk_id},

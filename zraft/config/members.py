@@ -2,10 +2,13 @@
 
 The configuration of ``zraft init`` and ``zraft join`` lists only the node of its machine. Commands find the others in this
 file, also while that node is down. It is only a hint: the log has the membership.
+
+A second file beside it has the orders of ``zraft member move``, until the log has these moves.
 """
 
 from collections.abc import Mapping
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 
@@ -22,38 +25,76 @@ class _Record(msgspec.Struct, frozen=True):
     members: dict[NodeId, Endpoints]
 
 
+class Order(msgspec.Struct, frozen=True):
+    """The operator's word that a member has moved."""
+
+    old: Endpoints | None
+    """Where this host's log had the member then. None for the node of this host, whose configuration has `to` as well."""
+    to: Endpoints
+
+
+class _Orders(msgspec.Struct, frozen=True):
+    """The content of the second file."""
+
+    cluster_id: str
+    moves: dict[NodeId, Order]
+
+
+_Content = TypeVar("_Content", _Record, _Orders)
+_ORDERS = ".moves"
+
+
 def read_members(config: Config) -> dict[NodeId, Endpoints]:
     """Return the recorded members; none if the file is missing, damaged or of another cluster, until the node writes it."""
-    if config.membership.file is None:
-        return {}
-    try:
-        record = msgspec.json.decode(Path(config.membership.file).read_bytes(), type=_Record)
-    except (OSError, ValueError, msgspec.MsgspecError):
-        return {}
-    if record.cluster_id != f"{config.cluster_id:016x}":
-        return {}
-    return {
-        node: at
-        for node, at in record.members.items()
-        if is_name(node) and all(map(is_canonical, msgspec.structs.astuple(at)))
-    }
+    record = _read(config, "", _Record)
+    return {} if record is None else {node: at for node, at in record.members.items() if _is_valid(node, at)}
 
 
 def write_members(config: Config, members: Mapping[NodeId, Endpoints]) -> None:
     """Replace the file, atomically; raise OSError if that fails."""
-    from zraft.files import replace_text  # noqa: PLC0415 - commands only read
+    _write(config, "", _Record(f"{config.cluster_id:016x}", dict(members)))
+
+
+def read_orders(config: Config) -> dict[NodeId, Order]:
+    """Return the orders of ``zraft member move`` on this host."""
+    record = _read(config, _ORDERS, _Orders)
+    return {} if record is None else {node: each for node, each in record.moves.items() if _is_valid(node, each.to)}
+
+
+def write_orders(config: Config, orders: Mapping[NodeId, Order]) -> None:
+    """Replace them, atomically; raise OSError if that fails."""
+    if orders:
+        _write(config, _ORDERS, _Orders(f"{config.cluster_id:016x}", dict(orders)))
+    else:
+        Path(f"{config.membership.file}{_ORDERS}").unlink(missing_ok=True)
+
+
+def _read(config: Config, suffix: str, kind: type[_Content]) -> _Content | None:
+    if config.membership.file is None:
+        return None
+    try:
+        record = msgspec.json.decode(Path(config.membership.file + suffix).read_bytes(), type=kind)
+    except (OSError, ValueError, msgspec.MsgspecError):
+        return None
+    return record if record.cluster_id == f"{config.cluster_id:016x}" else None
+
+
+def _is_valid(node: NodeId, at: Endpoints) -> bool:
+    return is_name(node) and all(map(is_canonical, msgspec.structs.astuple(at)))
+
+
+def _write(config: Config, suffix: str, record: _Record | _Orders) -> None:
+    from zraft.files import replace_text  # noqa: PLC0415 - most commands only read
 
     assert config.membership.file is not None, "this configuration lists all nodes"
-    text = msgspec.json.format(msgspec.json.encode(_Record(f"{config.cluster_id:016x}", dict(members))))
-    replace_text(Path(config.membership.file), text.decode() + "\n", 0o600)
+    text = msgspec.json.format(msgspec.json.encode(record))
+    replace_text(Path(config.membership.file + suffix), text.decode() + "\n", 0o600)
 
 
 def with_members(config: Config) -> Config:
     """Return the configuration with the recorded members after its own nodes."""
     listed = {node.id for node in config.nodes}
-    others = [
-        Node(node, at.peer, at.client, at.events, join=True)
-        for node, at in read_members(config).items()
-        if node not in listed
-    ]
+    known = read_members(config)
+    known |= {node: each.to for node, each in read_orders(config).items() if known.get(node) == each.old}
+    others = [Node(node, at.peer, at.client, at.events, join=True) for node, at in known.items() if node not in listed]
     return msgspec.structs.replace(config, nodes=(*config.nodes, *others)) if others else config

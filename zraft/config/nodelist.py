@@ -22,7 +22,7 @@ from zraft.config.schema import Config, Node
 from zraft.config.yamlreader import Document, read
 from zraft.errors import ConfigError
 from zraft.files import replace_text, why_unwritable
-from zraft.raft.types import NodeId
+from zraft.raft.types import Endpoints, NodeId
 
 _ENDPOINTS = ("peer", "client", "events")
 NUMBERED = re.compile(r"n([1-9][0-9]{0,5})")
@@ -101,6 +101,29 @@ def remove_node(config: Config, name: NodeId, env: Mapping[str, str]) -> Config:
         if item.value["id"] == name:
             lines[item.first : item.last + 1] = [None] * (item.last + 1 - item.first)
     return _write(config, lines, env, {node.id for node in config.nodes} - {name})
+
+
+def set_endpoints(config: Config, moves: Mapping[NodeId, Endpoints], env: Mapping[str, str]) -> Config:
+    """Give those nodes of the file new endpoints that are in `moves`; return the new configuration; raises as `add_node` does.
+
+    A gateway or a `listen` at the old host goes to the new one.
+    """
+    text, items = _read_items(config, env)
+    lines: list[str | None] = [*text.splitlines()]
+    nodes = list(config.nodes)
+    for number, item in enumerate(items):
+        if (to := moves.get(nodes[number].id)) is not None:
+            old, new = (at.removeprefix("tcp://").rpartition(":")[0] for at in (nodes[number].peer, to.peer))
+            host = re.compile(rf"(^|//){re.escape(old)}(?=:|$)")
+            kept = {
+                key: host.sub(rf"\g<1>{new}", str(item.value[key])) for key in ("http", "listen") if item.value.get(key)
+            }
+            changed = msgspec.structs.asdict(to)
+            lines[item.first : item.last + 1] = [f"{item.indent}- {_flow_map(item.value | changed | kept)}"] + [
+                None
+            ] * (item.last - item.first)
+            nodes[number] = msgspec.structs.replace(nodes[number], **changed)
+    return _write(msgspec.structs.replace(config, nodes=tuple(nodes)), lines, env, {node.id for node in nodes})
 
 
 def read_node_names(file: Path) -> list[NodeId]:

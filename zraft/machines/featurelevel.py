@@ -43,6 +43,7 @@ WHOLE_TRANSACTIONS = TOPIC_TEXTS = 2
 QUOTA = DEFERRING = CODES = 3
 KEYS = 4
 OWN_MACHINES = 5
+MOVES = 6
 """The level at which each of these begins."""
 MACHINES_FROM = {"zraft/keys": KEYS}
 """The level at which a newer machine begins. Below it, the machine is in no entry, snapshot or comparison of states."""

@@ -27,8 +27,10 @@ from zraft.machines.watch import Watch
 from zraft.node import debuglog, logsinks
 from zraft.node.eventfile import EventFile
 from zraft.raft.core import Raft
+from zraft.raft.moves import others_can_decide
 from zraft.raft.state import Settings
-from zraft.raft.types import NodeId, Recovered
+from zraft.raft.types import Endpoints, NodeId, Recovered
+from zraft.replica.addresses import Addresses
 from zraft.replica.environment import Clock
 from zraft.replica.pilot import Discovery
 from zraft.storage.datadirectory import refuse_if_unfinished, start_from
@@ -120,6 +122,7 @@ def python_version() -> str:
 
 def core_settings(config: Config, node_id: NodeId, disk_id: str, clock: Clock) -> Settings:
     """Return the settings of the Raft core."""
+    own = config.node(node_id)
     return Settings(
         id=node_id,
         disk_id=disk_id,
@@ -127,10 +130,12 @@ def core_settings(config: Config, node_id: NodeId, disk_id: str, clock: Clock) -
         first_sooner=FIRST_SOONER,
         election_timeout_upper_ms=config.election.timeout_upper_ms,
         heartbeat_interval_ms=config.heartbeat.interval_ms,
-        priority=config.node(node_id).priority,
+        priority=own.priority,
         version=__version__,
         python=python_version(),
         wall_ms_at_zero=clock.wall_ms() - int(clock.now_ms()),
+        endpoints=Endpoints(own.peer, own.client, own.events) if config.discovery.dns is None else None,
+        is_joined_host=config.spans_machines,
     )
 
 
@@ -219,6 +224,19 @@ def check_repairable(raft: Raft, storage: Storage) -> None:
             f"{storage}: acknowledged entries up to {raft.acknowledged.index} of term {raft.acknowledged.term} are lost, and"
             " there is no other voter to send them; put back an intact copy of the directory, restore a snapshot"
             " (zraft snapshot restore), or go on without them (zraft cluster recover)"
+        )
+
+
+def check_movable(raft: Raft, addresses: Addresses) -> None:
+    """Raise `ConfigError` if this node is at a new address, and the other voters alone could never store that."""
+    current, own = raft.memberships.current, raft.settings.endpoints
+    if own is None or not raft.waits_for_move or addresses.ordered(raft.id, current) == own:
+        return
+    if not others_can_decide(current, raft.id):
+        raise ConfigError(
+            f"{raft.id} is at {own.peer}, but the cluster has it at {current.endpoints[raft.id].peer}, and the other voters"
+            " are no majority that could move it; if this host is a clone, delete its data and let it join under another id;"
+            f" if not, run on each host: zraft member move {raft.id}={own.peer}"
         )
 
 

@@ -79,6 +79,10 @@ class LoggedNetwork:
             logger.debug("to {}: {}{}", target, describe.message(message, -1), "" if sent else " (dropped)")
         return sent
 
+    def send_to(self, address: str, target: NodeId, message: PeerMessage) -> bool:
+        """Send `message`; see `Network`."""
+        return self._network.send_to(address, target, message)
+
     def reply(self, client: bytes, reply: Reply) -> None:
         """Answer a client; see `Network`."""
         if reply.outcome not in (Outcome.DONE, Outcome.REFUSED):

@@ -55,13 +55,10 @@ class HeartbeatLane:
         has_broken, self._has_broken = self._has_broken, False
         return has_broken
 
-    def renew(self) -> bool:
-        """Follow the peer to a new address, and return whether heartbeats have reached another node.
-
-        Called about once a second, also while there are no heartbeats.
-        """
+    def renew(self) -> None:
+        """Follow the host name of the peer. Called about once a second, also while there are no heartbeats."""
         self.look()
-        return addressing.renew_peer(self._socket)
+        addressing.renew_peer(self._socket)
 
     def close(self) -> None:
         """Close the second connection. Must come before the first one is closed."""

@@ -21,7 +21,7 @@ from zraft.hooks.bundled import is_bundled
 from zraft.raft.core import Raft
 from zraft.raft.membership import Change, NotYet, Refused
 from zraft.raft.types import Endpoints, NodeId
-from zraft.replica.members import Addresses
+from zraft.replica.addresses import Addresses
 from zraft.wire.requests import JoinRequest, Outcome, Reply, Welcome
 
 

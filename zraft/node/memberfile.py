@@ -1,24 +1,45 @@
-"""Keeps ``membership.file`` up to date; see `zraft.config.members`."""
+"""Keeps ``membership.file`` up to date, and reads the orders beside it; see `zraft.config.members`."""
 
 from collections.abc import Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 
 from loguru import logger
 
 from zraft.config import Config
-from zraft.config.members import read_members, write_members
+from zraft.config.members import Order, read_members, read_orders, write_members, write_orders
 from zraft.files import why_unwritable
+from zraft.node.connectionlimit import RareWarning
 from zraft.raft.types import Endpoints, NodeId
 
 
 class MemberFile:
-    """Writes the file in a thread, since the event loop must not wait for a disk."""
+    """Reads and writes in a thread, since the event loop must not wait for a disk."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
         self.recorded = read_members(config)
         """What the file has, or will have in a moment."""
+        self.orders: Mapping[NodeId, Order] = read_orders(config)
+        """As they were read last. They are replaced when they have changed, and only then."""
         self._writer = ThreadPoolExecutor(1, "members")
+        self._reading: Future[None] | None = None
+        self._warn = RareWarning(logger.warning)
+
+    def renew_orders(self, done: Mapping[NodeId, Order]) -> None:
+        """Read the orders again, and delete these."""
+        if self._config.membership.file is not None and (self._reading is None or self._reading.done()):
+            self._reading = self._writer.submit(self._renew_orders, done)
+
+    def _renew_orders(self, done: Mapping[NodeId, Order]) -> None:
+        found = read_orders(self._config)
+        kept = {node: each for node, each in found.items() if done.get(node) != each}
+        if kept != self.orders:
+            self.orders = kept
+        try:
+            if kept != found:
+                write_orders(self._config, kept)
+        except OSError as error:
+            self._warn(f"cannot delete {error.filename}, whose moves are done: {why_unwritable(error)}")
 
     def record(self, members: Mapping[NodeId, Endpoints]) -> None:
         """Write these members, if there is such a file and it has others."""

@@ -1,6 +1,5 @@
 """The connections of a node to its peers: where each peer is, and which ones the membership needs."""
 
-import time
 from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache, partial
 
@@ -15,12 +14,10 @@ from zraft.node.memberfile import MemberFile
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.types import Endpoints, Membership, NodeId
-from zraft.replica.members import Addresses, FoundAddresses
+from zraft.replica.addresses import Addresses, FoundAddresses
 from zraft.wire import addressing, names, sockets
 from zraft.wire.sockets import Socket
 
-TRY_S = 3.0
-"""How long a peer is tried at one of its endpoints."""
 GUESTS_MAX = 16
 """How many guests a node has at a time; messages from others are rejected."""
 GUEST_ROUNDS = 10
@@ -60,14 +57,8 @@ class PeerLinks:
         """Endpoint and socket."""
         self._guests: dict[NodeId, int] = {}
         """The guests among them, and for how many more rounds each may be silent."""
-        self.heard: dict[NodeId, bytes] = {}
-        """The connections that brought messages since the last call of `renew`, by node."""
-        self._endpoints: dict[NodeId, str] = {}
-        """Where the peers should be, according to the membership or the configuration."""
-        self._moved: dict[NodeId, str] = {}
-        """Where peers were found instead."""
-        self._try_at: dict[NodeId, float] = {}
-        """When to try another endpoint of a peer."""
+        self.heard: set[NodeId] = set()
+        """The nodes whose first connection has brought messages since the last call of `renew`."""
 
     def __contains__(self, node: object) -> bool:
         return node in self._links and node not in self._guests
@@ -80,7 +71,7 @@ class PeerLinks:
     def send_heartbeat(self, node: NodeId, frames: list[bytes]) -> bool:
         """Send a heartbeat, or raise `zmq.Again`; return False if a connection has broken, with what was on its way.
 
-        A silent peer gets it on both connections: only the name of the first tells where to answer a leader that has moved.
+        A silent peer gets it on both connections: only the name of the first tells where to answer a leader that is a guest.
         """
         lane = self._lanes.get(node)
         if lane is None or not lane.send(frames) or not (node in self.heard or node in self._heard_before):
@@ -98,46 +89,19 @@ class PeerLinks:
         return [f"{node} {why}; give all nodes the same security.secret_file" for node, why in found if why]
 
     def renew(self) -> None:
-        """Connect to the present addresses of peers; called about once a second.
-
-        A peer that cannot be reached, but sends messages, is also tried at the endpoint that it gives itself: its address has changed.
-        A connection that has reached another node has not reached the peer.
-        """
-        self._heard_before = {*self.heard}
-        for node, (endpoint, socket) in list(self._links.items()):
-            is_mistaken = addressing.renew_peer(socket)
-            is_mistaken |= node in self._lanes and self._lanes[node].renew()
-            known = self._endpoints.get(node, endpoint)
-            own = self.heard.pop(node, b"").decode(errors="replace").partition(":")[2].partition(":")[2]
-            if sockets.is_connected(socket) and not is_mistaken:
-                if endpoint == known:
-                    self._moved.pop(node, None)
-                elif self._moved.get(node) != endpoint:
-                    self._moved[node] = endpoint
-                    text = "{} has moved from {} to {}; correct its endpoints in the configuration of this node"
-                    logger.warning(text, node, known, endpoint)
-            elif (
-                own
-                and is_canonical(own)
-                and node not in self._guests
-                and time.monotonic() >= self._try_at.get(node, 0.0)
-            ):
-                self._try_at[node] = time.monotonic() + TRY_S
-                self._open(node, own if endpoint == known else known)
+        """Follow the host names of peers, and leave connections that have reached another node; called about once a second."""
+        self._heard_before, self.heard = self.heard, set()
+        for node, (_, socket) in self._links.items():
+            addressing.renew_peer(socket)
+            if node in self._lanes:
+                self._lanes[node].renew()
 
     def connect(self, endpoints: Mapping[NodeId, str]) -> None:
         """Connect to these peers, unless they are connected already."""
         names.prepare(endpoints.values())
         for node, endpoint in endpoints.items():
             self._guests.pop(node, None)
-            if self._endpoints.get(node) != endpoint:
-                self._endpoints[node] = endpoint
-                self._moved.pop(node, None)
-            self._open(node, self.endpoint(node))
-
-    def endpoint(self, node: NodeId) -> str:
-        """Return where a peer was found last, or else where it should be."""
-        return self._moved.get(node, self._endpoints[node])
+            self._open(node, endpoint)
 
     def disconnect_others(self, kept: Collection[NodeId]) -> None:
         """Disconnect all peers except `kept`, and guests that have been silent for `GUEST_ROUNDS` calls."""
@@ -148,8 +112,6 @@ class PeerLinks:
                 self._close(node)
         for node in self._links.keys() - self._guests.keys() - {*kept}:
             self._close(node)
-            self._endpoints.pop(node, None)
-            self._moved.pop(node, None)
 
     def admit(self, node: NodeId, endpoint: str) -> bool:
         """Accept an unknown node that sends messages as a guest; return False if it cannot be answered."""
@@ -209,11 +171,10 @@ class PeerMembership:
         on_change: Callable[[dict[NodeId, str]], None],
     ) -> None:
         self._file = MemberFile(config)
-        listed = self._file.recorded | {
-            node.id: Endpoints(node.peer, node.client, node.events) for node in config.nodes
-        }
+        listed = {node.id: Endpoints(node.peer, node.client, node.events) for node in config.nodes}
         urls = {node.id: node.http for node in config.nodes if node.http is not None}
-        self.addresses = Addresses(listed, [node.id for node in config.nodes if node.join], urls)
+        self.addresses = Addresses(listed, [node.id for node in config.nodes if node.join], urls, self._file.recorded)
+        self.addresses.orders = self._file.orders
         if config.discovery.dns is not None:
             self.addresses = FoundAddresses(listed, partial(endpoints_of, config), names.present)
         self.clients: dict[NodeId, str] = {}
@@ -228,32 +189,34 @@ class PeerMembership:
         """The same as `on_change` was told them."""
         self._seen: Membership | None = None
         """The membership that the connections match."""
+        self._overruled = self.addresses.ahead, self.addresses.orders
+        """What has overruled that membership."""
         self._is_member: bool | None = None
         """Whether this node is a member, as last logged."""
 
     def connect_new(self, raft: Raft) -> None:
         """Connect to new members; called in every turn of the event loop."""
-        current = raft.memberships.current
-        if current is self._seen:
+        current, addresses = raft.memberships.current, self.addresses
+        if current is self._seen and addresses.ahead is self._overruled[0] and addresses.orders is self._overruled[1]:
             return
-        self._seen = current
+        self._seen, self._overruled = current, (addresses.ahead, addresses.orders)
         endpoints = self.addresses.of(current)
         self.clients.clear()
         peers = {node: at.peer for node, at in endpoints.items() if node != self._id}
         self._links.connect(peers)
+        self._log_moves(peers)
         self._peers, self._addresses = peers, None
         self.renew_addresses()
         self._log_membership(current)
         if current.voters:
-            self._file.record(endpoints)
+            self._file.record(addresses.logged(current))
 
     def renew_addresses(self) -> None:
         """Connect to peers whose address has changed, and tell `on_change`. Called about once a second."""
-        links = self._links
-        links.renew()
+        self._links.renew()
         if self._seen is not None:
             self.clients.update({node: at.client for node, at in self.addresses.shown(self._seen).items()})
-        found = {node: address for node in self._peers if (address := names.numeric(links.endpoint(node), 0))}
+        found = {node: address for node, at in self._peers.items() if (address := names.numeric(at, 0))}
         if found != self._addresses:
             self._addresses = found
             self._on_change(found)
@@ -262,6 +225,24 @@ class PeerMembership:
         """Disconnect removed members. Called now and then, since a leader goes on sending to them for a while."""
         leaving = raft.role.progress if isinstance(raft.role, Leader) else ()
         self._links.disconnect_others({*self.clients, *leaving})
+
+    def follow_orders(self, raft: Raft) -> None:
+        """Take what ``zraft member move`` has written, and have those orders deleted that the log has overtaken."""
+        orders = self.addresses.orders = self._file.orders
+        committed = raft.memberships.at(raft.log.commit_index)
+        is_current = committed is raft.memberships.current
+        done = {node: each for node, each in orders.items() if not self.addresses.ordered(node, committed)}
+        self._file.renew_orders(done if is_current else {})
+
+    def _log_moves(self, peers: Mapping[NodeId, str]) -> None:
+        for node, endpoint in peers.items():
+            listed = self.addresses.listed.get(node)
+            before = self._peers.get(node, endpoint if listed is None else listed.peer)
+            if before != endpoint and (listed is None or listed.peer == endpoint):
+                self._log("INFO", f"{node} has moved from {before} to {endpoint}")
+            elif before != endpoint:
+                fix = "correct its endpoints in the configuration of this node"
+                self._log("WARNING", f"{node} has moved from {before} to {endpoint}; {fix}")
 
     def _log_membership(self, current: Membership) -> None:
         is_member = self._id in current.members

@@ -305,6 +305,7 @@ class Node:
         )
         replica.lease_holder.take_over_leases(self._past)
         bootstrap.check_repairable(replica.raft, self._storage)
+        bootstrap.check_movable(replica.raft, self._peer_membership.addresses)
         return replica
 
     # -- the event loop ------------------------------------------------------------------------------------------------
@@ -367,8 +368,8 @@ class Node:
         if self._disk in found:
             replica.disk_done()
         if transport.peers_in in found:
-            for source, message in transport.receive_peers(MESSAGES_PER_TURN_MAX):
-                replica.receive(source, message)
+            for source, message, address in transport.receive_peers(MESSAGES_PER_TURN_MAX):
+                replica.receive(source, message, address)
         transport.authenticate(found)
         if transport.clients in found:
             self._receive_requests()
@@ -431,6 +432,9 @@ class Node:
             return
         self._next_status_at = max(now - STATUS_SLACK_MS, self._next_status_at) + STATUS_EVERY_MS
         self._peer_membership.disconnect_removed(self._replica.raft)
+        self._peer_membership.follow_orders(self._replica.raft)
+        self._transport.claimants.renew()
+        self._replica.moves.warn_of_waiting(now)
         if stranger := self._stranger():  # Also, the surveys go on as long as they are asked for.
             self._warn_of_stranger(stranger)
         self._peer_membership.renew_addresses()

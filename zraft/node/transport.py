@@ -34,6 +34,7 @@ from zraft.errors import ProtocolError
 from zraft.files import Lock
 from zraft.keys import Keyring
 from zraft.node.callers import Callers, key_in
+from zraft.node.claimants import ClaimantLinks
 from zraft.node.connectionlimit import ConnectionLimit, RareWarning
 from zraft.node.counters import NodeCounters
 from zraft.node.heartbeats import HeartbeatLane
@@ -48,6 +49,7 @@ from zraft.wire.authenticator import EVENTS as EVENTS_PORT
 from zraft.wire.codec import Codec, Received
 from zraft.wire.events import Publisher
 from zraft.wire.link import ConnectionWatch
+from zraft.wire.moves import may_be_clone
 from zraft.wire.poller import Poller
 from zraft.wire.requests import LinkFaults, Outcome, Reply
 from zraft.wire.scriptlease import PeerMessage
@@ -169,6 +171,7 @@ class Transport:
         self._patience_s = patience_s
         self.links = PeerLinks(self._connected)
         """The sockets that send to peers."""
+        self.claimants = ClaimantLinks(self._connected_to_claimant)
         self.links.connect({peer.id: peer.peer for peer in peers})
 
     def _open_ports(self) -> None:
@@ -251,20 +254,27 @@ class Transport:
         self._peer_counters.sent(target, len(frames[0]) + len(frames[1]))
         return is_unbroken
 
-    def receive_peers(self, count_max: int) -> Iterator[tuple[NodeId, PeerMessage]]:
-        """Yield at most `count_max` valid messages from peers."""
+    def send_to(self, address: str, target: NodeId, message: PeerMessage) -> bool:
+        """Send `message` to a process that claims to be `target`; return False if there is no connection yet."""
+        return target in self.lost_to or self.claimants.send(target, address, self._codec.encode(message))
+
+    def receive_peers(self, count_max: int) -> Iterator[tuple[NodeId, PeerMessage, str]]:
+        """Yield at most `count_max` valid messages from peers, each with the endpoint that its sender gives for itself."""
         for connection, received, size in self._receive(self.peers_in, "peer", codec.PEER_KINDS, count_max):
             source = received.source
             if source in self.deaf_to:
                 self._peer_counters.faults += 1
                 continue
             if not connection.endswith(_HEARTBEATS_END):
-                self.links.heard[source] = connection
+                self.links.heard.add(source)
             elif self.links.socket(source) is None:
                 continue  # Its other connection will tell where to answer.
             name = routing_id(source, received.boot_id)
             proper = connection.startswith(name) and connection[len(name) : len(name) + 1] in (b"", b":")
-            if source not in self.links and not (proper and self._admit(source, connection[len(name) + 1 :])):
+            endpoint = connection[len(name) + 1 :].decode(errors="replace")
+            if source not in self.links and may_be_clone(received.message):
+                continue  # Only a node that knows where the member is can judge that.
+            if source not in self.links and not (proper and self._admit(source, endpoint)):
                 self._rejected("peer", f"{source} is not a peer of this node")
             elif not proper:
                 self._rejected("peer", f"a connection under another name than the message's, {source}")
@@ -272,14 +282,11 @@ class Transport:
                 self._rejected("peer", f"{source}: {wrong}")
             else:
                 self._peer_counters.received(source, received.message, size)
-                yield source, received.message
+                yield source, received.message, endpoint
 
-    def _admit(self, source: NodeId, endpoint: bytes) -> bool:
+    def _admit(self, source: NodeId, endpoint: str) -> bool:
         """Accept an unknown sender as a guest; return False if its endpoint is unusable."""
-        try:
-            return source != self._me.id and self.links.admit(source, endpoint.decode())
-        except UnicodeDecodeError:
-            return False
+        return source != self._me.id and self.links.admit(source, endpoint)
 
     # -- clients -------------------------------------------------------------------------------------------------------
 
@@ -440,6 +447,14 @@ class Transport:
         """Limit the connections of a socket. Must come before it is bound: a client may have waited for that."""
         files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         self._limits.append(ConnectionLimit(socket, files_max, self._warn_of_connections))
+
+    def _connected_to_claimant(self, node: NodeId, endpoint: str) -> Socket:
+        with ExitStack() as on_error:
+            socket = self._factory.to_peer(endpoint, node, routing_id(self._me.id, self._boot_id, f"to {endpoint}"))
+            on_error.callback(socket.close, 0)
+            names.connect(socket, endpoint)
+            on_error.pop_all()
+        return socket
 
     def _connected(self, peer: NodeId, endpoint: str) -> tuple[Socket, HeartbeatLane | None]:
         boot_id = addressing.boot_id_towards(peer, self._boot_id)

@@ -16,7 +16,7 @@ Reading order
 1. `types` and `messages` define the data of the protocol, and `ready` what the core asks its caller to do.
 2. `core`: look first at `Raft.propose`, `step`, `ready` and `written`. They show where everything else belongs.
 3. Small modules with one idea each: `quorum` (majorities), `membership` (which nodes belong to the cluster), `log`,
-   `snapshots`, `progress` (what a leader knows about one follower) and `reads`.
+   `snapshots`, `moves` (a member at a new address), `progress` (what a leader knows about one follower) and `reads`.
 4. `state` holds what all roles share. `follower`, `candidate` and `leader` are the roles. A leader has two helpers:
    `reconfiguration` (changes of membership) and `transfer` (leadership transfer).
 5. `core` again: it checks the term of every message, answers requests for votes, and changes the role of the node.
@@ -274,6 +274,12 @@ the last entry that it acknowledged, and this record survives another crash (`Re
 keeps its promises without the entries. It judges candidates by the log that it had, and does not stand for election.
 With each answer to a heartbeat it tells its leader from which index on it needs the entries again
 (`State.lacks_entries`, `Reconfiguration.entries_lost`).
+
+A disk that is rolled back as a whole cannot detect that. But the leader knows what the node has acknowledged, and names the last
+such entry in each heartbeat. A node that lacks it records it in the same place (`Raft.rolled_back`). Until that heartbeat the
+node is a voter that has forgotten its promises: if the leader fails first, an acknowledged entry can be lost.
+
+A copy of a disk has the same `disk_id`. Copies are told apart by their addresses (`moves`).
 
 A new cluster has registered no node, and empty logs cannot contradict each other. So it may elect its first leader.
 This leader registers its voters in its very first entry, before the no-op, and all other nodes when they first answer.

@@ -83,7 +83,8 @@ class PreCandidate(_Campaign):
         disk_ids = state.memberships.current.disk_ids
         for peer in state.peers:
             known = disk_ids.get(peer)
-            question = PreVote(state.term + 1, state.log.last, state.settings.disk_id, known, state.gone.notice)
+            own = state.settings.disk_id
+            question = PreVote(state.term + 1, state.log.last, own, known, state.gone.notice, state.is_displaced)
             state.send(peer, question)
         self._count()
 
@@ -121,7 +122,9 @@ class Candidate(_Campaign):
         for peer in state.peers:
             known = disk_ids.get(peer)
             own = state.settings.disk_id
-            question = RequestVote(state.term, state.log.last, transfer, own, known, state.gone.notice)
+            question = RequestVote(
+                state.term, state.log.last, transfer, own, known, state.gone.notice, state.is_displaced
+            )
             state.promise(peer, question)
 
     def own_vote_durable(self) -> None:

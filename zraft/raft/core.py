@@ -8,6 +8,7 @@ The core has no threads, sockets or callbacks. Its caller must follow three rule
   `snapshot_taken` for snapshots, and `unreachable` when a socket refuses a message.
 """
 
+from collections.abc import Iterable
 from random import Random
 
 from zraft.raft.candidate import REMOVED, Candidate, PreCandidate
@@ -34,6 +35,7 @@ from zraft.raft.state import EndedLeader, Settings, State
 from zraft.raft.types import (
     Ballot,
     Cause,
+    Endpoints,
     Entry,
     EntryId,
     EntryKind,
@@ -268,6 +270,12 @@ class Raft(Voter):
         elif isinstance(role, Candidate) and hard_state == HardState(self.term, self.id):
             role.own_vote_durable()
 
+    def rolled_back(self, promised: EntryId) -> None:
+        """Keep the promise of an acknowledged entry that the log lacks, also after a restart; see `lacks_entries`."""
+        if promised > max(self.acknowledged, self.log.last):
+            self.note("rolled_back", index=promised.index, last=self.log.last_index)
+            self.acknowledged = self._writes.lost = promised
+
     def applied(self, index: Index) -> None:
         """Record that the state machine has applied everything up to `index`."""
         assert self.log.last_applied <= index <= self._handed_to_apply, f"applied {index}, never handed out"
@@ -335,11 +343,20 @@ class Raft(Voter):
         Refused
             The text says why; also if this node is not the leader, or is transferring leadership.
         """
+        role = self._changing_leader(now)
+        return role.reconfiguration.change(change, role.first_own_index)
+
+    def move(self, node: NodeId, to: Endpoints, old: Iterable[Endpoints], now: float, *, is_ordered: bool) -> None:
+        """Begin to move a member as leader; see `moves`. Raises like `change_membership`."""
+        role = self._changing_leader(now)
+        role.reconfiguration.move(node, to, old, role.first_own_index, is_ordered=is_ordered)
+
+    def _changing_leader(self, now: float) -> Leader:
         self.now = now
         role = self.role
         if not isinstance(role, Leader) or role.transfer.current is not None:
             raise NotYet("this node is not the leader, or is transferring leadership")
-        return role.reconfiguration.change(change, role.first_own_index)
+        return role
 
     def transfer(self, target: NodeId | None, now: float, why: str = "") -> NodeId | None:
         """Begin to transfer leadership to `target`, or to the most up-to-date voter; return it, or None if impossible.

@@ -147,6 +147,8 @@ class Leader:
     def _acknowledged(self, source: NodeId, progress: Progress, message: AppendEntriesResponse) -> None:
         if message.match_index > self.state.log.last_index:
             return  # We have not sent this entry in this term, so the message is invalid.
+        if progress.promised is None or message.match_index > progress.promised.index:
+            progress.promised = message.hint
         if progress.acknowledged(message.match_index) and message.match_index > self.state.log.commit_index:
             self.maybe_commit()
         self.reconfiguration.acknowledged(source)
@@ -238,7 +240,7 @@ class Leader:
         for peer, progress in self.progress.items():
             known = min(progress.match_index, state.log.commit_index)
             required = state.required_machines if progress.lacks_any(state.required_machines) else None
-            state.send(peer, Heartbeat(state.term, known, number, required, state.heard_time_ms))
+            state.send(peer, Heartbeat(state.term, known, number, required, state.heard_time_ms, progress.promised))
         self._confirm_rounds()
 
     def _confirm_rounds(self) -> None:

@@ -81,6 +81,10 @@ class Log:
             return self._entries[index - self.first_index].term
         return None
 
+    def holds(self, id: EntryId) -> bool:
+        """Return whether an entry of the present leader is here, or covered by a snapshot."""
+        return id.index < self.base.index or self.term_at(id.index) == id.term
+
     def entry(self, index: Index) -> Entry:
         """Return the entry at `index`, which must be here."""
         assert self.first_index <= index <= self.last_index, (
@@ -234,6 +238,8 @@ class Writes:
         """Number of the next write."""
         self.begins_after: Snapshot | None = None
         """The snapshot after which the log now begins, if the next write must tell the disk."""
+        self.lost: EntryId | None = None
+        """An acknowledged entry that the log turns out to lack, if the next write must tell the disk."""
         self._handed = durable
         """The newest term and vote that were part of a write."""
 
@@ -249,14 +255,15 @@ class Writes:
         is nothing to write and nothing to wait for; the responses may then be sent at once.
         """
         hard_state = None
-        if self._handed != standing:
+        lost, self.lost = self.lost, None
+        if self._handed != standing or lost is not None:
             hard_state = self._handed = standing
         truncate_from, entries = log.take_unwritten()
         begins_after, self.begins_after = self.begins_after, None
         news = entries or hard_state is not None or truncate_from is not None or begins_after is not None
         if not news and not (responses and self._in_flight):
             return None
-        write = Write(self.next_id, standing.term, hard_state, truncate_from, entries, responses, begins_after)
+        write = Write(self.next_id, standing.term, hard_state, truncate_from, entries, responses, begins_after, lost)
         self.next_id += 1
         last = entries[-1].index if entries else 0
         self._in_flight.append(_InFlight(write.id, hard_state, truncate_from, last, now))

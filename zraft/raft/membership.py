@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 from msgspec import UNSET
 
+from zraft.raft.moves import moving
 from zraft.raft.types import Endpoints, Entry, EntryKind, Index, Membership, NodeId, decode_membership
 
 BARRED_MAX = 64
@@ -68,11 +69,11 @@ class Memberships:
         self.changed_at, self.current = self._known[0]
 
     def open_change(self, commit_index: Index) -> bool:
-        """Return whether a membership change is unfinished: in joint consensus, or not committed yet.
+        """Return whether a membership change is unfinished: in joint consensus, within a move, or not committed yet.
 
         Registrations of data directories do not count, because the voters stay the same.
         """
-        if self.current.outgoing:
+        if self.current.outgoing or moving(self.current):
             return True
         newest = [(index, known) for index, known in self._known if index > commit_index]
         before = next((known for index, known in reversed(self._known) if index <= commit_index), None)
@@ -97,7 +98,7 @@ class Memberships:
 
 def _roles(membership: Membership) -> tuple[object, ...]:
     groups = membership.voters, membership.outgoing, membership.learners
-    return *groups, membership.manual, membership.replacing, membership.barred
+    return *groups, membership.manual, membership.replacing, membership.barred, membership.moves
 
 
 class Refused(Exception):
@@ -163,6 +164,7 @@ def target_membership(current: Membership, change: Change) -> Membership:
         endpoints={node: at for node, at in {**current.endpoints, **change.add}.items() if node in kept},
         http={node: url for node, url in {**(current.http or {}), **change.http}.items() if node in kept} or UNSET,
         barred=barred[-BARRED_MAX:] or UNSET,
+        moves={node: move for node, move in (current.moves or {}).items() if node in kept} or UNSET,
     )
 
 
@@ -172,14 +174,21 @@ def enter_joint(current: Membership, goal: Membership) -> Membership:
         return goal
     # A membership without registrations means a new cluster, in which blank nodes may vote. So always keep some.
     kept = {**current.disk_ids} if not goal.disk_ids else {**_outgoing_disk_ids(current, goal), **goal.disk_ids}
-    return msgspec.structs.replace(goal, outgoing=current.voters, disk_ids=kept)
+    # A voter that leaves still counts, so where it is must stay known.
+    endpoints = {node: at for node, at in current.endpoints.items() if node in current.voters} | goal.endpoints
+    moves = {node: move for node, move in (current.moves or {}).items() if node in endpoints}
+    return msgspec.structs.replace(
+        goal, outgoing=current.voters, disk_ids=kept, endpoints=endpoints, moves=moves or UNSET
+    )
 
 
 def leave_joint(joint: Membership) -> Membership:
     """Return the membership that follows a joint one: its incoming half alone (paper §6, C-new)."""
     members = {*joint.voters, *joint.learners}
     disk_ids = {node: id for node, id in joint.disk_ids.items() if node in members}
-    return msgspec.structs.replace(joint, outgoing=(), disk_ids=disk_ids)
+    endpoints = {node: at for node, at in joint.endpoints.items() if node in members}
+    moves = {node: move for node, move in (joint.moves or {}).items() if node in members}
+    return msgspec.structs.replace(joint, outgoing=(), disk_ids=disk_ids, endpoints=endpoints, moves=moves or UNSET)
 
 
 def _outgoing_disk_ids(current: Membership, goal: Membership) -> dict[NodeId, str]:

@@ -31,6 +31,8 @@ class PreVote(msgspec.Struct, frozen=True, array_like=True):
     """The receiver's data directory, as registered in the sender's log."""
     notice: bytes = b""
     """Proof that the last leader has ended; opaque to the protocol. See `State.gone`."""
+    is_displaced: bool = False
+    """See `State.is_displaced`."""
 
 
 class PreVoteResponse(msgspec.Struct, frozen=True, array_like=True):
@@ -58,7 +60,8 @@ class RequestVote(msgspec.Struct, frozen=True, array_like=True):
     registered_as: str | None = None
     """The receiver's data directory, as registered in the candidate's log."""
     notice: bytes = b""
-    """As in `PreVote`."""
+    is_displaced: bool = False
+    """These two as in `PreVote`."""
 
 
 class RequestVoteResponse(msgspec.Struct, frozen=True, array_like=True):
@@ -94,7 +97,8 @@ class AppendEntriesResponse(msgspec.Struct, frozen=True, array_like=True):
     """On success, the last index that is equal to the leader's log and durable here. On refusal, the `prev.index` that
     does *not* match."""
     hint: EntryId
-    """On refusal, the follower's last entry that could still match the leader's log (paper §5.3)."""
+    """On success, the entry at `match_index`. On refusal, the follower's last entry that could still match the leader's log
+    (paper §5.3)."""
     disk_id: str
 
 
@@ -111,6 +115,8 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
     """The users' machines in force, for a receiver that lacks some of them. It cannot take part, and says so."""
     time_ms: Index = 0
     """Cluster time. The next leader continues from it, so an idle period since the last entry is not lost."""
+    promised: EntryId | None = None
+    """The last entry that the receiver has acknowledged to this leader. If its log lacks that, its disk was rolled back."""
 
 
 class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):

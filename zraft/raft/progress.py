@@ -40,6 +40,8 @@ class Progress:
         """How entries are sent; changed only by this class."""
         self.match_index: Index = 0
         """Highest index known to be durable there and equal to ours; never decreases within a term."""
+        self.promised: EntryId | None = None
+        """The last entry that it has acknowledged to this leader. It stays if the follower turns out to have lost it."""
         self.next_index: Index = next_index
         """Next index to send."""
         self.inflight: deque[Index] = deque()

@@ -3,7 +3,7 @@
 import msgspec
 
 from zraft.raft.messages import InstallSnapshot, Message
-from zraft.raft.types import Entry, HardState, Index, NodeId, Role, Snapshot, Term
+from zraft.raft.types import Entry, EntryId, HardState, Index, NodeId, Role, Snapshot, Term
 
 
 class Note(msgspec.Struct, frozen=True):
@@ -11,8 +11,8 @@ class Note(msgspec.Struct, frozen=True):
 
     kind: str
     """pre_vote_requested, vote_requested, vote_granted, vote_refused, majority_won, candidacy_lost, term_update,
-    outdated_term, leader_reset, round_lost, data_lost, data_back, entries_lost, refilled, disk_stalled, strange,
-    transfer, told_to_stand, membership, membership_change, snapshot_sent or snapshot_installed."""
+    outdated_term, leader_reset, round_lost, data_lost, data_back, entries_lost, rolled_back, refilled, disk_stalled, strange,
+    moving, transfer, told_to_stand, membership, membership_change, snapshot_sent or snapshot_installed."""
     data: dict[str, int | str | bool | tuple[NodeId, ...] | None]
     """The values of the event, by name."""
 
@@ -59,6 +59,8 @@ class Write(msgspec.Struct, frozen=True):
     begins_after: Snapshot | None = None
     """The log now begins right after the end of this snapshot, which is durable. Earlier entries are no longer needed.
     If the log on disk ends before that point, all of it is removed."""
+    lost: EntryId | None = None
+    """An entry that this node has acknowledged, and that its log lacks; for `Recovered.acknowledged`. It comes with a `hard_state`."""
 
     @property
     def touches_disk(self) -> bool:

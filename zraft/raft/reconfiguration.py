@@ -6,17 +6,17 @@ log. The exception is the progress of learners, which each leader measures itsel
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from math import inf
 from typing import NamedTuple
 
 import msgspec
 
-from zraft.raft import quorum
+from zraft.raft import moves, quorum
 from zraft.raft.membership import Change, NotYet, Refused, enter_joint, leave_joint, target_membership
 from zraft.raft.progress import Progress
 from zraft.raft.state import State
-from zraft.raft.types import EntryId, EntryKind, Index, Membership, NodeId, encode_membership
+from zraft.raft.types import Endpoints, EntryId, EntryKind, Index, Membership, NodeId, encode_membership
 
 ROUNDS_MISSED = 2.5
 """A follower that did not answer for so many heartbeat intervals may have failed."""
@@ -81,9 +81,11 @@ class Reconfiguration:
         return self._state.memberships.current
 
     def counts(self, peer: NodeId) -> bool:
-        """Return whether `peer` gets entries and its answers count: its data directory must be registered."""
-        registered = self._state.memberships.current.disk_ids
-        return peer not in self.lost and (peer in registered or peer in self._leaving)
+        """Return whether `peer` gets entries and its answers count: its data directory is registered, and it is not moving."""
+        current = self._state.memberships.current
+        if current.moves and peer in moves.moving(current):
+            return False
+        return peer not in self.lost and (peer in current.disk_ids or peer in self._leaving)
 
     def recognizes(self, peer: NodeId, disk_id: str) -> bool:
         """Return whether `disk_id` is the registered data directory of `peer`; if so, its data is not lost."""
@@ -114,6 +116,7 @@ class Reconfiguration:
             return before
         self._state.note("entries_lost", node=peer, index=lost_from)
         self.progress[peer] = Progress(lost_from, self._state.now)
+        self.progress[peer].promised = before.promised
         return self.progress[peer]
 
     def data_lost(self, source: NodeId) -> None:
@@ -152,13 +155,7 @@ class Reconfiguration:
             Another change is not finished, this leader has committed nothing in its term yet, the change is invalid, a
             learner has not caught up, or the cluster would lose its quorum.
         """
-        if self._state.log.commit_index < first_own_index:
-            # Otherwise two leaders could each begin a change without knowing of the other's, and act on memberships
-            # whose majorities share no node. This bug was found in 2015 in the published algorithm for changes of one
-            # node at a time.
-            raise NotYet("this leader has committed nothing in its term yet; try again in a moment")
-        if self._state.memberships.open_change(self._state.log.commit_index):
-            raise NotYet("another membership change is in progress; try again when it is done")
+        self._check_free(first_own_index)
         goal = target_membership(self.current, change)
         unready = [node for node in change.promote if not self._is_ready(node)]
         if unready:
@@ -170,13 +167,36 @@ class Reconfiguration:
         self._state.note("membership_change", voters=goal.voters, learners=goal.learners)
         return self._change_to(enter_joint(self.current, goal))
 
+    def _check_free(self, first_own_index: Index) -> None:
+        if self._state.log.commit_index < first_own_index:
+            # Otherwise two leaders could each begin a change without knowing of the other's, and act on memberships
+            # whose majorities share no node. This bug was found in 2015 in the published algorithm for changes of one
+            # node at a time.
+            raise NotYet("this leader has committed nothing in its term yet; try again in a moment")
+        if self._state.memberships.open_change(self._state.log.commit_index):
+            raise NotYet("another membership change is in progress; try again when it is done")
+
+    def move(
+        self, node: NodeId, to: Endpoints, old: Iterable[Endpoints], first_own_index: Index, *, is_ordered: bool
+    ) -> None:
+        """Begin to move a member to another address; see `moves`. Raises `Refused` unless the other voters can store that."""
+        self._check_free(first_own_index)
+        state, voters = self._state, self.current.voters
+        others = [each for each in voters if each != node and (each == state.id or self.answers(each))]
+        if not is_ordered and (node == state.id or len(others) < quorum.majority(len(voters))):
+            raise Refused(f"{quorum.majority(len(voters))} other voters must store the move, and {len(others)} answer")
+        at = EntryId(state.term, state.log.last_index + 1)
+        state.note("moving", node=node, address=to.peer)
+        self._change_to((moves.ordered if is_ordered else moves.begun)(self.current, node, to, old, at))
+
     def committed(self) -> None:
-        """Complete a joint membership once it is committed."""
-        memberships = self._state.memberships
-        if self.is_frozen:
+        """Complete a joint membership or a move once it is committed."""
+        if self.is_frozen or self._state.memberships.changed_at > self._state.log.commit_index:
             return
-        if self.current.outgoing and memberships.changed_at <= self._state.log.commit_index:
+        if self.current.outgoing:
             self._change_to(leave_joint(self.current))
+        elif moves.moving(self.current):
+            self._change_to(moves.finished(self.current))
 
     @property
     def has_removed_leader(self) -> bool:
@@ -308,10 +328,11 @@ class Reconfiguration:
         state, current = self._state, self.current
         for peer in state.peers:
             forgotten = before is not None and peer in before.disk_ids and peer not in current.disk_ids
-            if peer in self.progress and peer not in self._leaving and not forgotten:
+            has_moved = before is not None and moves.move_of(before, peer) != moves.move_of(current, peer)
+            if peer in self.progress and peer not in self._leaving and not (forgotten or has_moved):
                 continue
             if before is not None:
-                # It joins or is renewed, so what is known about it may be wrong for its new data directory.
+                # It joins, moves or is renewed, so what is known about it may be wrong for its new data directory.
                 self.lost.discard(peer)
                 self._met.pop(peer, None)
                 self._leaving.pop(peer, None)

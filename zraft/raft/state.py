@@ -15,7 +15,20 @@ from zraft.raft.membership import Memberships
 from zraft.raft.messages import InstallSnapshot, Message
 from zraft.raft.ready import Note, ReadReady
 from zraft.raft.snapshots import Snapshots
-from zraft.raft.types import Ballot, Cause, Editions, Entry, EntryId, HardState, Index, NodeId, Role, Snapshot, Term
+from zraft.raft.types import (
+    Ballot,
+    Cause,
+    Editions,
+    Endpoints,
+    Entry,
+    EntryId,
+    HardState,
+    Index,
+    NodeId,
+    Role,
+    Snapshot,
+    Term,
+)
 
 RELUCTANCE_TIMEOUTS = 4
 """How many additional election timeouts a node of priority 0 waits before it stands for election."""
@@ -53,6 +66,10 @@ class Settings(msgspec.Struct, frozen=True):
     """Wall-clock time at `now` = 0, in milliseconds since 1970; only for information."""
     first_sooner: int = 1
     """How many times shorter the election timeout is in a new cluster. It never had a leader, so there is none whose messages may be late."""
+    endpoints: Endpoints | None = None
+    """Where this process is, by its configuration. None where addresses are only hints."""
+    is_joined_host: bool = False
+    """Its configuration lists no other node, so the others know its address only from the log."""
 
 
 class EndedLeader(NamedTuple):
@@ -102,6 +119,8 @@ class State(ABC):
 
     differs = False
     """Set by the caller: this node's state is not that of the majority, so other nodes should lead, as with `reluctant`."""
+    is_ordered_here = False
+    """Set by the caller: the operator has said that this process is the member, although the log has another address."""
 
     def __init__(
         self,
@@ -204,16 +223,28 @@ class State(ABC):
         return self.log.last < self.acknowledged
 
     @property
+    def is_displaced(self) -> bool:
+        """Whether this process is at another address than its log has for it. It may be a clone; see `moves`."""
+        own = self.settings.endpoints
+        return own is not None and self.memberships.current.endpoints.get(self.id, own) != own
+
+    @property
+    def waits_for_move(self) -> bool:
+        """Whether only a move in the log can make the others and their clients find this process."""
+        return self.settings.is_joined_host and not self.is_ordered_here and self.is_displaced
+
+    @property
     def may_stand(self) -> bool:
         """Whether this node may stand for election.
 
-        The node must hold all entries that it has acknowledged. If its log is empty, it must have a vote. If not, it
+        The node must hold all entries that it has acknowledged, and be where the others look for it.
+        If its log is empty, it must have a vote. If not, it
         must have a vote *under its present data directory*, in a membership that is in force or may be in force again.
         Under another directory it may have made promises that it does not know. So a node that an uncommitted change
         removes may stand. The others may need its log to continue (thesis §4.2.2), although its own vote does not count
         then.
         """
-        if self.lacks_entries:
+        if self.lacks_entries or self.waits_for_move:
             return False
         if self.log.last_index == 0:
             return self.is_voter
@@ -288,6 +319,10 @@ class State(ABC):
             self.snapshots.installed(snapshot)
             self.pending_install = snapshot
             self._note_refilled()
+
+    @abstractmethod
+    def rolled_back(self, promised: EntryId) -> None:
+        """Keep the promise of an acknowledged entry that the log lacks, also after a restart; see `lacks_entries`."""
 
     @abstractmethod
     def become_follower(self, term: Term, leader: NodeId | None, reason: str) -> None:

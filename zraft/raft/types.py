@@ -134,11 +134,22 @@ class HardState(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Endpoints(msgspec.Struct, frozen=True, array_like=True):
-    """Addresses of a node that joined later; opaque to the protocol."""
+    """The addresses of a node."""
 
     peer: str
     client: str
     events: str
+
+
+class Move(msgspec.Struct, frozen=True, array_like=True):
+    """The newest change of a member's address; see `moves`."""
+
+    at: EntryId
+    """The entry that has begun it."""
+    former: tuple[Endpoints, ...]
+    """Where the member has been, the oldest first."""
+    to: Endpoints | None = None
+    """Where it goes, while it counts at no address; None once it has arrived."""
 
 
 class Membership(msgspec.Struct, frozen=True):
@@ -160,12 +171,14 @@ class Membership(msgspec.Struct, frozen=True):
     replacing: dict[NodeId, NodeId] = {}
     """Learner to the voter that it replaces. The voter leaves in the same change that promotes the learner."""
     endpoints: dict[NodeId, Endpoints] = {}
-    """Addresses of nodes that joined later; those of the others are in the configuration that the cluster began
+    """Addresses of nodes that have joined or moved; those of the others are in the configuration that the cluster began
     with."""
     http: dict[NodeId, str] | msgspec.UnsetType = msgspec.UNSET
     """URLs of the gateways of these nodes. It is left out if there are none, since older versions do not know it."""
     barred: tuple[NodeId, ...] | msgspec.UnsetType = msgspec.UNSET
     """Nodes that a request has removed, and that must not join by themselves; the oldest first. Left out like `http`."""
+    moves: dict[NodeId, Move] | msgspec.UnsetType = msgspec.UNSET
+    """The members that have moved to another address. Left out like `http`."""
 
     @property
     def members(self) -> tuple[NodeId, ...]:

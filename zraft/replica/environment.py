@@ -42,6 +42,9 @@ class Network(Protocol):
     def send(self, target: NodeId, message: PeerMessage) -> bool:
         """Send `message` without blocking; return False if it was refused, or if earlier ones may be lost."""
 
+    def send_to(self, address: str, target: NodeId, message: PeerMessage) -> bool:
+        """Do the same for a process at another address than the member has."""
+
     def reply(self, client: bytes, reply: Reply) -> None:
         """Send `reply` without blocking. A client repeats its request if the reply is lost."""
 

@@ -31,6 +31,8 @@ _LINES: dict[str, tuple[str, str]] = {
     "data_lost": ("ERROR", "{node} has lost its data: zraft member replace {node}"),
     "data_back": ("INFO", "{node} has its data again and counts towards quorums"),
     "entries_lost": ("WARNING", "disk of {node} has lost log entries from {index} on; sending them again"),
+    "rolled_back": ("WARNING", "disk was rolled back to entry {last}, behind {index}; the leader sends the rest again"),
+    "moving": ("INFO", "moving {node} to {address}"),
     "refilled": ("INFO", "restored log entries that the disk had lost, up to {index}"),
     "strange": ("WARNING", "dropped invalid message from {source}: {reason}"),
     "membership": ("INFO", "registering data directories of {registered}"),
@@ -195,6 +197,8 @@ def _membership_text(membership: Membership) -> str:
     groups = {"outgoing": membership.outgoing, "learners": membership.learners}
     told = [f"voters {', '.join(membership.voters)}"]
     told += [f"{name} {', '.join(nodes)}" for name, nodes in groups.items() if nodes]
+    for node, move in (membership.moves or {}).items():
+        told.append(f"{node} moves to {move.to.peer}" if move.to else f"{node} at {membership.endpoints[node].peer}")
     return "; ".join([*told, f"registered {', '.join(sorted(membership.disk_ids))}"])
 
 

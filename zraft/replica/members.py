@@ -6,7 +6,6 @@ membership left again.
 """
 
 import re
-from collections.abc import Callable, Collection, Mapping
 
 import msgspec
 
@@ -16,7 +15,8 @@ from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.membership import Change, NotYet, Refused
 from zraft.raft.ready import ReadReady
-from zraft.raft.types import Endpoints, Entry, EntryKind, Index, Membership, NodeId, decode_membership
+from zraft.raft.types import Endpoints, Entry, EntryKind, Index, NodeId, decode_membership
+from zraft.replica.addresses import Addresses
 from zraft.replica.environment import Network
 from zraft.wire.requests import Joining, Member, Members, MembershipChange, MembersRequest, Outcome, Reply
 
@@ -49,7 +49,7 @@ class MembershipRequests:
         Whether nodes join by themselves, so that those which a request removes must be recorded.
     """
 
-    def __init__(self, raft: Raft, network: Network, addresses: "Addresses", *, bars: bool = False) -> None:
+    def __init__(self, raft: Raft, network: Network, addresses: Addresses, *, bars: bool = False) -> None:
         self._bars = bars
         self._raft = raft
         self._network = network
@@ -240,85 +240,3 @@ def _check_url(joining: Joining) -> None:
         url(joining.http or "")
     except ValueError as error:
         raise Refused(f"{joining.node}: http {error}") from error
-
-
-class Addresses:
-    """Endpoints of the nodes, from the configuration and from the membership.
-
-    The membership has the endpoints of nodes that joined later.
-
-    Parameters
-    ----------
-    listed
-        The nodes of the configuration.
-    joined
-        Nodes that the configuration marks as joined. It was written after they joined, so its endpoints are newer than
-        those of the membership.
-    http
-        URLs of the gateways that the configuration names.
-    """
-
-    def __init__(
-        self,
-        listed: Mapping[NodeId, Endpoints],
-        joined: Collection[NodeId] = (),
-        http: Mapping[NodeId, str] | None = None,
-    ) -> None:
-        self._listed = dict(listed)
-        self._joined = frozenset(joined)
-        self._http = dict(http or {})
-
-    def of(self, membership: Membership) -> dict[NodeId, Endpoints]:
-        """Return the endpoints of all members, or of all configured nodes while there are no members.
-
-        Nodes without a known endpoint are missing.
-        """
-        members = dict.fromkeys((*membership.voters, *membership.outgoing, *membership.learners))
-        found = {node: self._one(node, membership) for node in members or self._listed}
-        return {node: at for node, at in found.items() if at is not None}
-
-    def shown(self, membership: Membership) -> dict[NodeId, Endpoints]:
-        """Return the same for clients and people."""
-        return self.of(membership)
-
-    def http_of(self, node: NodeId, membership: Membership) -> str | None:
-        """Return where the gateway of a node can be reached, if that is known."""
-        listed = self._http.get(node)
-        return listed if node in self._joined else (membership.http or {}).get(node, listed)
-
-    def _one(self, node: NodeId, membership: Membership) -> Endpoints | None:
-        listed = self._listed.get(node)
-        if node in self._joined:
-            return listed
-        return membership.endpoints.get(node, listed)
-
-
-class FoundAddresses(Addresses):
-    """Endpoints of nodes that are found by a name. They follow from the id, whatever the membership says.
-
-    Parameters
-    ----------
-    listed
-        The nodes of the configuration.
-    endpoints_of
-        Returns the endpoints of a node.
-    present
-        Returns an endpoint with the address that it has now.
-    """
-
-    def __init__(
-        self,
-        listed: Mapping[NodeId, Endpoints],
-        endpoints_of: Callable[[NodeId], Endpoints],
-        present: Callable[[str], str],
-    ) -> None:
-        super().__init__(listed)
-        self._endpoints_of, self._present = endpoints_of, present
-
-    def shown(self, membership: Membership) -> dict[NodeId, Endpoints]:
-        """Return where the members are now."""
-        found = self.of(membership).items()
-        return {node: Endpoints(*map(self._present, msgspec.structs.astuple(at))) for node, at in found}
-
-    def _one(self, node: NodeId, membership: Membership) -> Endpoints | None:
-        return self._endpoints_of(node)

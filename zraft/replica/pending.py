@@ -31,13 +31,14 @@ from zraft.raft.leader import Leader
 from zraft.raft.ready import ReadReady
 from zraft.raft.types import Entry, EntryId, EntryKind, Index
 from zraft.replica.access import CONTEXTS, Access
+from zraft.replica.addresses import Addresses
 from zraft.replica.backup import Backups
 from zraft.replica.budget import Budget, IsLate
 from zraft.replica.environment import Exporter, InstantExport, Network
 from zraft.replica.expiry import Expiry
 from zraft.replica.featurelevel import LevelRaiser
 from zraft.replica.loglimit import LogLimit
-from zraft.replica.members import Addresses, MembershipRequests
+from zraft.replica.members import MembershipRequests
 from zraft.replica.usage import Usage
 from zraft.replica.watches import Watches
 from zraft.wire.requests import (

@@ -25,6 +25,7 @@ from zraft.raft.state import Settings
 from zraft.raft.types import Editions, Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
 from zraft.replica import logtext
 from zraft.replica.access import sees_values, shown_to
+from zraft.replica.addresses import Addresses
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.commitpoll import CommitPoll
 from zraft.replica.compaction import Compaction
@@ -34,7 +35,7 @@ from zraft.replica.environment import Environment, Host
 from zraft.replica.handover import Handovers
 from zraft.replica.leadertasks import ROUND, LeaderTasks
 from zraft.replica.logtext import Describer
-from zraft.replica.members import Addresses
+from zraft.replica.moves import Moves
 from zraft.replica.pending import PendingRequests
 from zraft.replica.pilot import Discovery, Pilot
 from zraft.replica.querywatches import QueryWatches
@@ -43,6 +44,7 @@ from zraft.replica.scriptlease import LeaseHolder
 from zraft.replica.verification import Verifier
 from zraft.wire.comparison import Difference, Digests, Inquiry, Report
 from zraft.wire.events import Publisher
+from zraft.wire.moves import AddressAnswer, AddressClaim
 from zraft.wire.requests import (
     QUERY_WATCHES,
     BackupRequest,
@@ -168,6 +170,7 @@ class Replica:
             bars=bool(discovery),
             export=environment.export,
         )
+        self.moves = Moves(self.raft, self._addresses, environment.network, environment.secrets, log)
         self._pilot = None if discovery is None else Pilot(self.raft, discovery, log)
         self._leader_tasks = LeaderTasks(self.raft, machines, environment.random)
         self._levels = self.pending.levels
@@ -234,13 +237,18 @@ class Replica:
             self.raft.tick(self._now)
         return self._now
 
-    def receive(self, source: NodeId, message: PeerMessage) -> None:
-        """Handle a message from a peer or from its guard."""
+    def receive(self, source: NodeId, message: PeerMessage, address: str = "") -> None:
+        """Handle a message from a peer or from its guard. `address` is where the peer says that it is."""
         if isinstance(message, Notice):
             self.lease_holder.notices.take(source, message)
             return
         if isinstance(message, (Inquiry, Report)):
             self._verifier.receive(source, message, self._now)
+            return
+        if isinstance(message, (AddressClaim, AddressAnswer)):
+            self.moves.receive(source, message, self._now)
+            return
+        if not self.moves.admits(source, address, message, self._now):
             return
         if isinstance(message, PreVote | RequestVote) and message.notice:
             self.lease_holder.notices.handle_attached(source, message.notice)
@@ -280,8 +288,9 @@ class Replica:
     def hello(self) -> dict[str, Any]:
         """Return the answer to a `Hello`."""
         hello = {"node": self.raft.id, "leader": self.raft.leader, **self._host.hello()}
-        barred = self.raft.memberships.current.barred
-        return hello | {"barred": barred} if barred else hello
+        current = self.raft.memberships.current
+        former = {node: [each.client for each in left] for node, left in self._addresses.former(current).items()}
+        return hello | {name: each for name, each in (("barred", current.barred), ("former", former)) if each}
 
     def _distrust(self, request: Any) -> str:
         """Return why this node must not answer a read or begin a backup; empty if it may, and for other requests."""
@@ -336,6 +345,7 @@ class Replica:
             self._propose(is_late)
         if self._pilot is not None:
             self._pilot.turn(self._now)
+        self.moves.turn(self._now)
         self._verifier.turn(self._now)
         if self._replay_check.is_comparing:
             self._replay_check.turn(self._now)
@@ -355,6 +365,7 @@ class Replica:
         self.busy = self._commit_poll.turn(now, is_watched=self.pending.watches.is_waiting) or self.busy
         self.deadline = min(
             self.raft.deadline,
+            self.moves.deadline,
             self.pending.deadline,
             self.pending.watches.deadline,
             self._query_watches.deadline,
@@ -549,6 +560,7 @@ class Replica:
             first_index=raft.log.first_index,
             log=logtext.recent_entries(raft.log, log, until, self._describers_for(with_values=with_values)),
             members=self.endpoints(),
+            former=self._addresses.former(raft.memberships.current),
             office=self.lease_holder.view(),
             role_s=round((self._environment.clock.now_ms() - self._role_since) / 1_000, 1),
             script=self.lease_holder.last_run(),
@@ -568,7 +580,7 @@ class Replica:
         own += filter(
             None, [self._machines.quota.warning(), self._compaction.limit.warning(), *self._replay_check.warnings]
         )
-        own += self._machines.own.warnings() + self._handovers.warnings
+        own += self._machines.own.warnings() + self._handovers.warnings + self.moves.conflicts(self._now)
         if self._committed and self._now > self._behind_since + BEHIND_MS:
             own.append("is still applying its log, which has heavy requests; reads and writes wait for that")
         if not isinstance(role, Leader):

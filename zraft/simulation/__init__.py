@@ -15,7 +15,7 @@ Reading order
 3. `timeline` has virtual time, clocks and seeded randomness.
 4. `node` is a simulated node; `cluster` has all nodes; `context` is what they share.
 5. `network`, `disk`, `diskthread`, `durable` and `guard` are the environment of a node.
-6. `faults` causes the faults of the plan.
+6. `faults` causes the faults of the plan; `copies` has clones and rollbacks.
 7. `violation` lists the invariants, `invariants` checks them, and `liveness` runs the second phase.
 8. `clients` uses the state machines of `machines` and writes a `history`, which the `checkers` compare with the log.
 9. `sessionclient`, `lockclient` and `watchclient` run the decisions of the product's client, each in a `clientprocess`.

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 
+from zraft.raft.types import NodeId
 from zraft.simulation.context import Context
 from zraft.simulation.node import Process, SimulatedNode
 from zraft.simulation.observer import Observer, Record, WatchedTimeline
@@ -30,12 +31,22 @@ class Simulation:
         watched = None if record is None else WatchedTimeline()
         self.context = Context(plan, watched)
         self.nodes = {id: SimulatedNode(self.context, id) for id in self.context.ids}
+        self.clones: dict[NodeId, SimulatedNode] = {}
+        """The copies of nodes that run at another address."""
+        self.restoring: NodeId | None = None
+        """The node that has lost data, until it has all entries and is a voter again, or is removed. Until then no other
+        node loses data and the membership does not change otherwise: the cluster could lose its majority for ever."""
         if watched is not None and record is not None:
             self.context.observer = Observer(self.nodes, watched, record)
 
+    @property
+    def hosts(self) -> list[SimulatedNode]:
+        """All nodes and their clones."""
+        return [*self.nodes.values(), *self.clones.values()]
+
     def running(self) -> Iterator[Process]:
         """Yield the running processes, paused ones included."""
-        return (node.process for node in self.nodes.values() if node.process is not None)
+        return (node.process for node in self.hosts if node.process is not None)
 
     def leaders(self) -> Iterator[Process]:
         """Yield the processes that consider themselves leader."""

@@ -56,6 +56,8 @@ class Context:
         self.answered_at: dict[tuple[bytes, bytes], tuple[Term, Index]] = {}
         self.ids = tuple(f"n{number}" for number in range(1, plan.nodes + plan.spare + 1))
         self.voters = self.ids[: plan.nodes]
+        self.addresses = list(self.ids)
+        """Where nodes run: each at its own name, and clones elsewhere."""
         self.applied_at: dict[Index, float] = {}
         """When the first node has applied each entry, in true time."""
         self.own_commands: dict[tuple[Index, int], tuple[bytes, Applied]] = {}

@@ -41,7 +41,7 @@ class Durable:
         self.base = EntryId(0, 0)
         self._entries: list[Entry] = []
         """The log after `base`."""
-        self._lost: dict[EntryId, Entry] = {}
+        self._lost: dict[EntryId, Entry | None] = {}
         """Entries that the node has acknowledged and the disk has lost.
 
         Until they are back, the node votes only for candidates that have all of them.
@@ -111,6 +111,18 @@ class Durable:
         if (image.entries[-1].id if image.entries else image.base) < self.last:
             self._lost |= {each.id: each for each in self._entries if each.id not in here}
         self.replace(image)
+
+    def copy(self) -> "Durable":
+        """Return the model of a copy of this directory."""
+        twin = Durable(self.disk_id)
+        twin.put_back(self, has_lost=False)
+        return twin
+
+    def put_back(self, copy: "Durable", *, has_lost: bool) -> None:
+        """Become the model of a copy. With `has_lost`, the entries that the copy lacks are recorded as lost."""
+        lost = {self.last: None} | {each.id: each for each in self._entries} if has_lost else {}
+        self._lost, self.votes = copy._lost | lost, self.votes | copy.votes
+        self.replace(Image(copy.hard_state, copy.base, copy._entries))
 
     def _add_vote(self, hard_state: HardState) -> None:
         if hard_state.voted_for is not None:

@@ -9,8 +9,9 @@ from zraft.raft.membership import Change, Refused
 from zraft.raft.types import Endpoints, Membership, NodeId
 from zraft.simulation import network
 from zraft.simulation.cluster import Simulation
+from zraft.simulation.copies import Copies
 from zraft.simulation.network import Name
-from zraft.simulation.node import Process, SimulatedNode
+from zraft.simulation.node import Process, SimulatedNode, endpoints_at
 from zraft.simulation.plan import (
     ADDRESS_FAULTS,
     CAPACITY_FAULTS,
@@ -42,8 +43,6 @@ RESTART_SPANS = 4
 VOTERS_MAX = 7
 OPERATOR = b"operator"
 """The client that asks for comparisons."""
-NO_ENDPOINTS = Endpoints("", "", "")
-"""Simulated nodes are reached by name."""
 
 
 class Nemesis:
@@ -70,6 +69,7 @@ class Nemesis:
         self._stopped = False
         self._codec = Codec(self._context.cluster_id, OPERATOR.decode(), 1)
         self._context.add_client(OPERATOR, lambda frames: None)
+        self._copies = Copies(simulation, self._context.random.of("copies"), self._undo_later)
         self._faults = self._by_kind()
 
     def start(self) -> None:
@@ -113,6 +113,8 @@ class Nemesis:
             "verify": self._verify,
             "wipe": self.operator.wipe,
             "bit_rot": self.operator.flip_bit,
+            "clone": self._copies.clone,
+            "rolled_back": self._copies.roll_back,
             "clock_rate": self._change_clock_rate,
             "wall_jump": self._jump,
             "forged_notice": partial(self._send_notice, forged=True),
@@ -131,7 +133,7 @@ class Nemesis:
     # -- links ---------------------------------------------------------------------------------------------------------
 
     def _partition(self, kind: str) -> bool:
-        pairs = network.partition(kind, self._context.ids, self._random)
+        pairs = network.partition(kind, self._context.addresses, self._random)
         return bool(pairs) and self._undo_later(self._context.network.cut(pairs))
 
     def _hide_from_clients(self) -> bool:
@@ -202,13 +204,13 @@ class Nemesis:
     # -- nodes ---------------------------------------------------------------------------------------------------------
 
     def _random_node(self) -> SimulatedNode:
-        return self._random.choice(list(self._simulation.nodes.values()))
+        return self._random.choice(self._simulation.hosts)
 
     def _end_one(self, kind: str) -> bool:
         return self._end(self._random_node(), kind)
 
     def _end_all(self, kind: str) -> bool:
-        ended = [self._end(node, kind) for node in self._simulation.nodes.values()]
+        ended = [self._end(node, kind) for node in self._simulation.hosts]
         return any(ended)
 
     def _end(self, node: SimulatedNode, kind: str) -> bool:
@@ -345,19 +347,12 @@ class Operator:
     """Simulates the operator of a cluster: changes the membership, and restores nodes that have lost their data.
 
     Changes are random, and many are refused. They are sent to every node that considers itself leader.
-
-    Attributes
-    ----------
-    restoring : str or None
-        The node that has lost data, until it has all entries and is a voter again, or is removed. Until then no other
-        node loses data and the membership does not change otherwise: the cluster could lose its majority for ever.
     """
 
     def __init__(self, simulation: Simulation, random: Random) -> None:
         self._simulation = simulation
         self._context = simulation.context
         self._random = random
-        self.restoring: NodeId | None = None
 
     def change(self, kind: str) -> bool:
         """Request a membership change of that kind. Return whether there was a leader to ask."""
@@ -393,7 +388,7 @@ class Operator:
         """
         nodes = self._simulation.nodes
         processes = [node.process for node in nodes.values() if node.process is not None]
-        if self.restoring is not None or len(processes) < len(nodes):
+        if self._simulation.restoring is not None or len(processes) < len(nodes) or self._simulation.clones:
             return None
         voters: set[NodeId] = set()
         for process in processes:
@@ -410,12 +405,12 @@ class Operator:
         return len(current.voters) > 2 and not current.outgoing and known  # noqa: PLR2004 - two of three remain
 
     def _restore_later(self, victim: NodeId) -> None:
-        self.restoring = victim
+        self._simulation.restoring = victim
         self._context.timeline.after(self._context.plan.election_upper_ms, self._restore)
 
     def _restore(self) -> object:
         """Admit the node again. Repeat this until it is a voter, or no member."""
-        id = self.restoring
+        id = self._simulation.restoring
         if id is None:
             return STALE
         node = self._simulation.nodes[id]
@@ -425,7 +420,7 @@ class Operator:
             is_member = id in current.voters or id in current.learners
             restored = node.has_all_entries and node.is_registered_in(current) and id in current.voters
             if process.raft.is_established and settled and (restored or not is_member):
-                self.restoring = None
+                self._simulation.restoring = None
                 return None
             if isinstance(process.raft.role, Leader) and id in process.raft.role.reconfiguration.lost:
                 process.call_soon(self._request(process, Change(renew=(id,)), ""))
@@ -456,15 +451,15 @@ class Operator:
         members = [*current.voters, *current.learners]
         others = [id for id in self._context.ids if id not in members]
         manual = random.random() < 0.4  # noqa: PLR2004 - share of new learners that are not promoted automatically
-        if self.restoring is not None:
+        if self._simulation.restoring is not None:
             return None
         change = None
         match kind:
             case "member_add" if others and len(members) < VOTERS_MAX:
-                change = Change(add={random.choice(others): NO_ENDPOINTS}, manual=manual)
+                change = Change(add=self._at([random.choice(others)]), manual=manual)
             case "member_replace" if others:
                 new = random.choice(others)
-                change = Change(add={new: NO_ENDPOINTS}, replacing={new: random.choice(current.voters)})
+                change = Change(add=self._at([new]), replacing={new: random.choice(current.voters)})
             case "member_demote" if len(current.voters) > 1:
                 change = Change(demote=(random.choice(current.voters),))
             case "member_promote" if current.learners:
@@ -476,7 +471,8 @@ class Operator:
             case "member_several" if len(members) > 2:  # noqa: PLR2004
                 removed, other = random.sample(members, 2)
                 promoted = (other,) if other in current.learners else ()
-                change = Change(
-                    add=dict.fromkeys(others, NO_ENDPOINTS), remove=(removed,), promote=promoted, manual=manual
-                )
+                change = Change(add=self._at(others), remove=(removed,), promote=promoted, manual=manual)
         return change
+
+    def _at(self, nodes: list[NodeId]) -> dict[NodeId, Endpoints]:
+        return {node: endpoints_at(self._context.network.followed.get(node, node)) for node in nodes}

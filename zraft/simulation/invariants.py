@@ -112,9 +112,13 @@ class Observed(Protocol):
     """The part of a simulated process that the checker reads."""
 
     id: NodeId
+    address: str
     raft: Raft
     durable: Durable
     notes: Notes
+
+    def address_of(self, node: NodeId) -> str | None:
+        """Return where it sends the messages for a node."""
 
     @property
     def machines(self) -> Machines:
@@ -144,9 +148,9 @@ class InvariantChecker:
     checked : Counter
         How often each invariant was checked.
     running : dict
-        The running processes, by node.
+        The running processes, by address.
     durables : dict
-        Every data directory that ever existed, by node and disk id.
+        Every data directory that ever existed, with its clones, by node and disk id.
     scripts : LeaderScripts
         Checks which leader scripts run.
     states : StateDigests
@@ -158,9 +162,11 @@ class InvariantChecker:
         self.leaders: dict[Term, NodeId] = {}
         self.checked: Counter[str] = Counter()
         self.running: dict[NodeId, Observed] = {}
-        self.durables: dict[tuple[NodeId, str], Durable] = {}
+        self.durables: dict[tuple[NodeId, str], list[Durable]] = {}
         self.scripts = LeaderScripts(self.leaders, self.committed, self.checked)
         self.states = StateDigests(self.committed, self.checked, digest_entries, empty_state)
+        self._leading: dict[Term, str] = {}
+        """The address of the leader of each term."""
         self._committed_in: list[Term] = []
         """Term of the leader that committed each entry; never falls."""
         self._entries: dict[EntryId, tuple[EntryId, Entry]] = {}
@@ -206,7 +212,8 @@ class InvariantChecker:
         if entry.kind != EntryKind.NOOP:
             return
         ballot = msgspec.msgpack.decode(entry.data, type=Ballot)
-        given = {node for (node, _), disk in self.durables.items() if disk.votes.get(entry.term) == ballot.leader}
+        disks = [(node, disk) for (node, _), copies in self.durables.items() for disk in copies]
+        given = {node for node, disk in disks if disk.votes.get(entry.term) == ballot.leader}
         if others := sorted({*ballot.votes_for} - given):
             raise Violation("I1", f"{ballot.leader} has won term {entry.term} with votes that {others} did not give it")
 
@@ -215,6 +222,8 @@ class InvariantChecker:
         for other in self._others(process):
             role = other.raft.role
             progress = role.progress.get(process.id) if isinstance(role, Leader) else None
+            if other.address_of(process.id) != process.address:
+                continue
             if progress is not None and other.raft.term == process.raft.term and progress.match_index >= first_removed:
                 raise Violation(
                     "I9",
@@ -369,9 +378,9 @@ class InvariantChecker:
                 majorities += [(membership.voters, entries[:position]), (membership.outgoing, entries[:position])]
                 disk_ids = {**membership.disk_ids, **disk_ids}
         for voters, decided in majorities:
-            disks = [self.durables.get((voter, disk_ids.get(voter, ""))) for voter in voters if voter not in lost]
+            disks = [self.durables.get((voter, disk_ids.get(voter, "")), []) for voter in voters if voter not in lost]
             for entry in decided if voters else ():
-                if (holders := sum(disk is not None and disk.holds(entry) for disk in disks)) <= len(voters) // 2:
+                if (holders := sum(any(disk.holds(entry) for disk in each) for each in disks)) <= len(voters) // 2:
                     raise Violation("I6", f"{process.id} commits {entry.id}, durable on {holders} of {voters}")
 
     def check_applied(self, process: Observed, entry: Entry, result: Result, batch: tuple[int, int] | None) -> None:
@@ -450,6 +459,8 @@ class InvariantChecker:
             self.checked["I1"] += 1
             if self.leaders.setdefault(raft.term, raft.id) != raft.id:
                 raise Violation("I1", f"{raft.id} and {self.leaders[raft.term]} both lead term {raft.term}")
+            if self._leading.setdefault(raft.term, process.address) != process.address:
+                raise Violation("I1", f"{raft.id} and its clone both lead term {raft.term}")
             self._check_completeness(process)
             process.notes.matches = {}
         elif previous.last.index > log.base.index and log.term_at(previous.last.index) != previous.last.term:
@@ -476,10 +487,9 @@ class InvariantChecker:
         self.checked["I9"] += 1
         matches = process.notes.matches
         known, index = matches.get(peer), progress.match_index
-        durable = self.durables.get((peer, disk_id))
+        held = max((each.acknowledged_index for each in self.durables.get((peer, disk_id), ())), default=0)
         matches[peer] = progress, index
-        if index and (durable is None or durable.acknowledged_index < index):
-            held = durable and durable.acknowledged_index
+        if held < index:
             raise Violation("I9", f"{process.id} has match index {index} for {peer}, whose disk has {held}")
         if known is not None and known[0] is progress and index < known[1]:
             raise Violation("I9", f"the match index of {peer} at {process.id} falls from {known[1]} to {index}")

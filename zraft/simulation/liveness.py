@@ -90,9 +90,9 @@ class Liveness:
     def _choose_majority(self) -> list[NodeId] | None:
         """Choose nodes that are a majority of each membership that any node uses; None if that takes all nodes."""
         ids = self._context.ids
-        if len(list(self._simulation.running())) < len(ids):
+        if len(list(self._simulation.running())) < len(self._simulation.hosts):
             return None
-        intact = [id for id in ids if id != self._nemesis.operator.restoring]
+        intact = [id for id in ids if id != self._simulation.restoring and id not in self._simulation.clones]
         chosen: list[NodeId] = []
         for id in self._random.sample(intact, len(intact)):
             if self._are_majority(chosen):
@@ -198,8 +198,7 @@ class Liveness:
 
     def _start(self, ids: list[NodeId]) -> None:
         """Start nodes and end the faults of their disks and processes."""
-        for id in ids:
-            node = self._simulation.nodes[id]
+        for node in [each for each in self._simulation.hosts if each.id in ids]:
             node.stays_down, node.recovery_fault = False, ""
             node.disk.end_faults()
             if node.process is None:
@@ -223,12 +222,13 @@ class Liveness:
             return []
         current: Membership = newest.raft.memberships.current
         ids = {*current.voters, *current.learners, *current.outgoing}
-        return [process for process in self._simulation.running() if process.id in ids]
+        addresses = {newest.address_of(id) for id in ids}
+        return [process for process in self._simulation.running() if process.address in addresses]
 
     def _are_equal(self) -> bool:
         """Return whether all members have applied all committed entries, and have no others."""
         members, upto = self._members(), len(self._context.committed)
-        if not members or self._nemesis.operator.restoring is not None:
+        if not members or self._simulation.restoring is not None:
             return False
         return all(process.raft.log.last_applied == process.raft.log.last_index == upto for process in members)
 
@@ -238,7 +238,7 @@ class Liveness:
 
     def _describe(self) -> str:
         states = [f"{process.id} {state_of(process.raft)}" for process in self._simulation.running()]
-        restoring = self._nemesis.operator.restoring
+        restoring = self._simulation.restoring
         return f"{len(self._context.committed)} entries committed; {'; '.join(states)}; without data: {restoring}"
 
     def _compare_states(self) -> None:

@@ -106,6 +106,8 @@ class Network:
         self.filtered: frozenset[int] = frozenset()
         self.absent: set[Name] = set()
         self.misdirected: dict[Pair, Name] = {}
+        self.followed: dict[Name, str] = {}
+        """For a node that has a clone: the address that clients have for it."""
         self._plan = plan
         self._random = random
         self._draw = random.random
@@ -138,9 +140,10 @@ class Network:
         pairs = ((links.get((name, other)), links.get((other, name)), other) for other in others)
         return [other for there, back, other in pairs if there and back and there.cuts and back.cuts]
 
-    def send(self, source: Name, addressee: Name, frames: list[bytes]) -> bool:
-        """Send a message. Return False if the link refuses it; a lost message returns True."""
-        target = self.misdirected.get((source, addressee), addressee) if self.misdirected else addressee
+    def send(self, source: Name, addressee: Name, frames: list[bytes], address: Name | None = None) -> bool:
+        """Send a message, to `address` if the source has one. Return False if the link refuses it; a lost message returns True."""
+        target = address or self.followed.get(addressee, addressee)
+        target = self.misdirected.get((source, target), target) if self.misdirected else target
         link = self._links.get((source, target)) or self.link(source, target)
         if target in self.absent:
             return False

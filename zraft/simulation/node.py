@@ -20,8 +20,9 @@ from zraft.machines.state import OWN_SESSION, Machines, Result
 from zraft.machines.work import Work
 from zraft.raft.ready import Write
 from zraft.raft.state import Settings
-from zraft.raft.types import Entry, Membership, NodeId
+from zraft.raft.types import Endpoints, Entry, Membership, NodeId
 from zraft.replica.addressee import Addressee
+from zraft.replica.addresses import Addresses
 from zraft.replica.budget import IsLate
 from zraft.replica.environment import Environment
 from zraft.replica.replica import Replica
@@ -43,8 +44,9 @@ from zraft.storage.writequeue import DiskNews, Saved
 from zraft.wire.codec import PEER_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import Inquiry
 from zraft.wire.events import Event, Publisher
+from zraft.wire.moves import may_be_clone
 from zraft.wire.requests import Batch, PastEvents, Reply
-from zraft.wire.scriptlease import PeerMessage
+from zraft.wire.scriptlease import Notice, PeerMessage
 
 EXIT_NOTICED_MS = 20.0
 """Time until a guard notices that its node has exited."""
@@ -54,6 +56,11 @@ SLEEP_MIN_MS = 0.001
 """Prevents endless turns without progress, when rounding puts a deadline slightly before its time."""
 LOG_LINES_KEPT = 30
 NEVER = float("inf")
+
+
+def endpoints_at(address: str) -> Endpoints:
+    """Return the endpoints of a simulated host."""
+    return Endpoints(address, address, address)
 
 
 class SimulatedNode:
@@ -77,11 +84,17 @@ class SimulatedNode:
     damaged_file : str
         The file in which a bit has flipped. Empty again when a process has started in spite of it, or the node was
         wiped.
+    address : str
+        Its name in the network. That is its id, unless it is a clone.
+    hears : callable or None
+        Decides which messages of peers reach the node; None for all.
     """
 
-    def __init__(self, context: Context, id: NodeId) -> None:
-        self.context, self.id = context, id
-        self.random = context.random.of(f"node/{id}")
+    def __init__(self, context: Context, id: NodeId, address: str = "") -> None:
+        self.context, self.id, self.address = context, id, address or id
+        context.addresses += [address] if address else []
+        self.hears: Callable[[PeerMessage], bool] | None = None
+        self.random = context.random.of(f"node/{self.address}")
         self.clock = MachineClock(context.timeline, self.random.uniform(0, 1e6))
         self.disk = Disk(id, context.hits)
         self.durable: Durable | None = None
@@ -95,8 +108,8 @@ class SimulatedNode:
         self._interrupted: list[Write] = []
         """The writes that were in progress when the last process ended."""
         self._start_planned = False
-        context.network.attach(id, self._receive)
-        context.network.absent.add(id)
+        context.network.attach(self.address, self._receive)
+        context.network.absent.add(self.address)
 
     def _receive(self, source: Name, frames: list[bytes], damaged: bool, addressee: Name) -> None:
         if self.process is not None:
@@ -135,8 +148,8 @@ class SimulatedNode:
                 raise Violation("I17", f"{self.id} cannot start: {error}") from error
             return None
         self.process, self.damaged_file = process, ""
-        self.context.checker.running[self.id] = process
-        self.context.network.absent.discard(self.id)
+        self.context.checker.running[self.address] = process
+        self.context.network.absent.discard(self.address)
         process.replica.turn()
         self.context.checker.check_turn(process)
         process.wake()
@@ -178,7 +191,8 @@ class SimulatedNode:
         if self.durable is None or self.durable.disk_id != storage.disk_id:
             if self.durable is not None:
                 raise Violation("I17", f"{self.id} finds the disk {storage.disk_id} instead of {self.durable.disk_id}")
-            self.durable = checker.durables[self.id, storage.disk_id] = Durable(storage.disk_id)
+            self.durable = Durable(storage.disk_id)
+            checker.durables[self.id, storage.disk_id] = [self.durable]
         image = Image(found.hard_state, found.base, found.entries)
         # Recovery reports damage once. It reports missing entries until they are back, also after an interrupted
         # recovery.
@@ -241,6 +255,14 @@ class SimulatedNode:
         self.joins = self.joins or len(self.context.voters) == 1
         self._restart()
 
+    def put_disk(self, disk: Disk, durable: Durable, *, has_lost: bool) -> None:
+        """End the process, and put a copy in place of its disk; see `Durable.put_back`."""
+        if self.process is not None:
+            self._end()
+        assert self.durable is not None, "the copy is one of this disk"
+        self.disk, self._interrupted = disk, []
+        self.durable.put_back(durable, has_lost=has_lost)
+
     def flip_bit(self) -> bool:
         """Kill the process and flip a bit on its disk. Return False if none runs or its last write is too new.
 
@@ -257,10 +279,10 @@ class SimulatedNode:
     def _end(self, *, cleanly: bool = False) -> None:
         process, self.process = self.process, None
         assert process is not None, "only a running process can end"
-        del self.context.checker.running[self.id]
+        del self.context.checker.running[self.address]
         process.ended = True
         self._interrupted = process.disk_thread.interrupt()
-        self.context.network.absent.add(self.id)
+        self.context.network.absent.add(self.address)
         self.context.timeline.after(EXIT_NOTICED_MS, process.guard.retire if cleanly else process.guard.orphaned)
 
     def _restart(self) -> None:
@@ -305,8 +327,11 @@ class Process:
 
     def __init__(self, node: SimulatedNode, storage: Storage) -> None:
         self.node, self.id, self.context = node, node.id, node.context
-        context = self.context
+        context, self.address = self.context, node.address
         self.checker = context.checker
+        self._addresses = self._configured_addresses()
+        self._links: dict[NodeId, str] = {}
+        """Where messages for each node have gone last; for a node that is no member here, where it says that it is."""
         assert node.durable is not None, "a process has a data directory"
         self.durable = node.durable
         self.codec: Codec = Codec(context.cluster_id, node.id, node.boots)
@@ -333,11 +358,11 @@ class Process:
             self.clock,
             self.codec,
             context,
-            random=context.random.of(f"scripts/{node.id}"),
+            random=context.random.of(f"scripts/{node.address}"),
             report=self._receive_report,
             predecessor=node.guard,
         )
-        self._pauses = context.random.of(f"pauses/{node.id}")
+        self._pauses = context.random.of(f"pauses/{node.address}")
         self._has_paused = False
         """Whether a budget was spent in this turn."""
         self.state_machines = context.mount()
@@ -345,7 +370,7 @@ class Process:
             self.state_machines, ttl_ms=context.plan.session_ttl_ms, on_failure=_machine_failed
         )
         self.machines.process = self
-        self.replica = self._create_replica(context.random.of(f"core/{node.id}"))
+        self.replica = self._create_replica(context.random.of(f"core/{node.address}"))
         self.raft = self.replica.raft
         self.notes = Notes(self.raft)
 
@@ -357,9 +382,21 @@ class Process:
             self.durable,
             timeline=context.timeline,
             plan=context.plan,
-            random=context.random.of(f"disk/{self.id}"),
+            random=context.random.of(f"disk/{self.address}"),
             ring=self.wake,
         )
+
+    def _configured_addresses(self) -> Addresses:
+        is_joined, own = self.context.plan.has_joined_hosts, {self.id: endpoints_at(self.address)}
+        first = {id: endpoints_at(id) for id in self.context.voters}
+        return Addresses(own, own, recorded=first) if is_joined else Addresses(first | own)
+
+    def address_of(self, node: NodeId) -> str | None:
+        """Return where this process sends the messages for a node, as `node.peers` does; None if it has no connection."""
+        current = self.raft.memberships.current
+        if (node in current.members or not current.members) and (at := self._addresses.one(node, current)):
+            self._links[node] = at.peer
+        return self._links.get(node)
 
     def _create_replica(self, random: Random) -> Replica:
         context, id = self.context, self.id
@@ -377,18 +414,21 @@ class Process:
             priority=plan.priorities[context.ids.index(id)],
             disk_stall_ms=plan.disk_stall_ms,
             wall_ms_at_zero=self.clock.wall_offset_ms,
+            endpoints=endpoints_at(self.address),
+            is_joined_host=plan.has_joined_hosts,
         )
+        founders = voters if id in voters and not self.node.joins else ()
         return Replica(
             settings,
             start_from(self.storage, self.machines.restore, self._damage_reported),
-            Membership(voters if id in voters and not self.node.joins else ()),
+            Membership(founders, endpoints={each: endpoints_at(each) for each in founders if plan.has_joined_hosts}),
             environment=Environment(
                 self.clock,
                 Random(random.getrandbits(64)),  # noqa: S311 - not for cryptography
                 CheckedNetwork(self),
                 CheckedWriteQueue(self, self.disk_thread),
                 self.guard,
-                context.random.of(f"secrets/{id}"),
+                context.random.of(f"secrets/{self.address}"),
                 budget=self._begin_budget,
             ),
             machines=self.machines,
@@ -398,6 +438,7 @@ class Process:
             host=self,
             snapshot_bytes=plan.snapshot_bytes,
             log=self._log,
+            addresses=self._addresses,
         )
 
     def _begin_budget(self) -> IsLate:
@@ -419,7 +460,7 @@ class Process:
 
     def _create_publisher(self) -> Publisher:
         observer, timeline = self.context.observer, self.context.timeline
-        if observer is None:
+        if observer is None or self.address != self.id:
             return Publisher(CLUSTER, self.id, self.node.boots, self.clock.wall_ms, _unexpected, has_audience=_no)
         return Publisher(
             CLUSTER,
@@ -547,11 +588,22 @@ class Process:
         for _ in range(count):
             source, frames, damaged, addressee = self._from_peers.popleft()
             received = self._decode(frames, damaged, PEER_KINDS)
-            if received is not None and self._addressee.accepts(str(addressee), str(source)):
+            if received is None or not self._addressee.accepts(str(addressee), received.source):
+                continue
+            if self.node.hears is None or self.node.hears(received.message):
                 self.checker.check_received(self, addressee, received.message)
-                self.replica.receive(str(source), received.message)
+                self._admit_guest(received.source, str(source), received.message)
+                self.replica.receive(received.source, received.message, str(source))
                 self._check_commit()
         return count
+
+    def _admit_guest(self, node: NodeId, address: str, message: PeerMessage) -> None:
+        if (
+            node not in self.raft.memberships.current.members
+            and not isinstance(message, Notice)
+            and not may_be_clone(message)
+        ):
+            self._links[node] = address
 
     def _handle_clients(self) -> int:
         count = min(len(self._from_clients), MESSAGES_PER_TURN_MAX)
@@ -595,13 +647,18 @@ class CheckedNetwork:
 
     def send(self, target: NodeId, message: PeerMessage) -> bool:
         """Send a message to a node."""
+        address = self._process.address_of(target)
+        return address is not None and self.send_to(address, target, message)
+
+    def send_to(self, address: str, target: NodeId, message: PeerMessage) -> bool:
+        """Send a message to a process."""
         process = self._process
         process.checker.check_message(process, target, message)
         if isinstance(message, Inquiry):
             process.checker.check_findings(process, message)
         if self._encoded[0] is not message:
             self._encoded = message, process.codec.encode(message)
-        return self._network.send(process.id, target, self._encoded[1])
+        return self._network.send(process.address, target, self._encoded[1], address)
 
     def reply(self, client: bytes, reply: Reply) -> None:
         """Send an answer to a client."""
@@ -609,7 +666,7 @@ class CheckedNetwork:
         process.checker.check_reply(process, client, reply)
         frames = process.codec.encode(reply)
         process.context.answered_at[client, frames[1]] = process.machines.term, process.machines.index
-        self._network.send(process.id, client, frames)
+        self._network.send(process.address, client, frames)
 
 
 class CheckedWriteQueue:

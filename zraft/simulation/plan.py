@@ -96,6 +96,10 @@ NOTICE_FAULTS: Final = {
     "forged_notice": "all nodes receive a notice with a wrong secret, which claims that a script lease has ended",
     "old_notice": "a notice is sent again, at any later time",
 }
+COPY_FAULTS: Final = {
+    "clone": "a clone of a node runs at another address; now and then one of the two is away, and the member moves",
+    "rolled_back": "the disk of a follower is rolled back; its leader lasts until it has told the follower",
+}
 FAULTS: Final = (
     MESSAGE_FAULTS
     | LINK_FAULTS
@@ -105,6 +109,7 @@ FAULTS: Final = (
     | COMMAND_FAULTS
     | NOTICE_FAULTS
     | ADDRESS_FAULTS
+    | COPY_FAULTS
 )
 CAPACITY_FAULTS: Final = {
     "drop_newest": "a link holds a few messages and refuses more, like a socket at its high-water mark",
@@ -187,6 +192,8 @@ class Plan(msgspec.Struct, frozen=True):
     """Probability that the budget of a turn is spent, at each point where work can pause."""
     pause_ms: float = 1.0
     """Mean time of a turn whose budget was spent."""
+    has_joined_hosts: bool = False
+    """Whether the log has the addresses of all nodes, as after ``zraft join``. Otherwise each node lists the first voters."""
 
 
 def draw(seed: int, *, nodes: int | None = None, faults: Iterable[str] | None = None, machine: str = "") -> Plan:
@@ -250,6 +257,7 @@ def draw(seed: int, *, nodes: int | None = None, faults: Iterable[str] | None = 
         machine=machine,
         pause_share=random.choice((0.0, 0.01, 0.05, 0.2)),
         pause_ms=log_uniform(random, 0.1, lower / 30),
+        has_joined_hosts=chance(random, 0.5),
     )
 
 
@@ -288,7 +296,7 @@ def _faults(seeded: SeededRandom, allowed: list[str], upper_ms: float) -> dict[s
             rate = log_uniform(random, 0.002, 0.3 if kind in ("client_gives_up", "client_disconnected") else 0.05)
         else:
             # These are often impossible when their time comes, so they are tried more often.
-            often = 3 if kind in (*COMMAND_FAULTS, "wipe", "bit_rot") else 1
+            often = 3 if kind in (*COMMAND_FAULTS, *COPY_FAULTS, "wipe", "bit_rot") else 1
             rate = upper_ms * calm * log_uniform(random, 5, 50) / often
         if drawn and kind in allowed:
             found[kind] = rate

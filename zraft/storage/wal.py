@@ -172,6 +172,8 @@ class Storage:
         if batch.mark is not self._mark:
             self._mark = batch.mark
             self._begin_after(next(each.begins_after for each in reversed(writes) if each.begins_after is not None))
+        if any(each.lost for each in writes):
+            self.settle()  # Only a slot records that.
 
     @property
     def end(self) -> tuple[str, int]:
@@ -451,6 +453,8 @@ class SlotWriter:
                 tail.begin_after(write.begins_after.last)
             if write.entries:
                 tail.append(write.entries)
+            if write.lost is not None:
+                self._lost = max(self._lost, write.lost)
         if tail.last >= self._lost:
             self._lost = _NONE
         self._newest = self._due = Slot(sequence(serial, end), hard_state, max(tail.last, self._lost))

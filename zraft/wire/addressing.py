@@ -49,14 +49,12 @@ def was_sent_back(socket: Socket) -> bool:
     return count > 0
 
 
-def renew_peer(socket: Socket) -> bool:
-    """Do what `names.renew` does for a connection to a peer; return whether it has reached another node, and is made again."""
-    is_mistaken = was_sent_back(socket)
-    if is_mistaken:
+def renew_peer(socket: Socket) -> None:
+    """Do what `names.renew` does for a connection to a peer; make it again if it has reached another node."""
+    if was_sent_back(socket):
         names.connect_again(socket)
     else:
         names.renew(socket)
-    return is_mistaken
 
 
 def boot_id_towards(peer: NodeId, boot_id: int) -> int:

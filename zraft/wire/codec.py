@@ -20,7 +20,7 @@ import msgspec
 
 from zraft.errors import ProtocolError
 from zraft.raft import messages
-from zraft.wire import comparison, requests, scriptlease
+from zraft.wire import comparison, moves, requests, scriptlease
 
 VERSION = 1
 FRAME_BYTES_MAX = 16 << 20
@@ -45,6 +45,8 @@ PEER_KINDS: dict[int, type[msgspec.Struct]] = {
     14: scriptlease.Notice,
     15: comparison.Inquiry,
     16: comparison.Report,
+    17: moves.AddressClaim,
+    18: moves.AddressAnswer,
 }
 """Messages between nodes, and from guards to nodes."""
 REQUEST_KINDS: dict[int, type[msgspec.Struct]] = {

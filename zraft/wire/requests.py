@@ -442,6 +442,8 @@ class Status(msgspec.Struct, frozen=True):
     """The requested log entries, newest first."""
     members: dict[NodeId, Endpoints] = {}
     """Addresses of all members, as far as this node knows. A configuration may lack nodes that joined later."""
+    former: dict[NodeId, tuple[Endpoints, ...]] = {}
+    """The addresses that members have left."""
     office: LeaseView | None = None
     """The script lease; None if no node has ever requested it."""
     version: str = ""

@@ -16,6 +16,7 @@ import msgspec
 from zraft.raft.messages import Message
 from zraft.raft.types import NodeId, Term
 from zraft.wire.comparison import Inquiry, Report
+from zraft.wire.moves import AddressAnswer, AddressClaim
 
 SECRET_BYTES = 32
 Hash = Annotated[bytes, msgspec.Meta(min_length=SECRET_BYTES, max_length=SECRET_BYTES)]
@@ -51,7 +52,7 @@ class Notice(msgspec.Struct, frozen=True, array_like=True):
     """The nodes that should stand for election if the node has ended, in this order."""
 
 
-PeerMessage = Message | Notice | Inquiry | Report
+PeerMessage = Message | Notice | Inquiry | Report | AddressClaim | AddressAnswer
 """A message from a node or its guard to another node."""
 
 

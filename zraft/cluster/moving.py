@@ -1,0 +1,90 @@
+"""``zraft member move``: tells one host where members are now, while no leader can store that.
+
+It writes orders beside ``membership.file``, and the new endpoints of the host's own node into its configuration. The node follows
+the orders, also while it runs. The next leader puts them into the log; see `zraft.replica.moves`.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from zraft.client.status import TIMEOUT_S, ask, read_status
+from zraft.cluster.machine import endpoints_at
+from zraft.config import Config, nodelist
+from zraft.config.members import Order, read_members, read_orders, write_orders
+from zraft.config.secret import keyring_of
+from zraft.errors import ConfigError, InvalidRequest
+from zraft.files import why_unwritable
+from zraft.raft.types import Endpoints, NodeId
+from zraft.wire.requests import StatusRequest
+
+
+def read_moves(words: Sequence[str]) -> dict[NodeId, Endpoints]:
+    """Return the moves in the arguments of the command; raise `ConfigError` for an invalid one."""
+    moves = {}
+    for word in words:
+        node, is_pair, address = word.partition("=")
+        if not is_pair or not node:
+            raise ConfigError(f"{word}: must be NODE=ADDRESS, such as b=tcp://10.0.1.2:7100")
+        if node in moves:
+            raise ConfigError(f"{node} is named twice; give each member one address")
+        moves[node] = endpoints_at(address, f"the address of {node}")
+    return moves
+
+
+def order(config: Config, moves: Mapping[NodeId, Endpoints], environment: Mapping[str, str]) -> Iterator[str]:
+    """Write the orders, and yield a line for each move. Nothing is written if one of them is refused.
+
+    Raises
+    ------
+    ConfigError
+        The cluster is of another kind, or a file cannot be written.
+    InvalidRequest
+        There is no such member, an address is that of another one, or the member still answers at its old address.
+    """
+    _check_kind(config)
+    listed = {each.id: Endpoints(each.peer, each.client, each.events) for each in config.nodes}
+    logged, orders = listed | read_members(config), read_orders(config)
+    present = logged | {node: each.to for node, each in orders.items() if each.old == logged.get(node)} | listed
+    _check(moves, present)
+    _refuse_if_answering(config, {node: logged[node] for node, to in moves.items() if to != logged[node]}, moves)
+    if any(node in listed and listed[node] != to for node, to in moves.items()):
+        nodelist.set_endpoints(config, moves, environment)
+    try:
+        write_orders(
+            config, orders | {node: Order(None if node in listed else logged[node], to) for node, to in moves.items()}
+        )
+    except OSError as error:
+        raise ConfigError(f"{error.filename}: cannot be written: {why_unwritable(error)}") from error
+    for node, to in moves.items():
+        yield f"{node} is at {to.peer}" + (f", not at {logged[node].peer}" if logged[node].peer != to.peer else "")
+
+
+def _check_kind(config: Config) -> None:
+    if config.discovery.dns is not None:
+        raise ConfigError(f"the nodes are found by {config.source}, at whichever address; there is nothing to move")
+    if not config.spans_machines:
+        raise ConfigError(
+            f"{config.path} lists the nodes by hand; correct their endpoints in that file on each host, and restart them"
+        )
+
+
+def _check(moves: Mapping[NodeId, Endpoints], present: Mapping[NodeId, Endpoints]) -> None:
+    if unknown := [node for node in moves if node not in present]:
+        raise InvalidRequest(f"{', '.join(unknown)}: no such member; this host knows {', '.join(present)}")
+    owners: dict[str, NodeId] = {}
+    for node, at in {**present, **moves}.items():
+        for endpoint in (at.peer, at.client, at.events):
+            if (other := owners.setdefault(endpoint, node)) != node:
+                raise InvalidRequest(
+                    f"{endpoint} would be an address of {other} and of {node}; name all members that move"
+                )
+
+
+def _refuse_if_answering(config: Config, old: Mapping[NodeId, Endpoints], moves: Mapping[NodeId, Endpoints]) -> None:
+    clients = {node: at.client for node, at in old.items()}
+    for node, reply in ask(config.cluster_id, clients, StatusRequest, TIMEOUT_S, keyring=keyring_of(config)).items():
+        status = reply and read_status(reply.result)
+        if status and status.endpoint != moves[node].client:
+            raise InvalidRequest(
+                f"{node} still answers at {old[node].peer}, and two copies of a member can lose acknowledged data; stop"
+                " that node first"
+            )

@@ -1,0 +1,121 @@
+"""Where each member is. The log knows; the configuration and the operator can overrule it."""
+
+from collections.abc import Callable, Collection, Mapping
+
+import msgspec
+
+from zraft.config.members import Order
+from zraft.raft.moves import move_of
+from zraft.raft.types import Endpoints, Membership, NodeId
+
+
+class Addresses:
+    """Endpoints of the nodes.
+
+    The first of these that applies counts:
+
+    1. `ahead`: a move that this node's log will have.
+    2. `orders`: what ``zraft member move`` was told on this host.
+    3. The entry in the configuration, which is the operator's word, unless the log has moved the member away from it.
+    4. The membership. It has the nodes that have joined or moved.
+    5. What this node has recorded before it had a log.
+
+    Parameters
+    ----------
+    listed
+        The nodes of the configuration.
+    joined
+        Nodes that the configuration marks as joined. The entry of another node that has joined is older than its join.
+    http
+        URLs of the gateways that the configuration names.
+    recorded
+        See `zraft.config.members`.
+    """
+
+    def __init__(
+        self,
+        listed: Mapping[NodeId, Endpoints],
+        joined: Collection[NodeId] = (),
+        http: Mapping[NodeId, str] | None = None,
+        recorded: Mapping[NodeId, Endpoints] | None = None,
+    ) -> None:
+        self.listed = dict(listed)
+        self._joined = frozenset(joined)
+        self._http = dict(http or {})
+        self._recorded = dict(recorded or {})
+        self.ahead: Mapping[NodeId, Endpoints] = {}
+        self.orders: Mapping[NodeId, Order] = {}
+        """These two are replaced, and never changed."""
+
+    def of(self, membership: Membership) -> dict[NodeId, Endpoints]:
+        """Return the endpoints of all members, or of all configured nodes while there are no members.
+
+        Nodes without a known endpoint are missing.
+        """
+        found = {node: self.one(node, membership) for node in membership.members or self._recorded | self.listed}
+        return {node: at for node, at in found.items() if at is not None}
+
+    def shown(self, membership: Membership) -> dict[NodeId, Endpoints]:
+        """Return the same for clients and people."""
+        return self.of(membership)
+
+    def logged(self, membership: Membership) -> dict[NodeId, Endpoints]:
+        """Return the same, but as the log has them where it does."""
+        return {node: membership.endpoints.get(node, at) for node, at in self.of(membership).items()}
+
+    def former(self, membership: Membership) -> dict[NodeId, tuple[Endpoints, ...]]:
+        """Return the endpoints that members have left. A copy may still answer there."""
+        return {node: move.former for node, move in (membership.moves or {}).items() if move.to is None}
+
+    def http_of(self, node: NodeId, membership: Membership) -> str | None:
+        """Return where the gateway of a node can be reached, if that is known."""
+        listed = self._http.get(node)
+        return listed if node in self._joined else (membership.http or {}).get(node, listed)
+
+    def ordered(self, node: NodeId, membership: Membership) -> Endpoints | None:
+        """Return where the operator has moved a member, until the log has a move of that member."""
+        order, logged = self.orders.get(node), membership.endpoints.get(node, self._recorded.get(node))
+        if order is None or logged == order.to:
+            return None
+        return order.to if (self.listed.get(node) == order.to if order.old is None else logged == order.old) else None
+
+    def one(self, node: NodeId, membership: Membership) -> Endpoints | None:
+        """Return the endpoints of a node, if they are known."""
+        if (told := self.ahead.get(node) or self.ordered(node, membership)) is not None:
+            return told
+        listed, move = self.listed.get(node), move_of(membership, node)
+        if listed is not None and (node in self._joined if move is None else listed not in move.former):
+            return listed
+        return membership.endpoints.get(node, listed or self._recorded.get(node))
+
+
+class FoundAddresses(Addresses):
+    """Endpoints of nodes that are found by a name. They follow from the id, whatever the membership says.
+
+    Parameters
+    ----------
+    listed
+        The nodes of the configuration.
+    endpoints_of
+        Returns the endpoints of a node.
+    present
+        Returns an endpoint with the address that it has now.
+    """
+
+    def __init__(
+        self,
+        listed: Mapping[NodeId, Endpoints],
+        endpoints_of: Callable[[NodeId], Endpoints],
+        present: Callable[[str], str],
+    ) -> None:
+        super().__init__(listed)
+        self._endpoints_of, self._present = endpoints_of, present
+
+    def shown(self, membership: Membership) -> dict[NodeId, Endpoints]:
+        """Return where the members are now."""
+        found = self.of(membership).items()
+        return {node: Endpoints(*map(self._present, msgspec.structs.astuple(at))) for node, at in found}
+
+    def one(self, node: NodeId, membership: Membership) -> Endpoints | None:
+        """Return the endpoints of a node."""
+        return self._endpoints_of(node)

@@ -1,0 +1,32 @@
+"""The messages by which a member at a new address asks for its move; see `zraft.replica.moves`."""
+
+import msgspec
+
+from zraft.raft.types import Endpoints, EntryId, Index, Term
+
+
+class AddressClaim(msgspec.Struct, frozen=True, array_like=True):
+    """Says where the sender is."""
+
+    term: Term
+    endpoints: Endpoints
+    disk_id: str
+    moved_at: EntryId | None = None
+    """The entry that has begun its move to this address, if its log has the end of that move."""
+    proof: Index = 0
+    """From the leader's last `AddressAnswer`. It shows that the leader reaches this address."""
+
+
+class AddressAnswer(msgspec.Struct, frozen=True, array_like=True):
+    """Is sent to the claimed address."""
+
+    term: Term
+    proof: Index
+    """A number for the next `AddressClaim`; 0 from a node that does not lead."""
+    refusal: str = ""
+    """Why the member is not moved, with the fix; empty while the move is on its way."""
+
+
+def may_be_clone(message: object) -> bool:
+    """Return whether the sender of a message must not be answered where it says that it is, by a node that does not know it."""
+    return isinstance(message, AddressClaim | AddressAnswer) or getattr(message, "is_displaced", False)
