@@ -81,7 +81,6 @@ def test_nodes_at_wrong_addresses_say_so(rig) -> None:
         cluster.start(node, "--config", str(addresses.file(node)))
     cluster.nodes["n3"].printed("messages for n2 arrive here")
     shown = " ".join(addresses.zraft("status").stdout.split())
-    # There may be a leader by now: n1 also tries the address that n3 gives for itself.
     assert shown.startswith(("NO LEADER", "DEGRADED")) and "the address of n2 leads to n3" in shown
     assert "warning: n3: messages for n2 arrive here" in shown
     addresses.point(RIGHT)

@@ -64,7 +64,7 @@ def test_message_for_another_node_is_dropped(ends: Ends, place: Path, kind: str,
     one.transport.links.connect({"n2": n3.peer})
     send_until_warned(one, message, three)
     for round in range(2, 30):  # Long enough for heartbeats to take their own connection.
-        one.transport.links.heard["n2"] = b""
+        one.transport.links.heard.add("n2")
         one.transport.send("n2", message)
         one.until_reached(three, heartbeat(round))
     assert ("n1", message) not in three.peers

@@ -113,6 +113,9 @@ CHECKS = {
         _pytest(*(f"tests/replicated/test_replicated_{each}.py" for each in ("values", "testing", "changes"))),
         _failed_test,
     ),
+    "copies": Check(
+        _pytest("tests/simulation/test_simulation_moves.py", "tests/simulation/test_simulation_copies.py"), _failed_test
+    ),
     "export": Check(_pytest("tests/node/test_node_exportchild.py"), _failed_test),
     "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
     "disk": Check(

@@ -13,9 +13,9 @@ def plan(nodes: int) -> Plan:
     return msgspec.structs.replace(draw(7, nodes=nodes), faults={}, spare=0, **timeouts, **pace)
 
 
-def established(nodes: int) -> tuple[Simulation, str, list[str]]:
+def established(nodes: int, **changes: object) -> tuple[Simulation, str, list[str]]:
     """Return a cluster with a leader, the name of the leader, and the other names."""
-    cluster = Simulation(plan(nodes))
+    cluster = Simulation(msgspec.structs.replace(plan(nodes), **changes))
     for node in cluster.nodes.values():
         node.start_now()
     assert cluster.run_until(lambda: any(process.raft.is_established for process in cluster.leaders()), 10_000)

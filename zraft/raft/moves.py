@@ -32,17 +32,17 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from zraft.raft.types import Endpoints, EntryId, Membership, Move, NodeId
+from zraft.raft.types import Endpoints, Membership, Move, NodeId
 
 FORMER_MAX = 8
 """How many former addresses of a member are recorded; the oldest are forgotten first."""
 
 
-def begun(current: Membership, node: NodeId, to: Endpoints, old: Iterable[Endpoints], at: EntryId) -> Membership:
-    """Return the membership of the entry `at`, in which `node` counts nowhere. `old` ends with its present address."""
+def begun(current: Membership, node: NodeId, to: Endpoints, old: Iterable[Endpoints]) -> Membership:
+    """Return the membership in which `node` counts nowhere. `old` ends with its present address."""
     before, left = move_of(current, node), list(old)
     known = dict.fromkeys((*(before.former if before else ()), *left))
-    move = Move(at, tuple(each for each in known if each != to)[-FORMER_MAX:], to)
+    move = Move(tuple(each for each in known if each != to)[-FORMER_MAX:], to)
     endpoints = current.endpoints | ({node: left[-1]} if left else {})
     return replace(current, endpoints=endpoints, moves={**(current.moves or {}), node: move})
 
@@ -55,9 +55,9 @@ def finished(current: Membership) -> Membership:
     return replace(current, endpoints=current.endpoints | arrived, moves=done)
 
 
-def ordered(current: Membership, node: NodeId, to: Endpoints, old: Iterable[Endpoints], at: EntryId) -> Membership:
-    """Return the membership of the entry `at`, in which `node` counts at its new address at once."""
-    return finished(begun(current, node, to, old, at))
+def ordered(current: Membership, node: NodeId, to: Endpoints, old: Iterable[Endpoints]) -> Membership:
+    """Return the membership in which `node` counts at its new address at once."""
+    return finished(begun(current, node, to, old))
 
 
 def move_of(current: Membership, node: NodeId) -> Move | None:

@@ -185,9 +185,8 @@ class Reconfiguration:
         others = [each for each in voters if each != node and (each == state.id or self.answers(each))]
         if not is_ordered and (node == state.id or len(others) < quorum.majority(len(voters))):
             raise Refused(f"{quorum.majority(len(voters))} other voters must store the move, and {len(others)} answer")
-        at = EntryId(state.term, state.log.last_index + 1)
         state.note("moving", node=node, address=to.peer)
-        self._change_to((moves.ordered if is_ordered else moves.begun)(self.current, node, to, old, at))
+        self._change_to((moves.ordered if is_ordered else moves.begun)(self.current, node, to, old))
 
     def committed(self) -> None:
         """Complete a joint membership or a move once it is committed."""
@@ -337,7 +336,8 @@ class Reconfiguration:
                 self._met.pop(peer, None)
                 self._leaving.pop(peer, None)
                 self._catch_up_rounds.pop(peer, None)
-            self.progress[peer] = Progress(state.log.last_index + 1, state.now)
+            # No registration follows a move, so the entry of the move is the probe.
+            self.progress[peer] = Progress(state.log.last_index + (0 if has_moved else 1), state.now)
         for peer in self.progress.keys() - set(state.peers) - self._leaving.keys():
             disk_id = before.disk_ids.get(peer) if before is not None else None
             if disk_id is None or peer in self.lost:

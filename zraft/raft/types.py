@@ -144,8 +144,6 @@ class Endpoints(msgspec.Struct, frozen=True, array_like=True):
 class Move(msgspec.Struct, frozen=True, array_like=True):
     """The newest change of a member's address; see `moves`."""
 
-    at: EntryId
-    """The entry that has begun it."""
     former: tuple[Endpoints, ...]
     """Where the member has been, the oldest first."""
     to: Endpoints | None = None

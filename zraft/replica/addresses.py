@@ -14,7 +14,7 @@ class Addresses:
 
     The first of these that applies counts:
 
-    1. `ahead`: a move that this node's log will have.
+    1. `ahead`: where a newer log than this node's has the member.
     2. `orders`: what ``zraft member move`` was told on this host.
     3. The entry in the configuration, which is the operator's word, unless the log has moved the member away from it.
     4. The membership. It has the nodes that have joined or moved.
@@ -84,9 +84,13 @@ class Addresses:
         if (told := self.ahead.get(node) or self.ordered(node, membership)) is not None:
             return told
         listed, move = self.listed.get(node), move_of(membership, node)
-        if listed is not None and (node in self._joined if move is None else listed not in move.former):
+        if self.is_listed_anew(node, move.former if move else ()):
             return listed
         return membership.endpoints.get(node, listed or self._recorded.get(node))
+
+    def is_listed_anew(self, node: NodeId, former: Collection[Endpoints]) -> bool:
+        """Return whether the configuration overrules a log that has moved a node from these endpoints, or from none."""
+        return node in self.listed and (self.listed[node] not in former if former else node in self._joined)
 
 
 class FoundAddresses(Addresses):

@@ -5,8 +5,12 @@ A node that no leader reaches sends a `AddressClaim` with its endpoints. The lea
 * the old address has not answered as that member for `SILENT_TIMEOUTS`, and
 * a claim repeats the number of an answer, so the new address can be reached.
 
-Until then both sides report why. A moved node also sends claims to the peers whose log may lack its move, since they could not
-answer it otherwise. They follow at once: the sender's log has the second entry, so the first is committed.
+Until then both sides report why.
+
+A node whose log is behind may have an old address for the leader or a candidate, and could never catch up. So it follows the claim
+of a node whose log is newer than its own, and has that node at the claimed address. A copy that was left behind cannot mislead a
+voter that has the move: leaders send it nothing from the first entry on, so its log is older. And a new address gets entries only
+once the first entry is committed.
 """
 
 from collections.abc import Callable
@@ -21,7 +25,7 @@ from zraft.raft.leader import Leader
 from zraft.raft.membership import NotYet, Refused
 from zraft.raft.messages import HeartbeatResponse, Message
 from zraft.raft.moves import move_of
-from zraft.raft.types import Endpoints, EntryId, NodeId
+from zraft.raft.types import Endpoints, NodeId
 from zraft.replica.addresses import Addresses
 from zraft.replica.environment import Network
 from zraft.text import one_line
@@ -79,7 +83,7 @@ class Moves:
         """For each member: from which address it has last answered a heartbeat, and when."""
         self._claimants: dict[tuple[NodeId, Endpoints], _Claimant] = {}
         self._ahead: dict[NodeId, tuple[AddressClaim, float]] = {}
-        """The claims of members whose move this node's log lacks, and when each came."""
+        """The claims that this node follows because its log is behind, and when each came."""
         self._proof = 0
         self._refusal = "", -inf
         """Why this node is not moved, and when it was told."""
@@ -122,21 +126,16 @@ class Moves:
             if message.refusal or message.proof:
                 self._refusal = one_line(message.refusal), now
             self._warn(message.refusal, now)
-        elif message.moved_at is not None and self._lacks(source, message.moved_at):
+        elif message.last is not None and message.last > self._raft.log.last:
             self._follow(source, message, now)
         elif self._is_elsewhere(source, message.endpoints):
             self._answer(source, message, now)
 
-    def _lacks(self, node: NodeId, at: EntryId) -> bool:
-        """Return whether this node's log lacks the end of the move that the entry `at` has begun."""
-        log, move = self._raft.log, move_of(self._raft.memberships.current, node)
-        if move is not None and move.at == at:
-            return move.to is not None
-        return at.index > log.commit_index and log.term_at(at.index) != at.term
-
     def _follow(self, node: NodeId, claim: AddressClaim, now: float) -> None:
         known = self._ahead.get(node)
-        if known is None or (known[0].moved_at or ()) <= (claim.moved_at or ()):
+        if self._addresses.is_listed_anew(node, claim.former) and self._addresses.listed[node] != claim.endpoints:
+            return
+        if known is None or (known[0].last or ()) <= (claim.last or ()):
             self._ahead[node] = claim, now
             self._forget_ahead(now)
 
@@ -144,7 +143,7 @@ class Moves:
         self._ahead = {
             node: (claim, at)
             for node, (claim, at) in self._ahead.items()
-            if self._stands(at, now) and claim.moved_at is not None and self._lacks(node, claim.moved_at)
+            if self._stands(at, now) and claim.last is not None and claim.last > self._raft.log.last
         }
         ahead = {node: claim.endpoints for node, (claim, _) in self._ahead.items()}
         if ahead != self._addresses.ahead:
@@ -185,7 +184,7 @@ class Moves:
         address, answered_at = self._answered.get(node, ("", -inf))
         is_same_process = address == claim.endpoints.peer and now < answered_at + self._timeout_ms
         if not is_same_process and now < max(answered_at, leader.timer_from) + silent_ms:
-            return self._still_there(node) if answered_at > claimant.first_at else ""
+            return self._still_there(node) if answered_at > claimant.first_at + self._timeout_ms else ""
         if why := self._unfit(leader, node, claim):
             return why
         if claim.proof == claimant.proof:
@@ -240,15 +239,12 @@ class Moves:
             self._led_at = now
         if self._ahead:
             self._forget_ahead(now)
-        current = raft.memberships.current
         if self._addresses.orders or raft.is_ordered_here:
             self._follow_orders(now)
-        is_plain = not current.moves and not raft.is_displaced
-        unheard_at = self._led_at + UNHEARD_TIMEOUTS * self._timeout_ms
-        if now >= self._claim_at and (not is_plain or now >= unheard_at):
+        if now >= self._claim_at:
             self._claim_at = now + raft.settings.election_timeout_lower_ms
             self._claim(own, now)
-        self.deadline = max(self._claim_at, unheard_at) if is_plain else self._claim_at
+        self.deadline = max(self._claim_at, self._led_at + UNHEARD_TIMEOUTS * self._timeout_ms)
 
     def _follow_orders(self, now: float) -> None:
         raft = self._raft
@@ -260,21 +256,23 @@ class Moves:
 
     def _claim(self, own: Endpoints, now: float) -> None:
         raft, current = self._raft, self._raft.memberships.current
-        move = move_of(current, raft.id)
-        moved_at = move.at if move is not None and (move.to or current.endpoints.get(raft.id)) == own else None
-        claim = AddressClaim(raft.durable.term, own, raft.settings.disk_id, moved_at, self._proof)
-        for peer in raft.peers if raft.id in current.members else ():
-            if self._needs_claim(peer, moved_at, now):
+        if raft.id in current.members and (peers := [peer for peer in raft.peers if self._needs_claim(peer, now)]):
+            move = move_of(current, raft.id)
+            is_logged = ((move and move.to) or current.endpoints.get(raft.id)) == own
+            last, former = raft.log.last if is_logged else None, move.former if move else ()
+            claim = AddressClaim(raft.durable.term, own, raft.settings.disk_id, last, former, self._proof)
+            for peer in peers:
                 self._network.send(peer, claim)
 
-    def _needs_claim(self, peer: NodeId, moved_at: EntryId | None, now: float) -> bool:
+    def _needs_claim(self, peer: NodeId, now: float) -> bool:
         raft, role = self._raft, self._raft.role
         if isinstance(role, Leader):
-            return moved_at is not None and role.progress[peer].match_index < raft.memberships.changed_at
-        if raft.waits_for_move or (moved_at is not None and not raft.hears_leader()):
-            return True
+            progress = role.progress[peer]
+            is_behind = progress.match_index < raft.memberships.changed_at and now > role.timer_from + self._timeout_ms
+            is_logged = raft.id in raft.memberships.current.endpoints and not raft.is_displaced
+            return is_behind and is_logged and not progress.is_too_old(featurelevel.MOVES)
         heard_at = max(self._led_at, self._heard_at.get(peer, self._began_at))
-        return now >= heard_at + UNHEARD_TIMEOUTS * self._timeout_ms
+        return raft.waits_for_move or now >= heard_at + UNHEARD_TIMEOUTS * self._timeout_ms
 
     # -- what people are told ------------------------------------------------------------------------------------------
 

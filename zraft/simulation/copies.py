@@ -12,6 +12,7 @@ from zraft.simulation.disk import Disk
 from zraft.simulation.durable import Durable
 from zraft.simulation.node import Process, SimulatedNode
 from zraft.simulation.timeline import chance
+from zraft.simulation.violation import Violation
 from zraft.wire.scriptlease import PeerMessage
 
 ABSENCE_SPANS = 4
@@ -21,7 +22,7 @@ WAIT_TIMEOUTS = 5
 LOOKS_PER_HEARTBEAT = 4
 
 
-class _Copy(NamedTuple):
+class Copy(NamedTuple):
     """A disk as it was once, and its model."""
 
     disk: Disk
@@ -52,12 +53,12 @@ class Copies:
             random,
             undo_later,
         )
-        self._taken: dict[NodeId, _Copy] = {}
+        self._taken: dict[NodeId, Copy] = {}
         self._step_ms = self._context.plan.heartbeat_ms / LOOKS_PER_HEARTBEAT
 
-    def _older_copy(self, node: SimulatedNode) -> _Copy | None:
+    def _older_copy(self, node: SimulatedNode) -> Copy | None:
         """Return the last copy of a node's present data directory, and take the next one."""
-        before, now = self._taken.pop(node.id, None), _copy_of(node)
+        before, now = self._taken.pop(node.id, None), copy_of(node)
         if now is not None:
             self._taken[node.id] = now
         return before if before and node.durable and before.durable.disk_id == node.durable.disk_id else None
@@ -74,14 +75,11 @@ class Copies:
         node = simulation.nodes[random.choice(self._context.ids)]
         if node.id in simulation.clones or simulation.restoring is not None:
             return False
-        copy = self._older_copy(node) or (_copy_of(node) if chance(random, 0.5) else None)
+        copy = self._older_copy(node) or (copy_of(node) if chance(random, 0.5) else None)
         if copy is None or (copy.is_alone and not self._context.plan.has_joined_hosts):
             return False
         self._taken.pop(node.id, None)
-        simulation.clones[node.id] = clone = SimulatedNode(self._context, node.id, f"{node.id}b")
-        clone.disk, clone.durable, clone.joins = copy.disk, copy.durable, node.joins
-        self._context.checker.durables[node.id, copy.durable.disk_id].append(copy.durable)
-        clone.start_now()
+        start_clone(simulation, node, copy)
         self._let_clients_follow(node.id)
         return self._keep_down(node) if chance(random, 0.5) else True
 
@@ -114,19 +112,20 @@ class Copies:
     def roll_back(self) -> bool:
         """Put an older disk under a follower, as soon as its leader has all its acknowledgements; it is counted then."""
         node = self._simulation.nodes[self._random.choice(self._context.ids)]
-        if (copy := self._older_copy(node)) is not None:
-            self._roll_back_soon(node, copy, self._deadline)
+        if (copy := self._older_copy(node) or copy_of(node)) is not None:
+            age_ms = self._random.uniform(0, self._context.plan.election_upper_ms)
+            self._context.timeline.after(age_ms, lambda: self._roll_back_soon(node, copy, self._deadline))
         return False
 
     @property
     def _deadline(self) -> float:
         return self._context.now + WAIT_TIMEOUTS * self._context.plan.election_upper_ms
 
-    def _roll_back_soon(self, node: SimulatedNode, copy: _Copy, until: float) -> None:
+    def _roll_back_soon(self, node: SimulatedNode, copy: Copy, until: float) -> None:
         simulation, context = self._simulation, self._context
         if context.healed or context.now > until or node.id in simulation.clones or simulation.restoring is not None:
             return
-        leader, present = self._leader_of(node), _copy_of(node)
+        leader, present = self._leader_of(node), copy_of(node)
         if leader is None or present is None or present.durable.disk_id != copy.durable.disk_id:
             context.timeline.after(self._step_ms, lambda: self._roll_back_soon(node, copy, until))
         elif copy.durable.last < present.durable.last:
@@ -150,14 +149,23 @@ class Copies:
         return None
 
 
-def _copy_of(node: SimulatedNode) -> _Copy | None:
+def copy_of(node: SimulatedNode) -> Copy | None:
     """Return a copy of a node's disk; None while it is written or damaged."""
     process = node.process
     if process is None or not process.disk_thread.is_settled or process.disk_thread.failure is not None:
         return None
     disk = node.disk.after_kill()
     disk.end_faults()
-    return _Copy(disk, process.durable.copy(), process.raft.memberships.current.voters == (node.id,))
+    return Copy(disk, process.durable.copy(), process.raft.memberships.current.voters == (node.id,))
+
+
+def start_clone(simulation: Simulation, node: SimulatedNode, copy: Copy) -> SimulatedNode:
+    """Start a copy of a node's disk at another address, and return that host."""
+    simulation.clones[node.id] = clone = SimulatedNode(simulation.context, node.id, f"{node.id}b")
+    clone.disk, clone.durable, clone.joins = copy.disk, copy.durable, node.joins
+    simulation.context.checker.durables[node.id, copy.durable.disk_id].append(copy.durable)
+    clone.start_now()
+    return clone
 
 
 class _Rollback:
@@ -167,7 +175,7 @@ class _Rollback:
     """
 
     def __init__(
-        self, simulation: Simulation, node: SimulatedNode, leader: Process, present: _Copy, until: float
+        self, simulation: Simulation, node: SimulatedNode, leader: Process, present: Copy, until: float
     ) -> None:
         self._simulation, self._node, self._present, self._until = simulation, node, present, until
         assert isinstance(leader.raft.role, Leader), "it leads"
@@ -176,7 +184,7 @@ class _Rollback:
         """Later heartbeats of this term know all acknowledgements."""
         self._told: Process | None = None
 
-    def begin(self, copy: _Copy) -> None:
+    def begin(self, copy: Copy) -> None:
         node = self._node
         node.put_disk(copy.disk, copy.durable, has_lost=True)
         node.hears = self._hears
@@ -191,7 +199,10 @@ class _Rollback:
 
     def _look(self) -> None:
         node, context = self._node, self._simulation.context
-        if self._told is not None and self._told is node.process and _copy_of(node) is not None:
+        if self._told is not None and self._told is node.process and copy_of(node) is not None:
+            known, last = max(self._told.raft.log.last, self._told.raft.acknowledged), self._present.durable.last
+            if known != last:
+                raise Violation("I17", f"{node.id} was rolled back, and keeps its promises up to {known}, not {last}")
             context.hits["rolled_back"] += 1
             context.note(f"{node.id} is rolled back")
         elif context.now > self._until or context.healed or self._leader.raft.term != self._after[0]:

@@ -11,8 +11,10 @@ class AddressClaim(msgspec.Struct, frozen=True, array_like=True):
     term: Term
     endpoints: Endpoints
     disk_id: str
-    moved_at: EntryId | None = None
-    """The entry that has begun its move to this address, if its log has the end of that move."""
+    last: EntryId | None = None
+    """The end of its log, if that log has it at this address."""
+    former: tuple[Endpoints, ...] = ()
+    """From where its log has moved it."""
     proof: Index = 0
     """From the leader's last `AddressAnswer`. It shows that the leader reaches this address."""
 
