@@ -55,7 +55,7 @@ Rule = Callable[[list[Module]], Iterator[str]]
 RAFT_ORDER = [
     {"types"},
     {"messages"},
-    {"ready"},
+    {"ready", "moves"},
     {"quorum", "membership", "log", "progress", "reads", "snapshots"},
     {"state"},
     {"reconfiguration"},

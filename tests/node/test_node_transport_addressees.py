@@ -109,14 +109,6 @@ def test_connection_leaves_a_node_of_another_cluster(ends: Ends, place: Path) ->
     renew_until_reached(one, two, stranger)
 
 
-def test_peer_is_found_at_the_address_that_it_gives(ends: Ends, place: Path) -> None:
-    n1, n2, n3 = (address(name, "ipc", place) for name in ("n1", "n2", "n3"))
-    one, two, three = ends.station(n1, at(n2, n3.peer)), ends.station(n2, n1), ends.station(n3, n1)
-    send_until_warned(one, VOTE, three)
-    two.until_reached(one, heartbeat(1))
-    renew_until_reached(one, two, three)
-
-
 def test_notice_of_a_guard_counts_only_at_its_node(ends: Ends, place: Path) -> None:
     n1, n2, n3 = (address(name, "ipc", place) for name in ("n1", "n2", "n3"))
     two, three = ends.station(n2, n1), ends.station(n3, n1)

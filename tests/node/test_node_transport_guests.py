@@ -8,6 +8,7 @@ import zmq
 from tests.wire.wires import CLUSTER_ID, PEER_OUT, Ends, Station, address, eventually, heartbeat, rounds
 from zraft.node.peers import GUEST_ROUNDS, GUESTS_MAX, routing_id
 from zraft.wire.codec import Codec
+from zraft.wire.moves import AddressAnswer
 
 
 def speak(ends: Ends, station: Station, name: str, endpoint: str, round: int = 1) -> zmq.Socket[bytes]:
@@ -85,20 +86,21 @@ def test_moved_peer_is_reached_at_new_endpoint(ends: Ends, place: Path) -> None:
     one.until_reached(two, heartbeat(1))
 
 
-def test_peer_with_another_address_than_configured_is_found(ends: Ends, place: Path) -> None:
+def test_process_at_another_address_gets_only_the_answers_to_its_claims(ends: Ends, place: Path) -> None:
     n1, old, new = address("n1", "ipc", place), address("n2", "tcp", place), address("n2", "tcp", place)
     one, two = ends.station(n1, old), ends.station(new, n1)
 
-    def reached() -> list[int]:
+    def answered() -> bool:
         two.transport.send("n1", heartbeat(1))
         one.turn()
         one.transport.links.renew()
         one.transport.send("n2", heartbeat(9))
+        one.transport.send_to(new.peer, "n2", AddressAnswer(1, 7))
         two.turn()
-        return rounds(two.peers)
+        return len(two.peers) > 20
 
-    eventually("an answer at the new address", reached)
-    assert set(rounds(two.peers)) == {9}
+    eventually("answers at the new address", answered)
+    assert set(two.peers) == {("n1", AddressAnswer(1, 7))}
 
 
 @pytest.mark.parametrize("endpoint", ["", "tcp://*:1", "ipc://relative", "nonsense", "tcp://127.0.0.1:99999"])

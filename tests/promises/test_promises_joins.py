@@ -8,13 +8,13 @@ import subprocess
 import textwrap
 import time
 from pathlib import Path
-from typing import Any
 
 import pytest
 import yaml
 
 from tests.ports import free_port, free_ports_in_a_row
 from tests.promises.promises_hosts import Host
+from tests.promises.promises_joined import init, listen, members, on
 from tests.promises.promises_rig import LIMIT_S, ZRAFT, Place, wait_for
 from zraft import Client, config
 from zraft.client.tokens import ask_to_join, read_token
@@ -26,26 +26,8 @@ from zraft.raft.types import Endpoints
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(2 * LIMIT_S)]
 
 
-def listen() -> tuple[str, str]:
-    return "--listen", f"tcp://127.0.0.1:{free_ports_in_a_row(3)}"
-
-
 def free_endpoints() -> Endpoints:
     return Endpoints(*(f"tcp://127.0.0.1:{free_port()}" for _ in range(3)))
-
-
-def init(here: Host, *words: Any) -> str:
-    output = here.zraft("init", "--name", "prod", "--dir", "a", "--id", "a", *listen(), "--json", *words)
-    return json.loads(output[output.index("{") :])["token"]
-
-
-def on(here: Host, directory: str) -> Host:
-    return here.under("env", f"ZRAFT_DIR={directory}")
-
-
-def members(place: Place, directory: str = "a") -> dict[str, str]:
-    with Client(place.path / directory / "cluster.yaml", timeout_s=20) as client:
-        return {each.node: each.role for each in client.members.list().members}
 
 
 def files_of(directory: Path) -> dict[Path, bytes]:

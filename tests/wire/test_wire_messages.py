@@ -15,6 +15,7 @@ from zraft.raft.types import EntryId
 from zraft.wire.codec import PEER_KINDS, REPLY_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import Inquiry, Report
 from zraft.wire.counters import Counters, ProcessUse
+from zraft.wire.moves import AddressAnswer, AddressClaim
 from zraft.wire.requests import (
     BATCH_BYTES_MAX,
     CALLS_MAX,
@@ -58,7 +59,7 @@ def test_short_header_names_no_other_cluster(junk: list[bytes]) -> None:
 
 
 def test_every_message_has_its_own_kind() -> None:
-    assert set(PEER_KINDS.values()) == {*Message.__args__, Notice, Inquiry, Report}
+    assert set(PEER_KINDS.values()) == {*Message.__args__, Notice, Inquiry, Report, AddressClaim, AddressAnswer}
     assert set(REQUEST_KINDS.values()) == set(Request.__args__)
     assert len(PEER_KINDS) + len(REQUEST_KINDS) + len(REPLY_KINDS) == len(set(KINDS.values()))
 
@@ -66,8 +67,8 @@ def test_every_message_has_its_own_kind() -> None:
 def test_layout_on_the_wire_is_unchanged() -> None:
     """Nodes of different versions exchange messages: any change here, but for a field at the end, needs a new protocol version."""
     head, body = Codec(0x0102030405060708, "n1", 0x1112131415161718).encode(Heartbeat(3, 2, 1))
-    assert head.hex(" ") == "7a 52 01 07 01 02 03 04 05 06 07 08 11 12 13 14 15 16 17 18 5b e8 93 3e 6e 31"
-    assert body.hex(" ") == "95 03 02 01 c0 00"
+    assert head.hex(" ") == "7a 52 01 07 01 02 03 04 05 06 07 08 11 12 13 14 15 16 17 18 36 13 e3 4f 6e 31"
+    assert body.hex(" ") == "97 03 02 01 c0 00 c0 a0"
 
 
 @pytest.mark.parametrize("kind", KINDS.values(), ids=lambda kind: kind.__name__)

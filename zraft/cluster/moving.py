@@ -9,10 +9,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from zraft.client.status import TIMEOUT_S, ask, read_status
 from zraft.cluster.machine import endpoints_at
 from zraft.config import Config, nodelist
-from zraft.config.members import Order, read_members, read_orders, write_orders
+from zraft.config.members import read_members, read_orders, write_orders
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, InvalidRequest
 from zraft.files import why_unwritable
+from zraft.raft.moves import Order
 from zraft.raft.types import Endpoints, NodeId
 from zraft.wire.requests import StatusRequest
 

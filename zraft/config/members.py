@@ -15,6 +15,7 @@ import msgspec
 from zraft.config.endpoints import is_canonical
 from zraft.config.schema import Config, Node
 from zraft.config.validation import is_name
+from zraft.raft.moves import Order
 from zraft.raft.types import Endpoints, NodeId
 
 
@@ -23,14 +24,6 @@ class _Record(msgspec.Struct, frozen=True):
 
     cluster_id: str
     members: dict[NodeId, Endpoints]
-
-
-class Order(msgspec.Struct, frozen=True):
-    """The operator's word that a member has moved."""
-
-    old: Endpoints | None
-    """Where this host's log had the member then. None for the node of this host, whose configuration has `to` as well."""
-    to: Endpoints
 
 
 class _Orders(msgspec.Struct, frozen=True):

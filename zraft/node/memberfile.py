@@ -6,9 +6,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from loguru import logger
 
 from zraft.config import Config
-from zraft.config.members import Order, read_members, read_orders, write_members, write_orders
+from zraft.config.members import read_members, read_orders, write_members, write_orders
 from zraft.files import why_unwritable
 from zraft.node.connectionlimit import RareWarning
+from zraft.raft.moves import Order
 from zraft.raft.types import Endpoints, NodeId
 
 

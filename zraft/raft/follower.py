@@ -139,7 +139,7 @@ class Follower:
             state.commit(min(message.commit_index, state.log.last_index))
         state.heard_time_ms = max(state.heard_time_ms, message.time_ms)
         lost_from = state.log.last_index + 1 if state.lacks_entries else 0
-        if (promised := message.promised) is not None and not state.log.holds(promised):
+        if (promised := message.promised) and message.promised_by == settings.disk_id and not state.log.holds(promised):
             state.rolled_back(promised)
             lost_from = min(state.log.last_index + 1, promised.index)  # Leftovers may stand in its place.
         standing = (state.priority, lost_from, state.is_busy)

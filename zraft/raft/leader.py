@@ -236,11 +236,12 @@ class Leader:
         state = self.state
         number = self.rounds.start(state.now)
         self.next_heartbeat_at = state.now + state.settings.heartbeat_interval_ms
-        state.heard_time_ms = self.time_ms
+        state.heard_time_ms, disk_ids = self.time_ms, state.memberships.current.disk_ids
         for peer, progress in self.progress.items():
             known = min(progress.match_index, state.log.commit_index)
             required = state.required_machines if progress.lacks_any(state.required_machines) else None
-            state.send(peer, Heartbeat(state.term, known, number, required, state.heard_time_ms, progress.promised))
+            promise = (progress.promised, disk_ids.get(peer, ""))
+            state.send(peer, Heartbeat(state.term, known, number, required, state.heard_time_ms, *promise))
         self._confirm_rounds()
 
     def _confirm_rounds(self) -> None:

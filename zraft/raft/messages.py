@@ -117,6 +117,8 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
     """Cluster time. The next leader continues from it, so an idle period since the last entry is not lost."""
     promised: EntryId | None = None
     """The last entry that the receiver has acknowledged to this leader. If its log lacks that, its disk was rolled back."""
+    promised_by: str = ""
+    """The data directory that has done so. A blank one has promised nothing."""
 
 
 class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):

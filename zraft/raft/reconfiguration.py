@@ -190,11 +190,12 @@ class Reconfiguration:
 
     def committed(self) -> None:
         """Complete a joint membership or a move once it is committed."""
-        if self.is_frozen or self._state.memberships.changed_at > self._state.log.commit_index:
+        memberships = self._state.memberships
+        if self.is_frozen:
             return
-        if self.current.outgoing:
+        if self.current.outgoing and memberships.changed_at <= self._state.log.commit_index:
             self._change_to(leave_joint(self.current))
-        elif moves.moving(self.current):
+        elif moves.moving(self.current) and memberships.changed_at <= self._state.log.commit_index:
             self._change_to(moves.finished(self.current))
 
     @property

@@ -4,8 +4,7 @@ from collections.abc import Callable, Collection, Mapping
 
 import msgspec
 
-from zraft.config.members import Order
-from zraft.raft.moves import move_of
+from zraft.raft.moves import Order, move_of
 from zraft.raft.types import Endpoints, Membership, NodeId
 
 
