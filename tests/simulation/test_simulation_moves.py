@@ -4,8 +4,8 @@ import pytest
 
 from tests.simulation.established_cluster import established
 from zraft.raft.membership import Change, NotYet
-from zraft.raft.moves import Order, moving
-from zraft.raft.types import EntryKind
+from zraft.raft.moves import moving
+from zraft.raft.types import EntryKind, Order
 from zraft.simulation.cluster import Simulation
 from zraft.simulation.copies import copy_of, start_clone
 from zraft.simulation.network import between

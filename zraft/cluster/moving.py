@@ -13,8 +13,7 @@ from zraft.config.members import read_members, read_orders, write_orders
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, InvalidRequest
 from zraft.files import why_unwritable
-from zraft.raft.moves import Order
-from zraft.raft.types import Endpoints, NodeId
+from zraft.raft.types import Endpoints, NodeId, Order
 from zraft.wire.requests import StatusRequest
 
 

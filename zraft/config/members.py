@@ -15,8 +15,7 @@ import msgspec
 from zraft.config.endpoints import is_canonical
 from zraft.config.schema import Config, Node
 from zraft.config.validation import is_name
-from zraft.raft.moves import Order
-from zraft.raft.types import Endpoints, NodeId
+from zraft.raft.types import Endpoints, NodeId, Order
 
 
 class _Record(msgspec.Struct, frozen=True):

@@ -9,8 +9,7 @@ from zraft.config import Config
 from zraft.config.members import read_members, read_orders, write_members, write_orders
 from zraft.files import why_unwritable
 from zraft.node.connectionlimit import RareWarning
-from zraft.raft.moves import Order
-from zraft.raft.types import Endpoints, NodeId
+from zraft.raft.types import Endpoints, NodeId, Order
 
 
 class MemberFile:

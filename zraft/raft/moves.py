@@ -30,21 +30,12 @@ node that is not where its log has it says so in its requests for votes, and nod
 
 from collections.abc import Iterable
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from zraft.raft.types import Endpoints, Membership, Move, NodeId
 
 FORMER_MAX = 8
 """How many former addresses of a member are recorded; the oldest are forgotten first."""
-
-
-class Order(Struct, frozen=True):
-    """The operator's word that a member has moved, as one host has it."""
-
-    old: Endpoints | None
-    """Where this host's log had the member then. None for the node of this host, whose configuration has `to` as well."""
-    to: Endpoints
 
 
 def begun(current: Membership, node: NodeId, to: Endpoints, old: Iterable[Endpoints]) -> Membership:

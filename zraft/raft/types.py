@@ -150,6 +150,14 @@ class Move(msgspec.Struct, frozen=True, array_like=True):
     """Where it goes, while it counts at no address; None once it has arrived."""
 
 
+class Order(msgspec.Struct, frozen=True):
+    """The operator's word that a member has moved, as one host has it; see `moves.ordered`."""
+
+    old: Endpoints | None
+    """Where this host's log had the member then. None for the node of this host, whose configuration has `to` as well."""
+    to: Endpoints
+
+
 class Membership(msgspec.Struct, frozen=True):
     """The nodes of the cluster, from the entry that contains this value onwards (paper §6).
 

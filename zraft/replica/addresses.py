@@ -4,8 +4,8 @@ from collections.abc import Callable, Collection, Mapping
 
 import msgspec
 
-from zraft.raft.moves import Order, move_of
-from zraft.raft.types import Endpoints, Membership, NodeId
+from zraft.raft.moves import move_of
+from zraft.raft.types import Endpoints, Membership, NodeId, Order
 
 
 class Addresses:
