@@ -46,7 +46,7 @@ def rare(*case):
     [
         ("Seconds", rf"^{ADD} 1, gives \d+ on one node and \d+ on another\. {CLOCK}.* self\.at\.time_ms[^.]*$"),
         ("Stamped", rf"^after {ADD} 1, the state .* The field changed is datetime.* {CLOCK}"),
-        ("Uuid", rf"^{ADD} 1, gives '[-0-9a-f]+' on one node .* {RANDOMNESS}"),
+        ("Uuid", rf"^{ADD} 1, gives UUID\('[-0-9a-f]+'\) on one node .* {RANDOMNESS}"),
         ("SetOrder", rf"^{ADD} \d+, gives \[.*\] on one node and \[.*\] on another\. {SET}"),
         ("Pid", r"Likely cause: something that differs between processes[^.]*$"),
         ("ModuleCounter", rf"^{ADD} 2, gives 2 on one node and 1 on {RESTARTED} The module's variable NUMBERS is"),
@@ -56,7 +56,7 @@ def rare(*case):
         ("Popping", r"^last\(\), a query after command \d+, changes the state\. The field names goes from \['"),
         ("HalfRefused", rf"^{ADD} 3, gives Empty\(\), but changes the state\. The field names goes from"),
         ("HalfInvalid", rf"^{ADD} 1, gives the refusal 'no', but changes the state\."),
-        ("WrongType", rf"^after {ADD} 1, snapshot\(\) fails: TypeError: WrongType\.names holds"),
+        ("WrongType", rf"^after {ADD} 1, snapshot\(\) fails: Refused: WrongType\.names holds"),
         ("Exiting", "has ended, with status 7"),
         ("Misspelled", r"simulated_calls\(\) returned \[\('opne'.* one of open"),
         ("ForgetfulTickets", rf"^after apply\(b'\w+'\), command 2, .*{RESTARTED} The field next is 2 before"),
