@@ -66,8 +66,8 @@ RAFT_ORDER = [
 ]
 """A module of `raft/` may import those in the rows above its own."""
 
-ROOT_MODULES = {"errors", "text", "files", "keys", "logwriter", "signals", "system"}
-"""Every package may import these; they import nothing of zraft but `errors` and `system`."""
+ROOT_MODULES = {"errors", "text", "files", "keys", "logwriter", "namedfiles", "signals", "system"}
+"""Every package may import these; they import nothing of zraft but `errors`, `system` and `namedfiles`."""
 ABOVE_ALL = {"", "__main__", "requests", "events", "linux"}
 """The public names, `python -m zraft`, and the modules kept for programs that import them by their old names."""
 LAYERS = [
@@ -150,7 +150,7 @@ def import_directions(modules: list[Module]) -> Iterator[str]:
         if package in ABOVE_ALL:
             continue
         if package in ROOT_MODULES:
-            allowed = {"system"} if package == "system" else {"errors", "system"}
+            allowed = {"system"} if package == "system" else {"errors", "system", "namedfiles"}
         elif package in MAY_IMPORT:
             allowed = {package, *ROOT_MODULES, *MAY_IMPORT[package].split()}
         else:

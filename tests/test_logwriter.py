@@ -129,17 +129,39 @@ def test_redirected_descriptors_follow_the_new_file(tmp_path):
     assert ((tmp_path / "log.1").read_text(), path.read_text()) == ("1234\n5678\n", "new\ntrace\n")
 
 
-def test_removed_file_is_made_again_when_it_is_full(tmp_path):
+@pytest.mark.parametrize("creates", [False, True])
+def test_moved_file_is_opened_again(tmp_path, creates):
     path = tmp_path / "log"
     writer = LogWriter(RotatingFile(path, 100))
-    writer.write(b"x" * 99 + b"\n")
+    writer.write(b"old\n")
     writer.flush(PATIENCE_S)
-    path.unlink()
-    for line in (b"lost\n", b"kept\n"):
+    path.rename(tmp_path / "moved")
+    if creates:
+        path.touch()
+    writer.write(b"new\n")
+    writer.close(PATIENCE_S)
+    assert ((tmp_path / "moved").read_text(), path.read_text()) == ("old\n", "new\n")
+
+
+def test_link_stays_when_its_file_is_full(tmp_path):
+    (link := tmp_path / "link").symlink_to("log")
+    writer = LogWriter(RotatingFile(link, 5))
+    for line in (b"old\n", b"new\n"):
         writer.write(line)
         writer.flush(PATIENCE_S)
     writer.close(PATIENCE_S)
-    assert path.read_text() == "(1 lines lost: No such file or directory)\nkept\n"
+    assert (link.is_symlink(), (tmp_path / "log.1").read_text(), link.read_text()) == (True, "old\n", "new\n")
+
+
+def test_file_behind_a_descriptor_is_never_renamed(tmp_path):
+    with (tmp_path / "out").open("wb") as out:
+        (tmp_path / "link").symlink_to(f"/proc/self/fd/{out.fileno()}")
+        writer = LogWriter(RotatingFile(tmp_path / "link", 5))
+        for line in (b"old\n", b"new\n"):
+            writer.write(line)
+            writer.flush(PATIENCE_S)
+        writer.close(PATIENCE_S)
+    assert (sorted(os.listdir(tmp_path)), (tmp_path / "out").read_text()) == (["link", "out"], "old\nnew\n")
 
 
 def test_line_longer_than_the_limit_gets_a_file_of_its_own(tmp_path):

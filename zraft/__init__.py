@@ -21,7 +21,7 @@ To understand the code, read the packages in this order. Each has a docstring wi
 14. `testing`: for the tests of users' programs.
 
 `config` has all options and their defaults. The modules next to this one (`errors`, `text`, `files`, `keys`, `logwriter`,
-`signals`) are small tools for all packages. Only `system` knows the operating system.
+`namedfiles`, `signals`) are small tools for all packages. Only `system` knows the operating system.
 """
 
 import importlib

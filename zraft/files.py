@@ -110,8 +110,10 @@ class LockWatch:
 def replace_text(path: Path, text: str, mode: int) -> None:
     """Create or replace a file atomically: readers find either the old text or the new one, even after a power failure.
 
-    The text is first written to a file next to it, with the suffix ``.draft``.
+    The text is first written to a file next to it, with the suffix ``.draft``. A device or a pipe is refused.
     """
+    if path.exists() and not (path.is_file() or path.is_dir()):
+        raise OSError(errno.ESPIPE, "it is not a regular file", str(path))
     draft = path.with_name(f"{path.name}.draft")
     try:
         with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "w") as file:
@@ -127,6 +129,8 @@ def replace_text(path: Path, text: str, mode: int) -> None:
 
 def why_unwritable(error: OSError) -> str:
     """Return why a file could not be written, with the cure."""
+    if error.errno in (errno.ESPIPE, errno.ELOOP):
+        return f"{error.strerror}; name another file"
     is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
     return f"{error.strerror}; {'free some space there' if is_full else 'correct its permissions'}"
 

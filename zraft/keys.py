@@ -16,6 +16,8 @@ _FINGERPRINT_BYTES = 4
 _BASE64 = re.compile(r"[A-Za-z0-9+/]{43}=")
 _HEXADECIMAL = re.compile(r"[0-9A-Fa-f]{64}")
 _Z85 = re.compile(r"[!#-&(-+\--:<-\[\]^a-{}]{40}")
+_Z85_DIFFERENT_MIN = 18
+"""Most texts of 40 characters are valid Z85, such as a line of dashes. Of 10^11 random keys, at most one has fewer different ones."""
 _LINE_WITH_KEY = re.compile(r"^(?:[A-Za-z0-9+/]{43}=|[0-9A-Fa-f]{64})(?!\S)", re.MULTILINE)
 
 
@@ -71,6 +73,8 @@ def read_key(text: str) -> str:
     if _HEXADECIMAL.fullmatch(text):
         return as_text(bytes.fromhex(text))
     if _Z85.fullmatch(text):
+        if len(set(text)) < _Z85_DIFFERENT_MIN:
+            raise ValueError("is not a key: it has too few different characters to be random; a comment begins with #")
         from struct import error as too_large  # noqa: PLC0415 - few keys are written so
 
         from zmq.utils import z85  # noqa: PLC0415

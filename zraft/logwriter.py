@@ -11,6 +11,8 @@ from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 
+from zraft import namedfiles
+
 WAITING_BYTES_MAX = 8 << 20
 """How much may wait for the thread."""
 
@@ -18,28 +20,41 @@ WAITING_BYTES_MAX = 8 << 20
 class RotatingFile:
     """A log file that is renamed to ``NAME.1`` before it grows beyond `bytes_max`, which replaces the previous one.
 
+    If another program has moved or removed it, as logrotate does, it is opened again. A link stays, and its target is renamed. A
+    stream is never renamed.
+
     `redirected` are descriptors of this process that shall always refer to the current file.
     """
 
     def __init__(self, path: Path, bytes_max: int, redirected: tuple[int, ...] = ()) -> None:
         self._path = path
+        self._descriptor = namedfiles.descriptor_of(path)
         self._bytes_max = bytes_max
         self._redirected = redirected
         self._fd: int | None = None
 
     def open(self, room: int = 0) -> int:
         """Return the descriptor of a file that has room for so many bytes, or is empty."""
+        if self._fd is not None and self._was_moved(self._fd):
+            self.close()
         if self._fd is None:
             flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NOCTTY | os.O_NONBLOCK  # It may be a named pipe.
-            self._fd = os.open(self._path, flags, 0o600)
+            self._fd = os.open(self._path, flags, 0o600) if self._descriptor is None else os.dup(self._descriptor)
             for fd in self._redirected:
                 os.dup2(self._fd, fd)
-        size = os.fstat(self._fd).st_size  # 0 for pipes and devices, which are thus never renamed.
-        if room and size and size + room > self._bytes_max:
+        size = os.fstat(self._fd).st_size
+        if room and size and size + room > self._bytes_max and not namedfiles.is_stream(self._path):
             self.close()
-            self._path.replace(f"{self._path}.1")
+            file = namedfiles.followed(self._path)
+            file.replace(f"{file}.1")
             return self.open()
         return self._fd
+
+    def _was_moved(self, fd: int) -> bool:
+        try:
+            return self._descriptor is None and not os.path.samestat(os.fstat(fd), self._path.stat())
+        except FileNotFoundError:
+            return self._path.parent.is_dir()  # Without its directory, the open file is all there is.
 
     def close(self) -> None:
         """Close the file; it may be opened again."""

@@ -1,17 +1,23 @@
-"""Errors of ``zraft snapshot``: the advice fits a command that no node runs."""
+"""``zraft snapshot`` without a node: the kinds of files, and advice that fits a command."""
 
 import errno
+import gzip
+import hashlib
 import json
+import lzma
 import os
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from zraft.cli import log, snapshot
+from zraft.client.backup import BackupLost
 from zraft.config import Config
-from zraft.errors import ConfigError, StorageError
+from zraft.errors import StorageError
 from zraft.machines.kv import commands
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied
@@ -26,7 +32,7 @@ from zraft.wire.requests import BackupPiece
 
 def only_piece(config: Config) -> BackupPiece:
     data = b"".join(Machines(mount(config)[0]).snapshot())
-    return BackupPiece("n1", EntryId(1, 1), 10, Membership(("n1",)), 0, data)
+    return BackupPiece("n1", EntryId(1, 1), 10, Membership(("n1",)), 0, data, hashlib.sha256(data).digest())
 
 
 @pytest.fixture
@@ -96,20 +102,96 @@ def test_inspect_shows_number_of_keys(
         assert json.loads(capsys.readouterr().out)["keys"] == count
 
 
-def test_save_replaces_only_regular_files(tmp_path: Path, save: Callable[[Path], None]) -> None:
-    pipe, to_device, whole = tmp_path / "pipe", tmp_path / "to device", tmp_path / "whole"
-    os.mkfifo(pipe)
-    to_device.symlink_to("/dev/null")
-    for file in (pipe, to_device):
-        before = file.lstat()
-        with pytest.raises(ConfigError) as caught:
+def test_save_writes_into_a_pipe_what_a_file_gets(tmp_path: Path, save: Callable[[Path], None]) -> None:
+    os.mkfifo(pipe := tmp_path / "pipe")
+    (link := tmp_path / "link").symlink_to(pipe)
+    save(tmp_path / "whole")
+    for file in (pipe, link):
+        with open(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb") as reader:
             save(file)
-        assert str(caught.value).startswith(f"{file}: is a device, a pipe or a socket")
-        assert str(caught.value).endswith("name a regular file")
-        assert file.lstat() == before
-    whole.write_bytes(b"older")
-    save(whole)
-    assert len(whole.read_bytes()) > len(b"older")
+            assert reader.read() == (tmp_path / "whole").read_bytes()
+    assert pipe.is_fifo() and link.is_symlink()
+
+
+def test_link_is_followed_and_stays(tmp_path: Path, save: Callable[[Path], None]) -> None:
+    (link := tmp_path / "latest").symlink_to("whole")
+    for _ in ("creates", "replaces"):
+        save(link)
+        snapshot.inspect(link)
+        assert link.is_symlink()
+        (tmp_path / "whole").write_bytes(b"older")
+    (loop := tmp_path / "loop").symlink_to("loop")
+    with pytest.raises(StorageError, match="correct the links"):
+        save(loop)
+
+
+def test_standard_output_gets_only_the_backup(
+    tmp_path: Path,
+    save: Callable[[Path], None],
+    capfdbinary: pytest.CaptureFixture[bytes],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    save("./-")
+    whole = (tmp_path / "-").read_bytes()
+    (tmp_path / "stdout").symlink_to("/proc/self/fd/1")
+    for name in ("-", "stdout"):
+        capfdbinary.readouterr()
+        save(name)
+        out, err = capfdbinary.readouterr()
+        assert out == whole and err.startswith(b"saved the state")
+    assert (tmp_path / "stdout").is_symlink()
+
+
+def test_backup_that_starts_again_reaches_a_pipe_once(
+    tmp_path: Path, save: Callable[[Path], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def twice(config: Config, write: Callable[[Iterator[BackupPiece]], BackupPiece], **_: Any) -> BackupPiece:
+        def lost() -> Iterator[BackupPiece]:
+            yield msgspec.structs.replace(only_piece(config), data=bytes(9_000), sha256=None)
+            raise BackupLost("gone")
+
+        with pytest.raises(BackupLost):
+            write(lost())
+        return write(iter([only_piece(config)]))
+
+    save(tmp_path / "whole")
+    monkeypatch.setattr(snapshot, "fetch_state", twice)
+    os.mkfifo(pipe := tmp_path / "pipe")
+    with open(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb") as reader:
+        save(pipe)
+        assert reader.read() == (tmp_path / "whole").read_bytes()
+
+
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+def test_backup_is_read_from_a_file_or_a_pipe(
+    tmp_path: Path, save: Callable[[Path], None], capsys: pytest.CaptureFixture[str], pack: Callable[[bytes], bytes]
+) -> None:
+    save(file := tmp_path / "whole")
+    file.write_bytes(data := pack(file.read_bytes()))
+    os.mkfifo(pipe := tmp_path / "pipe")
+    snapshot.inspect(file)
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(pipe.write_bytes, data)
+        snapshot.restore(pipe, directory=tmp_path / "new", nodes=1)
+    assert "verified\nrestored cluster" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("pack", "said"),
+    [
+        (lambda data: gzip.compress(data)[:-9], "damaged: gzip cannot unpack it"),
+        (lambda _: gzip.compress(b""), "damaged: too short"),
+        (lzma.compress, "is compressed with xz"),
+    ],
+)
+def test_unusable_archive_is_named(
+    tmp_path: Path, save: Callable[[Path], None], pack: Callable[[bytes], bytes], said: str
+) -> None:
+    save(file := tmp_path / "whole")
+    file.write_bytes(pack(file.read_bytes()))
+    with pytest.raises(StorageError, match=said):
+        snapshot.inspect(file)
 
 
 def test_unreadable_directory_is_reported_with_advice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

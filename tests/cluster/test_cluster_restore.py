@@ -15,9 +15,9 @@ from zraft.machines.state import Machines
 from zraft.node.bootstrap import open_storage
 from zraft.raft.types import EntryId, HardState, Recovered, Snapshot
 from zraft.storage import datadirectory as directories
+from zraft.storage.backupfile import opened
 from zraft.storage.datadirectory import start_from
 from zraft.storage.filesystem import OsFileSystem
-from zraft.storage.snapshots import opened
 from zraft.storage.verify import verify
 from zraft.storage.wal import Storage
 

@@ -32,10 +32,11 @@ def loaded(place: Path, text: str, **env: str) -> Config:
         ONE.secret,
         f"\ufeff{ONE.secret}\r\n",
         f"\n# ours\n  {ONE.secret}   # first one\n\n{ONE.secret}\n",
+        f"{'#' * 40}\n{ONE.secret} {'#' * 40}\n",
         as_bytes(ONE.secret).hex().upper(),
         z85.encode(as_bytes(ONE.secret)).decode(),
     ],
-    ids=["base64", "windows", "comments", "hexadecimal", "z85"],
+    ids=["base64", "windows", "comments", "rulers", "hexadecimal", "z85"],
 )
 def test_secret_is_read_as_people_save_it(tmp_path: Path, text: str) -> None:
     assert read_secret(saved(tmp_path, text)) == (ONE,)
@@ -43,7 +44,7 @@ def test_secret_is_read_as_people_save_it(tmp_path: Path, text: str) -> None:
 
 def test_key_in_z85_may_have_any_of_its_characters(tmp_path: Path) -> None:
     for letter in z85.Z85CHARS.decode():
-        key = f"0{letter}000" * 8
+        key = f"0{letter}000" + "0abcd1efgh2ijkl3mnop4qrst5uvwx6yzAB"
         assert read_secret(saved(tmp_path, f"{key} # {letter}")) == (pair_of(key),)
 
 
@@ -55,15 +56,33 @@ def test_key_in_z85_may_have_any_of_its_characters(tmp_path: Path) -> None:
         ("hunter2", ":1: is not a key: it has 7 characters"),
         (f"{ONE.secret}\n{TWO.secret[:-3]}", ":2: is not a key"),
         (f"{ONE.secret} {TWO.secret}", ":1: is not a key"),
-        ("%" * 40, ":1: is not a key"),
+        ("%%%%%0abcd1efgh2ijkl3mnop4qrst5uvwx6yzAB", ":1: is not a key: it has 40"),
+        (f"{'-' * 40}\n{ONE.secret}", ":1: is not a key: it has too few different"),
         ("\n".join(new_pair().secret for _ in range(KEYS_MAX + 1)), "more than 4 keys"),
     ],
-    ids=["empty", "comment", "password", "cut off", "two in a line", "too large for z85", "too many"],
+    ids=["empty", "comment", "password", "cut off", "two in a line", "too large for z85", "dashes", "too many"],
 )
 def test_wrong_secret_file_is_named_and_not_shown(tmp_path: Path, text: str, said: str) -> None:
     with pytest.raises(ConfigError, match=said) as raised:
         read_secret(saved(tmp_path, text))
     assert not any(word in str(raised.value) for word in text.split() if len(word) > 10)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'security:\n  key:"KEY"\n',
+        'security:\n  key:"KEY"\n  cluster_keys: x\n',
+        'security:\n  cluster_keys: x\n  key:"KEY"\nnodes: []\n',
+        "security: {key:KEY}\n",
+        "security:\n  key KEY\n",
+        'key:"KEY"\n',
+    ],
+)
+def test_mistyped_line_does_not_show_its_key(tmp_path: Path, text: str) -> None:
+    with pytest.raises(ConfigError, match="a space|map of options") as raised:
+        loaded(tmp_path, text.replace("KEY", OWN.secret))
+    assert OWN.secret[:8] not in str(raised.value)
 
 
 def test_secret_file_is_private_and_keeps_a_chosen_mode(tmp_path: Path) -> None:

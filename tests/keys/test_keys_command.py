@@ -1,6 +1,7 @@
 """``zraft key``, and the file that it writes."""
 
 import json
+import os
 import shutil
 import stat
 from pathlib import Path
@@ -10,7 +11,7 @@ import pytest
 from tests.keys.keyed_cluster import KeyedCluster
 from tests.manual import ROOT
 from zraft import Client, config
-from zraft.client.keyfile import create_key_file
+from zraft.client.keyfile import create_key_file, send_key_file
 from zraft.client.keys import KeysClient
 from zraft.errors import AccessDenied, ConfigError, InvalidRequest, OutcomeUnknown, Unavailable
 from zraft.keys import new_pair
@@ -49,6 +50,36 @@ def test_file_is_private_and_works_elsewhere(cluster: KeyedCluster, tmp_path: Pa
     cluster.pair("join", lasts_s=600)
     listed = json.loads(cluster.run("key", "list", "--json").stdout)
     assert made.pop("file") == "f.yaml" and made in listed and "join" not in {key["role"] for key in listed}
+
+
+def test_key_goes_to_standard_output_and_nothing_else_does(cluster: KeyedCluster, tmp_path: Path) -> None:
+    words = ("key", "create", "piped", "--role", "read", "--output", "-")
+    done = cluster.run(*words, "--json")
+    assert json.loads(done.stderr)["name"] == "piped" and not (cluster.place / "-").exists()
+    with Client(config.load(tmp_path / "k.yaml", text=done.stdout, env={}), timeout_s=45) as client:
+        assert client.kv.get("none") is None
+    assert cluster.run(*words, "--keep", code=2).stdout == ""
+
+
+def test_key_that_its_pipe_does_not_take_is_revoked(cluster: KeyedCluster, tmp_path: Path) -> None:
+    reader, writer = os.pipe()
+    os.close(reader)
+    os.set_inheritable(writer, True)
+    (tmp_path / "pipe").symlink_to(f"/proc/self/fd/{writer}")
+    with pytest.raises(ConfigError, match="Broken pipe"):
+        send_key_file(cluster.config, tmp_path / "pipe", "unheard", "read", timeout_s=45)
+    os.close(writer)
+    assert "unheard" not in names(cluster)
+
+
+def test_link_leads_to_the_new_file_and_stays_after_a_refusal(cluster: KeyedCluster, tmp_path: Path) -> None:
+    link, taken = tmp_path / "link", cluster.file("read").stem
+    link.symlink_to("k.yaml")
+    with pytest.raises(InvalidRequest):
+        create_key_file(cluster.config, link, taken, "read", timeout_s=45)
+    assert list(tmp_path.iterdir()) == [link]
+    create_key_file(cluster.config, link, "linked", "read", timeout_s=45)
+    assert link.is_symlink() and config.load(tmp_path / "k.yaml", env={}).security.key
 
 
 def test_lock_and_status_work_with_a_key_file(cluster: KeyedCluster) -> None:
@@ -93,6 +124,7 @@ def test_keep_repeats_harmlessly_and_never_revives_a_revoked_key(cluster: KeyedC
         (cluster.secret.public, new_pair().public),
         (f"{cluster.config.cluster_id:016x}", "f" * 16),
         ('id: "n2"', 'id: "gone"'),
+        (cluster.config.node("n2").client, "tcp://127.0.33.9:1"),
     ):
         (tmp_path / "k.yaml").write_text(text.replace(present, outdated))
         assert create() == (first, False) and (tmp_path / "k.yaml").read_text() == text

@@ -113,6 +113,7 @@ CHECKS = {
         _pytest(*(f"tests/replicated/test_replicated_{each}.py" for each in ("values", "testing", "changes"))),
         _failed_test,
     ),
+    "files": Check(_pytest("tests/test_logwriter.py", "tests/cli/test_cli_snapshot.py"), _failed_test),
     "export": Check(_pytest("tests/node/test_node_exportchild.py"), _failed_test),
     "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
     "disk": Check(

@@ -14,7 +14,7 @@ import typer
 
 from zraft import config
 from zraft.cli import recover as recovery
-from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal, standard_input
+from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import find_path, run_directory
 from zraft.cluster import faults, launch, output, resize, rolling
@@ -24,6 +24,7 @@ from zraft.config import Config
 from zraft.config.loading import refuse_discovery
 from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
+from zraft.namedfiles import standard_input
 from zraft.system.clock import boot_ms, process_start_ms
 from zraft.text import wants_colour
 

@@ -11,12 +11,13 @@ import typer
 
 from zraft.cli.awaited import awaited
 from zraft.cli.events import print_note
-from zraft.cli.options import ConfigFile, standard_input
+from zraft.cli.options import ConfigFile
 from zraft.cli.requirements import check_file_limit
 from zraft.cli.target import client_config
 from zraft.cluster.gateways import HOW_TO_INSTALL
 from zraft.config import Config, endpoints
 from zraft.errors import ConfigError
+from zraft.namedfiles import standard_input
 from zraft.system.parent import die_with_parent
 
 app = typer.Typer(add_completion=False)

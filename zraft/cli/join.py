@@ -11,7 +11,7 @@ import typer
 
 from zraft.cli import machineoptions as options
 from zraft.cli.events import print_note
-from zraft.cli.options import AsJson, Machines, standard_input
+from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import run_directory
 from zraft.client.tokens import Token, looks_like_token, read_token
@@ -21,6 +21,7 @@ from zraft.cluster.rundirectory import Scripts
 from zraft.config import Config
 from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError, ZraftError
+from zraft.namedfiles import standard_input
 from zraft.system.clock import process_start_ms
 from zraft.wire.requests import Members
 

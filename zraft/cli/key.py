@@ -9,11 +9,12 @@ from typing import Annotated, Any
 
 import typer
 
+from zraft import namedfiles
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.target import client_config
 from zraft.cli.terminal import Line, grid
 from zraft.client.client import Client
-from zraft.client.keyfile import create_key_file, described, encrypted
+from zraft.client.keyfile import create_key_file, described, encrypted, send_key_file
 from zraft.config import load
 from zraft.errors import ConfigError
 from zraft.machines.keys.commands import JOIN, Key
@@ -42,7 +43,9 @@ def create(
     prefix: Annotated[
         str | None, typer.Option("--prefix", metavar="P", help="Only the keys of the store that begin with this.")
     ] = None,
-    output: Annotated[Path | None, typer.Option("--output", metavar="FILE", help="Default: NAME.yaml.")] = None,
+    output: Annotated[
+        Path | None, typer.Option("--output", metavar="FILE", help="Default: NAME.yaml; - is standard output.")
+    ] = None,
     keep: Annotated[
         bool, typer.Option("--keep", help="If the file has this key already, only update the rest.")
     ] = False,
@@ -59,28 +62,25 @@ def create(
     """
     if prefix == "":
         raise ConfigError("--prefix is empty, which would allow the whole store; leave it out if that is meant")
-    if output == Path("-"):
-        raise ConfigError("--output: the key is written to a file, which only you can read; name one")
     path = output or Path(f"{name}.yaml")
-    key, is_new = create_key_file(
-        client_config(config_file),
-        path,
-        name,
-        role.value,
-        prefix=os.fsencode(prefix or ""),
-        keep=keep,
-        timeout_s=timeout,
-    )
+    shown, report = one_line(namedfiles.output_name(path)), namedfiles.report_stream(path)
+    config, start, text = client_config(config_file), os.fsencode(prefix or ""), None
+    if not namedfiles.is_stream(path):
+        key, is_new = create_key_file(config, path, name, role.value, prefix=start, keep=keep, timeout_s=timeout)
+    elif keep:
+        raise ConfigError(f"--keep: {shown} is no file that could have a key already; name one, or leave --keep out")
+    else:
+        (key, text), is_new = send_key_file(config, path, name, role.value, prefix=start, timeout_s=timeout), True
     if key.prefix and role in (Role.MONITOR, Role.ADMIN):
         like = "only the status" if role is Role.MONITOR else "no more than the role write"
         print(f"zraft: note: with a prefix, the role {role.value} allows {like}", file=sys.stderr)
-    if len(listed := load(path, env={}).nodes) == 1:
-        again = "when more nodes have joined, repeat this command with --keep"
-        print(f"zraft: note: {one_line(str(path))} names only the node {listed[0].id}; {again}", file=sys.stderr)
+    if len(listed := load(path, text=text, env={}).nodes) == 1:
+        again = f"when more nodes have joined, repeat this command with --keep{' on its file' if text else ''}"
+        print(f"zraft: note: {shown} names only the node {listed[0].id}; {again}", file=sys.stderr)
     if as_json:
-        print(json.dumps(_object(key) | {"file": str(path)}))
+        print(json.dumps(_object(key) | {"file": str(path)}), file=report)
     else:
-        print(f"{'created' if is_new else 'kept'} the key {described(key)} in {one_line(str(path))}")
+        print(f"{'created' if is_new else 'kept'} the key {described(key)} in {shown}", file=report)
 
 
 @app.command("list")

@@ -11,7 +11,7 @@ import typer
 
 from zraft.cli import txntext
 from zraft.cli.kvformats import Format, field, shown
-from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout, standard_input
+from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout
 from zraft.cli.target import client_config
 from zraft.client.client import Client
 from zraft.client.transactions import Delete, end_of_prefix
@@ -27,6 +27,7 @@ from zraft.machines.kv.commands import (
     Written,
     printable,
 )
+from zraft.namedfiles import standard_input
 
 app = typer.Typer(help="Read and write the key-value store.", add_completion=False, no_args_is_help=True)
 

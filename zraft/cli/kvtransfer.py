@@ -3,14 +3,13 @@
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import nullcontext
 from typing import NamedTuple
 
 import msgspec
 
+from zraft import namedfiles
 from zraft.cli import kvformats, streams
 from zraft.cli.kvformats import Contents, Format
-from zraft.cli.options import standard_input
 from zraft.client.client import Client
 from zraft.client.transactions import Put, end_of_prefix
 from zraft.config.schema import Limits
@@ -109,9 +108,10 @@ def import_file(client: Client, path: str, named: Format | None, *, with_leased:
     return Imported(contents.format, len(puts), len(left_out))
 
 
-def _read(path: str, limits: Limits, named: Format | None) -> Contents:
+def _read(argument: str, limits: Limits, named: Format | None) -> Contents:
+    path = namedfiles.path_of(argument)
     try:
-        with nullcontext(standard_input().buffer) if path == "-" else open(path, "rb") as file:
+        with namedfiles.reading(path) as file:
             return kvformats.read(file, limits, named)
     except OSError as error:
         why = f"it cannot be read: {error.strerror}"
@@ -119,7 +119,7 @@ def _read(path: str, limits: Limits, named: Format | None) -> Contents:
         why = "it does not fit into memory; export it in parts, by prefix"
     except ConfigError as error:
         why = str(error)
-    raise ConfigError(f"{'standard input' if path == '-' else path}: nothing was imported: {why}")
+    raise ConfigError(f"{namedfiles.input_name(path)}: nothing was imported: {why}")
 
 
 def _write(client: Client, puts: list[Put]) -> None:

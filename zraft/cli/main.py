@@ -13,6 +13,7 @@ from typing import TextIO
 
 from zraft.cli import streams
 from zraft.errors import ZraftError
+from zraft.namedfiles import WholeOutput
 
 __all__ = ["run"]
 
@@ -54,7 +55,7 @@ def _discard(stream: TextIO) -> None:
     os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
-def _guarded(arguments: list[str], output: streams.WholeOutput) -> int:
+def _guarded(arguments: list[str], output: WholeOutput) -> int:
     """Run the command; print errors to stderr, and return the exit code."""
     try:
         from zraft.cli import commands  # noqa: PLC0415 - here, Ctrl-C while it is loaded prints no traceback

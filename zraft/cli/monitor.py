@@ -27,6 +27,7 @@ from zraft.config import Config
 from zraft.errors import ConfigError
 from zraft.monitor.clusterview import ClusterView
 from zraft.monitor.feed import LiveFeed
+from zraft.namedfiles import is_standard_output
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
 from zraft.text import wants_colour
@@ -84,6 +85,8 @@ def monitor(
         raise ConfigError(
             "--record: records a live cluster; --replay, --since and --once show what is recorded already"
         )
+    if record is not None and _is_screen() and is_standard_output(record):
+        raise ConfigError("--record: standard output shows the screen; name a file or a pipe")
     prints = line_printer(as_json=json) if plain or json or not _is_screen() else None
     only = node or []
     if replay is not None:

@@ -60,7 +60,10 @@ def run(
         bool, typer.Option("--quiet", "-q", help="Log only to the file; print only why the node cannot run.")
     ] = False,
     log_file: Annotated[
-        Path | None, typer.Option(metavar="FILE", readable=False, help="Default: NODE.log in the log directory.")
+        Path | None,
+        typer.Option(
+            metavar="FILE", readable=False, help="Default: NODE.log in the log directory; - is standard output."
+        ),
     ] = None,
     log_json: Annotated[bool | None, typer.Option(help="Log one JSON object per line, or text.")] = None,
     log_level: Annotated[str | None, typer.Option(metavar="LEVEL", help=f"One of {', '.join(LEVELS)}.")] = None,

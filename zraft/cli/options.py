@@ -3,7 +3,7 @@
 import sys
 import time
 from pathlib import Path
-from typing import Annotated, TextIO
+from typing import Annotated
 
 import typer
 from typer.core import TyperOption
@@ -60,13 +60,6 @@ Machines = Annotated[
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 
 SINCE_HELP = "Not older: 2026-01-31T12:00Z (UTC unless it says so), 02:00, or 90s, 10m, 2h, 1d ago."
-
-
-def standard_input() -> TextIO:
-    """Return the standard input; raise `ConfigError` if it is closed."""
-    if sys.stdin is None:
-        raise ConfigError("standard input is closed; use </dev/null for an empty one")
-    return sys.stdin
 
 
 def confirm_removal(warning: str, *, yes: bool) -> str:

@@ -16,6 +16,7 @@ from typing import Any, Self
 import msgspec
 import zmq
 
+from zraft import namedfiles
 from zraft.errors import ConfigError
 from zraft.monitor.feed import Arrival
 from zraft.raft.types import NodeId
@@ -53,7 +54,7 @@ class Recorder:
     Parameters
     ----------
     path
-        The file, which must not exist yet.
+        A stream, or a file that does not exist yet.
     cluster, nodes
         What is recorded.
 
@@ -65,12 +66,12 @@ class Recorder:
 
     def __init__(self, path: Path, cluster: str, nodes: Sequence[NodeId]) -> None:
         try:
-            self._file = path.open("xb")
+            self._file = namedfiles.open_new(path)
         except FileExistsError:
             raise ConfigError(f"{path}: exists already; choose another name for the recording") from None
         except OSError as error:
             raise ConfigError(f"{path}: cannot be written: {error.strerror}") from error
-        self._path = path
+        self._name = namedfiles.output_name(path)
         self._write([_encode(_Head(FORMAT, cluster, list(nodes)))])
 
     def __enter__(self) -> Self:
@@ -88,9 +89,8 @@ class Recorder:
             return
         try:
             self._file.write(b"\n".join([*lines, b""]))
-            self._file.flush()
         except OSError as error:
-            raise ConfigError(f"{self._path}: the recording ends here: {error.strerror}") from error
+            raise ConfigError(f"{self._name}: the recording ends here: {error.strerror}") from error
 
 
 def read(path: Path) -> tuple[str, list[NodeId], list[Arrival]]:
@@ -98,22 +98,24 @@ def read(path: Path) -> tuple[str, list[NodeId], list[Arrival]]:
 
     A last line that is cut, because the monitor was killed, is left out.
     """
+    name = namedfiles.input_name(path)
     try:
-        lines = path.read_bytes().split(b"\n")
+        with namedfiles.reading(path) as file:
+            lines = file.read().split(b"\n")
     except OSError as error:
-        raise ConfigError(f"{path}: cannot be read: {error.strerror}") from error
+        raise ConfigError(f"{name}: cannot be read: {error.strerror}") from error
     try:
         head = _read_head(lines[0])
         if head.zraft_recording != FORMAT:
-            raise ConfigError(f"{path}: a newer version of zraft has written this recording; upgrade to replay it")
+            raise ConfigError(f"{name}: a newer version of zraft has written this recording; upgrade to replay it")
     except (msgspec.MsgspecError, ValueError) as error:
-        raise ConfigError(f"{path}: not a recording of zraft monitor --record") from error
+        raise ConfigError(f"{name}: not a recording of zraft monitor --record") from error
     found = []
     for number, line in enumerate(lines[1:-1], 2):
         try:
             one = _read_line(line)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-            raise ConfigError(f"{path}:{number}: not an event: {error}") from error
+            raise ConfigError(f"{name}:{number}: not an event: {error}") from error
         found.append(Arrival(float(one.at_ms), one.at_ms, one.event, one.past))
     return head.cluster, head.nodes, found
 

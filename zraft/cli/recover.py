@@ -9,7 +9,6 @@ from contextlib import contextmanager
 
 import typer
 
-from zraft.cli.options import standard_input
 from zraft.client.status import ask_all, elected
 from zraft.cluster import recovery
 from zraft.cluster.control import listens
@@ -17,6 +16,7 @@ from zraft.cluster.recovery import Plan, Recovered, Survivor
 from zraft.config import Config
 from zraft.config.members import with_members
 from zraft.errors import ConfigError, InvalidRequest
+from zraft.namedfiles import standard_input
 from zraft.raft.types import NodeId
 from zraft.storage import failures
 

@@ -6,11 +6,12 @@ from typing import Annotated
 
 import typer
 
+from zraft import namedfiles
 from zraft.cli.options import ConfigFile
 from zraft.cli.target import find_config, load_config
 from zraft.client.status import ask_all, is_removed, newest
 from zraft.config.clientfile import set_cluster_keys
-from zraft.config.secret import create_secret, new_secret_in, read_secret, write_secret
+from zraft.config.secret import create_secret, new_secret_in, private_stream, read_secret, secret_text, write_secret
 from zraft.errors import ConfigError, Unavailable
 from zraft.keys import fingerprint, new_pair, read_key
 
@@ -38,9 +39,11 @@ def create(
 ) -> None:
     """Write a new secret to a file that only you can read.
 
-    An existing file is never replaced.
+    An existing file is never replaced. - is standard output.
     """
-    if create_secret(file):
+    if namedfiles.is_stream(file):
+        _send(file, keep=keep)
+    elif create_secret(file):
         print(
             f"{file}: secret {fingerprint(read_secret(file)[0].public)}; give all nodes this file as security.secret_file"
         )
@@ -50,6 +53,19 @@ def create(
         raise ConfigError(
             f"{file}: exists already, and stays as it is; to change a secret, begin with zraft secret add"
         )
+
+
+def _send(stream: Path, *, keep: bool) -> None:
+    """Write a new secret to a stream."""
+    name, pair = namedfiles.output_name(stream), new_pair()
+    if keep:
+        raise ConfigError(f"--keep: {name} is no file that could have a secret already; name one, or leave --keep out")
+    with private_stream(stream) as write:
+        write(secret_text([pair]))
+    print(
+        f"{name}: secret {fingerprint(pair.public)}; give it to all nodes as security.secret_file",
+        file=namedfiles.report_stream(stream),
+    )
 
 
 @app.command()
@@ -86,7 +102,7 @@ def update_clients(
         public = [*map(read_key, keys.split() or [""])] if keys is not None else None
     except ValueError as error:
         raise ConfigError(f"--keys: {error}; give what zraft secret add has printed") from None
-    public = public or [pair.public for pair in read_secret(_path(file, config_file))]
+    public = public or [pair.public for pair in read_secret(_path(file, config_file), once=True)]
     set_cluster_keys(clients, public)
     print(f"{', '.join(map(str, clients))}: for the secrets {' and '.join(map(fingerprint, public))}")
 

@@ -7,7 +7,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterable
-from contextlib import nullcontext
+from contextlib import nullcontext, redirect_stdout
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -20,6 +20,7 @@ from zraft.cli.recording import Recorder
 from zraft.errors import ConfigError
 from zraft.machines.machine import StateMachine
 from zraft.monitor.feed import Arrival
+from zraft.namedfiles import report_stream
 from zraft.simulation.campaign import Finished, Shrinker, Summary, campaign
 from zraft.simulation.machines import USER_MACHINE, create_machines
 from zraft.simulation.observer import CLUSTER
@@ -94,21 +95,24 @@ def simulate(
         finished: Iterable[Finished] = map(partial(_recorded, record), recipes)
     else:
         finished = campaign(recipes, jobs=processes, budget_s=float("inf") if budget_s is None else budget_s)
-    summary, cut_short = Summary(), False
-    try:
-        _run(finished, len(numbers), summary, as_json=as_json)
-    except KeyboardInterrupt:
-        cut_short = True
-    took_s = time.monotonic() - began
-    small = _smaller(summary.failures[0]) if summary.failures and shrink and replay is None and not cut_short else None
-    untested = "" if own is None or cut_short else _untested(own, summary)
-    if as_json:
-        counts = None if own is None else _commands_as_data(summary.machine, untested)
-        print(json.dumps(_as_data(summary, took_s, small) | {"machine": counts}))
-    else:
-        _print(summary, took_s, small)
-        if own is not None:
-            _print_commands(machine, summary.machine, untested)
+    with redirect_stdout(report_stream(record)):
+        summary, cut_short = Summary(), False
+        try:
+            _run(finished, len(numbers), summary, as_json=as_json)
+        except KeyboardInterrupt:
+            cut_short = True
+        took_s = time.monotonic() - began
+        small = (
+            _smaller(summary.failures[0]) if summary.failures and shrink and replay is None and not cut_short else None
+        )
+        untested = "" if own is None or cut_short else _untested(own, summary)
+        if as_json:
+            counts = None if own is None else _commands_as_data(summary.machine, untested)
+            print(json.dumps(_as_data(summary, took_s, small) | {"machine": counts}))
+        else:
+            _print(summary, took_s, small)
+            if own is not None:
+                _print_commands(machine, summary.machine, untested)
     if summary.failures or untested:
         raise typer.Exit(1)
     if cut_short:

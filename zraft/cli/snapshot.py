@@ -3,17 +3,21 @@
 import json
 import os
 import secrets
-from collections.abc import Iterator
+import shutil
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
 import typer
 
+from zraft import namedfiles
 from zraft.cli.options import AsJson, ConfigFile, Machines
 from zraft.cli.target import config_here, find_config, load_config
 from zraft.client.backup import fetch_state
+from zraft.cluster.backup import write_pieces
 from zraft.cluster.recovery import restore as restore_cluster
 from zraft.cluster.rundirectory import new_run_directory
 from zraft.config import Config
@@ -25,21 +29,29 @@ from zraft.machines.registry import DESCRIBERS
 from zraft.machines.snapshotformat import Contents, contents
 from zraft.raft.types import Snapshot
 from zraft.storage import failures
+from zraft.storage.backupfile import opened, temporary_file
 from zraft.storage.filesystem import FileSystem, OsFileSystem
-from zraft.storage.snapshots import NewFile, opened
+from zraft.storage.snapshots import NewFile
 from zraft.storage.writequeue import Draft
 from zraft.text import ascii_json
 from zraft.wire.requests import BackupPiece
 
 app = typer.Typer(help="Back up a cluster, and restore it.", add_completion=False, no_args_is_help=True)
 
-SavedFile = Annotated[Path, typer.Argument(metavar="FILE", help="A file written by zraft snapshot save.")]
+SavedFile = Annotated[
+    str,
+    typer.Argument(metavar="FILE", allow_dash=True, help="Of zraft snapshot save, also in gzip; - is standard input."),
+]
+_Fetch = Callable[[Callable[[Iterator[BackupPiece]], BackupPiece]], BackupPiece]
+"""`fetch_state` with all arguments but the function that writes."""
 
 
 @app.command()
 @failures.advice_for_command(elsewhere=True)
 def save(
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="File to write; an existing one is replaced.")],
+    file: Annotated[
+        str, typer.Argument(metavar="FILE", allow_dash=True, help="An existing file is replaced; - is standard output.")
+    ],
     *,
     node: Annotated[str | None, typer.Option("--node", metavar="NODE", help="Node that sends the state.")] = None,
     config_file: ConfigFile = None,
@@ -51,23 +63,24 @@ def save(
     """Save the state of the running cluster to a file.
 
     The file contains every write acknowledged before the command started. It is replaced only when the new one is
-    complete.
+    complete. A pipe or a device gets it once it is complete; until then it is kept in TMPDIR.
     """
-    config = find_config(config_file)
-    fs, name = _place(file)
-
-    def write(arriving: Iterator[BackupPiece]) -> BackupPiece:
-        return _write(fs, name, config.cluster_id, arriving)
-
-    with failures.as_storage_error("write", str(file)):
-        last = fetch_state(config, write, node=node, timeout_s=timeout)
+    config, path = find_config(config_file), namedfiles.path_of(file)
+    fetch = partial(fetch_state, config, node=node, timeout_s=timeout)
+    report = namedfiles.report_stream(path)
+    with failures.as_storage_error("write", namedfiles.output_name(path)):
+        if namedfiles.is_stream(path):
+            last = _send(path, config.cluster_id, fetch)
+        else:
+            last = fetch(partial(_write, *_place(namedfiles.followed(path)), config.cluster_id))
     size = last.offset + len(last.data)
     if as_json:
         told = {"file": str(file), "node": last.node, "index": last.last.index, "term": last.last.term, "bytes": size}
-        print(json.dumps(told))
+        print(json.dumps(told), file=report)
     else:
         print(
-            f"saved the state up to entry {last.last.index} of term {last.last.term} from {last.node}: {size:,} bytes"
+            f"saved the state up to entry {last.last.index} of term {last.last.term} from {last.node}: {size:,} bytes",
+            file=report,
         )
 
 
@@ -80,7 +93,7 @@ def inspect(file: SavedFile, as_json: AsJson = False) -> None:
 
     Exit code 5: the file is damaged.
     """
-    with opened(file) as saved:
+    with opened(namedfiles.path_of(file)) as saved:
         cluster_id, snapshot, found = (
             saved.cluster_id,
             saved.snapshot,
@@ -139,7 +152,7 @@ def restore(
 
     The new cluster is not started.
     """
-    with opened(file) as saved, ExitStack() as stack:
+    with opened(namedfiles.path_of(file)) as saved, ExitStack() as stack:
         if config_file is not None or os.environ.get("ZRAFT_DISCOVERY_DNS"):
             config = load_config(config_file)
             if nodes is not None:
@@ -169,7 +182,7 @@ def restore(
         try:
             snapshot = restore_cluster(saved, config, place.absolute())
         except UnfitMachine:
-            _refuse_unnamed(file, config, saved.pieces())
+            _refuse_unnamed(saved.path, config, saved.pieces())
             raise
     elsewhere = place.absolute() != Path(config.storage.directory)
     if as_json:
@@ -216,11 +229,23 @@ def _print_restored(config: Config, snapshot: Snapshot, place: Path) -> None:
     print(json.dumps(told, indent=2))
 
 
+def _send(path: Path, cluster_id: int, fetch: _Fetch) -> BackupPiece:
+    """Write a backup to a stream once it is complete, since a lost one starts again; return its last piece."""
+    with namedfiles.open_stream(path) as stream, ExitStack() as stack:
+        if stream.isatty():
+            raise ConfigError(f"{namedfiles.output_name(path)}: is a terminal; name a file, or use a pipe")
+        with temporary_file() as file:
+            last = fetch(partial(write_pieces, file, cluster_id))
+            whole = stack.enter_context(open(os.dup(file.fileno()), "rb"))  # A full stream is no full TMPDIR.
+        whole.seek(0)
+        shutil.copyfileobj(whole, stream)
+        stream.sync()
+    return last
+
+
 def _place(file: Path) -> tuple[FileSystem, str]:
     if file.is_dir():
         raise ConfigError(f"{file}: is a directory; name a file")
-    if file.exists() and not file.is_file():
-        raise ConfigError(f"{file}: is a device, a pipe or a socket; name a regular file")
     if not file.parent.is_dir():
         raise ConfigError(f"{file.parent}: no such directory; make it first, or name another file")
     return OsFileSystem(file.parent), file.name

@@ -5,32 +5,12 @@ import os
 import select
 import sys
 from contextlib import suppress
-from typing import Any
 
+from zraft.namedfiles import WholeOutput
 from zraft.text import several_lines
 
 reader_wait_s: float | None = None
 """How long `say` waits for the reader of standard error; None for no limit."""
-
-
-class WholeOutput(io.FileIO):
-    """Standard output without partial writes. Python ignores them with PYTHONUNBUFFERED, and fails at a non-blocking pipe."""
-
-    failure: OSError | None = None
-    """The last error. Some libraries swallow it."""
-
-    def write(self, data: Any) -> int:
-        """Write all of `data`, waiting for the reader if need be."""
-        rest = whole = memoryview(data).cast("B")
-        while rest:
-            try:
-                rest = rest[os.write(self.fileno(), rest) :]
-            except BlockingIOError:
-                select.select([], [self], [])
-            except OSError as error:
-                self.failure = error
-                raise
-        return len(whole)
 
 
 class Messages(io.TextIOWrapper):

@@ -9,10 +9,13 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from zraft import config
+from zraft.client.ownnodes import use_own_nodes
 from zraft.client.status import refreshed, survey
 from zraft.config import Config
+from zraft.config.environment import read_text
 from zraft.config.members import with_members
 from zraft.errors import ConfigError, Unavailable
+from zraft.namedfiles import STANDARD
 from zraft.wire.requests import Hello
 
 _RUN_DIRECTORY = ".zraft"
@@ -86,7 +89,7 @@ def find_coming(option: str | Path | None) -> Config | None:
     if _has_no_file(option):
         return client_config(option)
     candidates = places(option)
-    there = next((path for path in candidates if not _is_missing(path)), None)
+    there = next((path for path in candidates if path == STANDARD or not _is_missing(path)), None)
     if there is None:
         return None
     if there == candidates[0]:
@@ -115,12 +118,13 @@ def client_config(option: str | Path | None) -> Config:
     """Load the configuration of the cluster that the command means. That is enough for a `Client`, which looks for the nodes itself.
 
     If it is in ``.zraft`` only by default, its cluster does not run, and that of ``config/cluster.yaml`` does, the latter is used, with
-    a note.
+    a note. It may come from standard input or a pipe.
     """
     if _has_no_file(option):
         return config.load(None)
     path = find_path(option)
-    found = with_members(config.load(path))
+    found = with_members(config.load(path, text=read_text(path, "the configuration", once=True)))
+    use_own_nodes(found)
     named = option or os.environ.get("ZRAFT_CONFIG") or os.environ.get("ZRAFT_DIR")
     if named or path == _CHECKOUT or not _CHECKOUT.exists() or _answers(found):
         return found

@@ -25,7 +25,7 @@ from zraft.client.topology import Topology
 from zraft.errors import TooLarge, Unavailable, ZraftError
 from zraft.keys import Keyring
 from zraft.system.host import halt_unless, may_run_handlers, this_process, wait_hearing_signals
-from zraft.wire import requests
+from zraft.wire import names, requests
 
 CLOSE_S = 0.2
 """How long `Connection.close` waits for the cluster to close the session."""
@@ -59,6 +59,7 @@ class Connection:
         timeout_s: float,
         keyring: Keyring | None = None,
     ) -> None:
+        names.shortcuts.update({} if topology is None else topology.shortcuts)
         self._keyring = keyring
         self.timeout_s = timeout_s
         self.process = this_process()

@@ -2,6 +2,8 @@
 
 The file is written first, and removed again if the cluster refuses the key. So no key is registered without its file. If the
 outcome is unknown the file stays, and the same call with `keep` completes the work.
+
+A stream cannot take a text back. So it gets the text last, and the key is revoked if that fails.
 """
 
 import json
@@ -13,7 +15,7 @@ import msgspec
 from zraft.client.client import Client
 from zraft.config import Config, load
 from zraft.config.schema import Election, Heartbeat
-from zraft.config.secret import keyring_of, write_private
+from zraft.config.secret import keyring_of, private_file, private_stream, write_private
 from zraft.errors import AccessDenied, ConfigError, InvalidRequest, OutcomeUnknown, SessionExpired, Unavailable
 from zraft.files import why_unwritable
 from zraft.keys import KeyPair, Keyring, new_pair
@@ -37,7 +39,7 @@ def create_key_file(
 ) -> tuple[Key, bool]:
     """Make a key and its file; return the key, and whether it is new.
 
-    With `keep`, a file that has this very key keeps it, and is rewritten only if the cluster has another id, secret or member by now. One
+    With `keep`, a file that has this very key keeps it, and is rewritten only if the cluster has another id, secret, member or address by now. One
     with a key that the cluster no longer knows gets a new one.
 
     Raises
@@ -65,18 +67,46 @@ def create_key_file(
         return _register(client, wanted, path, text, replaces=held is not None), True
 
 
+def send_key_file(
+    config: Config, stream: Path, name: str, role: str, *, prefix: bytes = b"", timeout_s: float = 5.0
+) -> tuple[Key, str]:
+    """Make a key, and write its file to a stream; return the key and that text. Raises like `create_key_file`."""
+    keyring, pair = encrypted(config), new_pair()
+    wanted = Create(name, pair.public, role, prefix)
+    check(wanted)
+    cure = f"if zraft key list shows {name}, revoke it; then repeat the command"
+    with private_stream(stream) as write, Client(config, timeout_s=timeout_s) as client:
+        text = _text(config, client, wanted, pair, keyring)
+        try:
+            key = client.keys.add(name, pair.public, role, prefix=prefix)
+        except (OutcomeUnknown, SessionExpired) as error:
+            raise OutcomeUnknown(
+                f"nothing is written: the cluster has not confirmed the key in time; {cure}"
+            ) from error
+        try:
+            write(text)
+        except ConfigError as error:
+            try:
+                client.keys.revoke(name)
+            except (OutcomeUnknown, SessionExpired, Unavailable) as failure:
+                raise OutcomeUnknown(f"{error}; {cure}") from failure
+            raise
+    return key, text
+
+
 def _is_outdated(earlier: Config, present: Config) -> bool:
     """Return whether a client's file lacks something. Otherwise it stays as it is, with the changes of its user."""
 
     def facts(config: Config) -> set[object]:
-        return {config.cluster_id, *(config.security.cluster_keys or "").split(), *(each.id for each in config.nodes)}
+        members = ((each.id, each.peer, each.client, each.events) for each in config.nodes)
+        return {config.cluster_id, *(config.security.cluster_keys or "").split(), *members}
 
     return not facts(present) <= facts(earlier)
 
 
 def _earlier_file(path: Path, *, keep: bool) -> tuple[Config, Keyring] | None:
     """Return what is in the file; None if there is no file. Raise `ConfigError` for one that must stay."""
-    if not os.path.lexists(path):
+    if not os.path.lexists(private_file(path)):
         return None
     if not keep:
         raise ConfigError(f"{path} exists; name another file with --output, or use the key in it with --keep")
@@ -113,14 +143,14 @@ def _register(client: Client, wanted: Create, path: Path, text: str, *, replaces
             f"{path} is written, but the cluster has not confirmed its key in time; repeat the command with --keep"
         ) from error
     except (ConfigError, InvalidRequest, Unavailable, AccessDenied):
-        path.unlink() if earlier is None else write_private(path, earlier)
+        private_file(path).unlink() if earlier is None else write_private(path, earlier)
         raise
 
 
 def _create_empty(path: Path) -> None:
     """Take the name of the file, which another command may want at the same time."""
     try:
-        os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
+        os.close(os.open(private_file(path), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
     except FileExistsError:
         raise ConfigError(f"{path} exists; name another file with --output") from None
     except (FileNotFoundError, NotADirectoryError):

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from zraft.client.ownnodes import use_own_nodes
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of
 from zraft.errors import ProtocolError
@@ -38,6 +39,7 @@ def ask_statuses(config: Config, nodes: Iterable[NodeId], log: int = 0) -> dict[
 def _ask_for_statuses(
     config: Config, nodes: Iterable[NodeId], log: int, *, is_all: bool = False
 ) -> dict[NodeId, _Answer]:
+    use_own_nodes(config)
     endpoints = {name: config.node(name).client for name in nodes}
     return _answers(
         config.cluster_id,
@@ -221,6 +223,7 @@ def survey(
         The reply of each node, in the order of `nodes`; None for a node that did not answer in time, or at whose address
         another one has answered.
     """
+    use_own_nodes(config)
     asked = [node.id for node in config.nodes] if nodes is None else list(nodes)
     return ask(
         config.cluster_id,

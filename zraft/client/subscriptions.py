@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 import zmq
 
+from zraft.client.ownnodes import use_own_nodes
 from zraft.client.status import newcomers
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of
@@ -52,6 +53,7 @@ class Subscriptions:
     def __init__(self, config: Config, nodes: Iterable[NodeId], kinds: Collection[str]) -> None:
         self.config = config
         """With the nodes that have joined."""
+        use_own_nodes(config)
         self._connector = Connector("subscriber", config.cluster_id, keyring_of(config))
         self._kinds = set(kinds)
         self.nodes: dict[NodeId, Subscription] = {}

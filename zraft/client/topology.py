@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from zraft.client.ownnodes import use_own_nodes
 from zraft.client.status import ask, refreshed
 from zraft.config import Config, Limits
 from zraft.config.members import with_members
@@ -37,6 +38,8 @@ class Topology(msgspec.Struct, frozen=True):
     """The keys with which to connect; None for plain text."""
     surveyor: "Surveyor | None" = None
     """Finds the nodes, if they are found by a name. Until it has, there are no endpoints, and the id may be 0."""
+    shortcuts: dict[str, str] = {}
+    """Where the nodes of this machine listen, by endpoint. A copy of a client takes them to its process."""
 
     @property
     def addressee(self) -> NodeId | None:
@@ -53,6 +56,7 @@ class Topology(msgspec.Struct, frozen=True):
             config.limits,
             name=f"{config.cluster.name} ({config.source})",
             keyring=keyring_of(config),
+            shortcuts=use_own_nodes(config),
         )
         if config.discovery.dns is None:
             return listed

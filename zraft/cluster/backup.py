@@ -1,6 +1,8 @@
-"""Writes a backup in whole sectors, as ``etcdctl snapshot save`` wants it."""
+"""Writes a backup to an open file: as it is, or in whole sectors, as ``etcdctl snapshot save`` wants it."""
 
+import os
 from collections.abc import Iterator
+from functools import partial
 from itertools import chain
 from typing import IO
 
@@ -17,21 +19,22 @@ def write_padded(config: Config, file: IO[bytes], *, node: NodeId | None, timeou
 
     The parameters and errors are those of `fetch_state`.
     """
+    fetch_state(config, partial(write_pieces, file, config.cluster_id), node=node, timeout_s=timeout_s)
+    size = file.seek(0, os.SEEK_END)
+    size += file.write(bytes(-size % SECTOR_BYTES))
+    return size
 
-    def write(arriving: Iterator[BackupPiece]) -> BackupPiece:
-        first = next(arriving)
-        file.seek(0)
-        file.truncate()
-        file.write(bytes(data_offset(first.membership)))
-        for piece in chain([first], arriving):
-            file.write(piece.data)
-        return piece
 
-    last = fetch_state(config, write, node=node, timeout_s=timeout_s)
+def write_pieces(file: IO[bytes], cluster_id: int, arriving: Iterator[BackupPiece]) -> BackupPiece:
+    """Replace the content of a file by a backup; return its last piece. The head has the checksum, so it is written last."""
+    first = next(arriving)
+    file.seek(0)
+    file.truncate()
+    file.write(bytes(data_offset(first.membership)))
+    for last in chain([first], arriving):
+        file.write(last.data)
     assert last.sha256 is not None, "the last piece has the checksum"
-    file.write(bytes(-file.tell() % SECTOR_BYTES))
-    size = file.tell()
     snapshot = Snapshot(last.last, last.time_ms, last.membership, last.offset + len(last.data), last.sha256)
     file.seek(0)
-    file.write(encode_head(config.cluster_id, snapshot))
-    return size
+    file.write(encode_head(cluster_id, snapshot))
+    return last

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from zraft import namedfiles
 from zraft.logwriter import LogWriter, RotatingFile
 from zraft.raft.types import NodeId
 from zraft.text import one_line
@@ -145,7 +146,7 @@ class LogFile:
     def before(self) -> list[LogLine]:
         """Return the lines of the previous file, ``NAME.1``; call this before `read`, if at all."""
         try:
-            data = self._path.with_name(self._path.name + ".1").read_bytes()
+            data = Path(f"{namedfiles.followed(self._path)}.1").read_bytes()
         except (FileNotFoundError, NotADirectoryError):
             return []
         return self._lines(data)

@@ -9,16 +9,20 @@ then the first one in `_OTHER_NAMES`.
 """
 
 import math
+import os
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from zraft import namedfiles
 from zraft.config.schema import OPTIONS, PRIORITY_MAX
 from zraft.errors import ConfigError
 
 PREFIX = "ZRAFT_"
 FILE_BYTES_MAX = 1 << 20
+_taken: dict[Path, str] = {}
+"""The texts that were read from pipes."""
 NODES, MACHINES = "ZRAFT_NODES", "ZRAFT_MACHINES"
 CONTAINER_PORT, PRIORITY = "ZRAFT_CONTAINER_PORT", "ZRAFT_PRIORITY"
 _OWN = {PREFIX + key.replace(".", "_").upper(): key for key in OPTIONS} | {
@@ -142,7 +146,8 @@ def read_env_file(path: str | Path) -> dict[str, str]:
     """
     values: dict[str, str] = {}
     mistakes = []
-    content = read_text(Path(path), "the environment file").removeprefix("\ufeff")  # Some editors write this mark.
+    content = read_text(Path(path), "the environment file", once=True)
+    content = content.removeprefix("\ufeff")  # Some editors write this mark.
     for number, line in enumerate(content.splitlines(), 1):
         text = line.strip()
         if not text or text.startswith("#"):
@@ -157,12 +162,32 @@ def read_env_file(path: str | Path) -> dict[str, str]:
     return values
 
 
-def read_text(path: Path, what: str) -> str:
-    """Return the text of a regular file; raise ConfigError if it cannot be read or is over 1 MiB."""
+def read_text(path: Path, what: str, *, once: bool = False) -> str:
+    """Return the text of a file; raise ConfigError if it cannot be read or is over 1 MiB.
+
+    With `once`, no other process needs the file and nothing changes it. Then it may be ``-``, a pipe or a device, whose text this process
+    keeps for later calls.
+    """
+    key = Path(os.path.realpath(path.parent), path.name)  # As `Config.path` has it.
+    if key in _taken:
+        return _taken[key]
+    if not namedfiles.is_special(path):
+        return _text_of(path, what)
+    if not once:
+        raise ConfigError(
+            f"{namedfiles.input_name(path)}: {what} is not a regular file; name a file, since it is needed again later"
+        )
+    _taken[key] = _text_of(path, what)
+    if path == namedfiles.STANDARD or os.path.samestat(path.stat(), os.fstat(0)):
+        namedfiles.use_up_standard_input()
+    return _taken[key]
+
+
+def _text_of(path: Path, what: str) -> str:
     try:
-        if path.exists() and not path.is_file():
+        if path != namedfiles.STANDARD and path.is_dir():
             raise ConfigError(f"{path}: {what} is not a regular file; name a file")
-        with path.open("rb") as file:
+        with namedfiles.reading(path) as file:
             raw = file.read(FILE_BYTES_MAX + 1)
     except FileNotFoundError:
         raise ConfigError(f"{path}: {what} does not exist; check the path") from None

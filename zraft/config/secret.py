@@ -6,11 +6,12 @@ The file has one secret key a line, and comments after ``#``. A node listens wit
 import os
 import re
 import stat
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
+from zraft import namedfiles
 from zraft.config.environment import read_text
 from zraft.config.loading import load
 from zraft.config.schema import Config
@@ -21,16 +22,16 @@ VARIABLE = "ZRAFT_SECURITY_SECRET_FILE"
 KEYS_MAX = 4
 """Of a secret file. Whoever connects tries one after the other."""
 _HEAD = "# The secret of a zraft cluster. Whoever has this file can read and change all data, and have scripts run.\n"
-_COMMENT = re.compile(r"(?:^|\s)#(?!\S{39}(?!\S))")
-"""A key in Z85 has 40 characters, of which the first may be ``#``."""
+_COMMENT = re.compile(r"(?:^|\s)#")
+"""A key in Z85 may have a ``#``, but not as its first character."""
 _NEW = "new"
 """The last word of the comment of the secret that is replacing the others."""
 _CURE = "copy the file from a node, or make one for a new cluster: zraft secret create FILE"
 
 
-def read_secret(path: str | Path) -> tuple[KeyPair, ...]:
-    """Return the keys of a secret file; raise `ConfigError` if it has none, or anything else."""
-    return tuple(_read(path))
+def read_secret(path: str | Path, *, once: bool = False) -> tuple[KeyPair, ...]:
+    """Return the keys of a secret file; raise `ConfigError` if it has none, or anything else. `once` is that of `read_text`."""
+    return tuple(_read(path, once=once))
 
 
 def new_secret_in(path: str | Path) -> KeyPair | None:
@@ -38,10 +39,11 @@ def new_secret_in(path: str | Path) -> KeyPair | None:
     return next((pair for pair, comment in _read(path).items() if comment.split()[-1:] == [_NEW]), None)
 
 
-def _read(path: str | Path) -> dict[KeyPair, str]:
+def _read(path: str | Path, *, once: bool = False) -> dict[KeyPair, str]:
     """Return the keys, each with its comment."""
     found: dict[KeyPair, str] = {}
-    for number, line in enumerate(read_text(Path(path), "the secret file").removeprefix("\ufeff").splitlines(), 1):
+    text = read_text(Path(path), "the secret file", once=once)
+    for number, line in enumerate(text.removeprefix("\ufeff").splitlines(), 1):
         key, *comment = _COMMENT.split(line.strip(), maxsplit=1)
         try:
             found |= {pair_of(key.strip()): "".join(comment)} if key else {}
@@ -56,12 +58,13 @@ def _read(path: str | Path) -> dict[KeyPair, str]:
 
 def create_secret(path: Path) -> bool:
     """Write a new secret, unless the file exists; return whether it did not. Of two processes, only one writes it."""
-    if os.path.lexists(path):
+    file = private_file(path)
+    if os.path.lexists(file):
         return False
-    draft = path.with_name(f".{path.name}.{os.urandom(4).hex()}")
+    draft = file.with_name(f".{file.name}.{os.urandom(4).hex()}")
     try:
         write_secret(draft, [new_pair()])
-        os.link(draft, path)
+        os.link(draft, file)
     except FileExistsError:
         return False
     except ConfigError as error:
@@ -73,14 +76,49 @@ def create_secret(path: Path) -> bool:
             draft.unlink()
     from zraft.files import sync_directory  # noqa: PLC0415 - as in `write_private`
 
-    sync_directory(str(path.parent))
+    sync_directory(str(file.parent))
     return True
 
 
 def write_secret(path: str | Path, pairs: Sequence[KeyPair], new: KeyPair | None = None) -> None:
     """Create or replace a secret file, in which `new` is replacing the other keys; raises like `write_private`."""
+    write_private(path, secret_text(pairs, new))
+
+
+def secret_text(pairs: Sequence[KeyPair], new: KeyPair | None = None) -> str:
+    """Return the content of a secret file."""
     lines = (f"{pair.secret}  # {fingerprint(pair.public)}{f', {_NEW}' * (pair == new)}\n" for pair in pairs)
-    write_private(path, _HEAD + "".join(lines))
+    return _HEAD + "".join(lines)
+
+
+def private_file(path: Path) -> Path:
+    """Return the file that a path leads to; raise `ConfigError` if its links cannot be followed."""
+    try:
+        return namedfiles.followed(path)
+    except OSError as error:
+        raise ConfigError(f"{path}: cannot be written: {error.strerror}; name another file") from error
+
+
+@contextmanager
+def private_stream(path: Path) -> Iterator[Callable[[str], None]]:
+    """Open a stream for the block, and yield a function that writes a text to it; both raise `ConfigError`."""
+
+    def unwritable(error: OSError) -> ConfigError:
+        return ConfigError(f"{namedfiles.output_name(path)}: cannot be written: {error.strerror}; name another file")
+
+    def write(text: str) -> None:
+        try:
+            stream.write(text.encode())
+            stream.sync()
+        except OSError as error:
+            raise unwritable(error) from error
+
+    try:
+        stream = namedfiles.open_stream(path)
+    except OSError as error:
+        raise unwritable(error) from error
+    with stream:
+        yield write
 
 
 def write_private(path: str | Path, text: str) -> None:

@@ -18,6 +18,7 @@ from zraft.keys import is_secret
 
 INVALID: Any = object()
 """Stands for a value that was refused."""
+_OPTION_WITH_VALUE = re.compile(r"([a-z_]+\.[a-z_]+)[:=\s]")
 _SHOWN_MAX = 60
 _NODE_FIELDS = {field.name: field for field in msgspec.structs.fields(Node)}
 _REQUIRED = [name for name, field in _NODE_FIELDS.items() if field.required]
@@ -86,6 +87,9 @@ class Settings:
         """Check and set one option; after a mistake, keep the value of the earlier layer."""
         at = layer.at(*key.split("."))
         if key not in OPTIONS:
+            if glued := _OPTION_WITH_VALUE.match(key):  # The value may be a secret key.
+                self.mistakes.append(f"{at}: {glued[1]}: put a colon and a space between the option and its value")
+                return
             self.mistakes.append(f"{at}: {key}: no such option{nearest(key, OPTIONS)}; correct or remove it")
             return
         if key in _PROGRAM_KEYS:
@@ -111,7 +115,7 @@ class Settings:
             return
         if not isinstance(document, dict):
             self.mistakes.append(
-                f"{layer.at()}: must be a map of sections (nodes:, cluster:, ...), not {describe_value(document)}"
+                f"{layer.at()}: must be a map of sections (nodes:, cluster:, ...), not {_no_map(document)}"
             )
             return
         for section, content in document.items():
@@ -128,8 +132,8 @@ class Settings:
                 for name, value in content.items():
                     self.put(f"{section}.{name}", value, layer)
             elif content is not None:
-                hint = missing_space(content) if isinstance(content, str) else ""
-                self.mistakes.append(f"{at}: {section}: must be a map of options, not {describe_value(content)}{hint}")
+                shown = _no_map(content, is_secret=section == "security")
+                self.mistakes.append(f"{at}: {section}: must be a map of options, not {shown}")
 
     def put_nodes(self, content: Any, layer: Layer) -> None:
         """Replace the whole list of nodes; the nodes of two layers are never mixed."""
@@ -390,6 +394,13 @@ def describe_type(kind: Any) -> str:
     bounds = kind.__metadata__[0]
     whole = "" if kind.__origin__ is float else "whole "
     return f"a {whole}number from {bounds.ge} to {bounds.le}"
+
+
+def _no_map(value: Any, *, is_secret: bool = False) -> str:
+    """Describe what stands in the place of a map. A text that may have a secret key is not quoted."""
+    if isinstance(value, str) and ((hint := missing_space(value)) or is_secret):
+        return f"a text{hint}"
+    return describe_value(value)
 
 
 def describe_value(value: Any) -> str:

@@ -16,7 +16,7 @@ import yaml
 _DEPTH_MAX = 8
 _ODD_NUMBER = re.compile(r"[-+]?0[0-9_]+|[^\"]*:[^\"]*")
 """YAML 1.1 reads 0500 as octal, and 10:00 as a number to the base 60."""
-_NO_SPACE = re.compile(r"[ -]*([a-z_]+):([^\s/:].*)")
+_NO_SPACE = re.compile(r"[ -]*([a-z_]+):(?!//)[^\s:]")
 """A key without a space behind its colon; no address such as ``tcp://HOST``."""
 _SCALARS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("int", "float", "bool", "null"))
 _Loader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -37,9 +37,12 @@ class Document(NamedTuple):
 
 
 def missing_space(text: str) -> str:
-    """Return the advice for text like ``name:shop``, which YAML does not read as a key and its value; else an empty text."""
+    """Return the advice for text like ``name:shop``, which YAML does not read as a key and its value; else an empty text.
+
+    It leaves the value out, which may be a secret key.
+    """
     found = _NO_SPACE.match(text)
-    return f"; put a space after the colon: {found[1]}: {found[2]}" if found else ""
+    return f"; put a space after the colon of {found[1]}" if found else ""
 
 
 class _Refused(Exception):

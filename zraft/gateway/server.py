@@ -28,6 +28,7 @@ from zraft.gateway.etcd.tunnel import Tunnels
 from zraft.gateway.limits import Limits, Lingering
 from zraft.gateway.logins import Logins
 from zraft.gateway.settings import Settings
+from zraft.namedfiles import by_name
 from zraft.raft.types import NodeId
 from zraft.system.resources import raise_file_limit
 
@@ -198,7 +199,9 @@ def _tls(settings: Settings) -> ssl.SSLContext | None:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.set_alpn_protocols(["http/1.1", "h2"])  # So only clients of gRPC, which offer nothing else, get HTTP/2.
     try:
-        context.load_cert_chain(settings.certificate, settings.key, _refuse_passphrase)
+        context.load_cert_chain(
+            by_name(settings.certificate), settings.key and by_name(settings.key), _refuse_passphrase
+        )
     except ssl.SSLError as error:
         reason = "--cert needs a certificate in PEM form, and --key the private key that belongs to it"
         raise ConfigError(f"--cert {settings.certificate}, --key {settings.key}: {reason} ({error})") from error
@@ -206,7 +209,7 @@ def _tls(settings: Settings) -> ssl.SSLContext | None:
         raise ConfigError(f"--cert {settings.certificate}, --key {settings.key}: cannot be used: {error}") from error
     if settings.client_ca is not None:
         try:
-            context.load_verify_locations(settings.client_ca)
+            context.load_verify_locations(by_name(settings.client_ca))
         except (OSError, ssl.SSLError) as error:
             raise ConfigError(f"--client-ca {settings.client_ca}: cannot be used: {error}") from error
         context.verify_mode = ssl.CERT_REQUIRED

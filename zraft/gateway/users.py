@@ -61,7 +61,8 @@ def read_users(path: Path) -> dict[str, User]:
     """Read a file of users; raise `ConfigError` with all lines that are wrong."""
     users: dict[str, User] = {}
     mistakes = []
-    for number, line in enumerate(read_text(path, "the file of users").removeprefix("\ufeff").splitlines(), 1):
+    content = read_text(path, "the file of users", once=True)
+    for number, line in enumerate(content.removeprefix("\ufeff").splitlines(), 1):
         text = line.strip()
         if not text or text.startswith("#"):
             continue

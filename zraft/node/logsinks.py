@@ -23,6 +23,7 @@ from loguru import logger
 from zraft.config import Config
 from zraft.errors import ConfigError
 from zraft.logwriter import LogWriter, RotatingFile
+from zraft.namedfiles import is_standard_output, is_stream
 from zraft.replica.confidential import shown
 from zraft.storage.failures import lacks_memory, out_of_memory
 from zraft.text import one_line, several_lines
@@ -79,7 +80,7 @@ def configure(
     _live = _Live(node_id, level, is_encrypted=config.security.secret_file is not None)
     render = _json_line if (config.log.json if json is None else json) else _text_line
     writers = [LogWriter(_opened(path, make_directory=file is None), partial(_live.say_failure, path))]
-    if sys.stdout is not None and not quiet:
+    if sys.stdout is not None and not quiet and not (file and is_stream(file) and is_standard_output(file)):
         writers.insert(0, LogWriter(sys.stdout.fileno()))
     _live.writers += writers
     logger.remove()

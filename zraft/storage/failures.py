@@ -27,6 +27,7 @@ _ADVICE = {
     errno.ENFILE: "raise the limit of open files of this machine (fs.file-max), and {again}",
     errno.ENOMEM: "free some memory, and {again}",
 }
+NO_ROOM = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EFBIG))
 _PASSING = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM))
 """Failures that may end by themselves, or when what is used up is freed. So the supervisor starts such a node again."""
 _OTHERWISE = "find the cause (the kernel's log may name it), and {again} once it is gone"
@@ -39,6 +40,10 @@ _ADVICE_ELSEWHERE = {
     errno.EPERM: "let the user of this command write there, or name another place",
     errno.ENOENT: _ELSEWHERE,
     errno.EINVAL: _ELSEWHERE,
+    errno.EBADF: "open that descriptor for the command, or name another place",
+    errno.ENXIO: _ELSEWHERE,
+    errno.ELOOP: "correct the links, or name another place",
+    errno.EPIPE: "its reader has ended before it had everything",
 }
 """Advice for a place that the user of a command has chosen."""
 _elsewhere = ContextVar("elsewhere", default=False)

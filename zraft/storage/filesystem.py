@@ -74,6 +74,10 @@ class OsFile:
         self._fd = fd
         self._path = path
 
+    def fileno(self) -> int:
+        """Return the descriptor, which stays open until `close`."""
+        return self._fd
+
     def pread(self, size: int, offset: int) -> bytes:
         """Read up to `size` bytes; fewer only at the end of the file."""
         try:

@@ -1,6 +1,6 @@
 """Snapshot files: written by a node or received from the leader; read to restore or to send (paper §7).
 
-`SnapshotFiles` manages the snapshots of a data directory. `NewFile` and `opened` are for a snapshot anywhere else, such
+`SnapshotFiles` manages the snapshots of a data directory. `NewFile` and `SavedFile` are for a snapshot anywhere else, such
 as a backup. The format is described in the package docstring.
 
 A node's own snapshot is written by a forked process (`SnapshotFiles.write`), and then taken over from it (`keep`). A
@@ -20,11 +20,11 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.errors import NotFound, StorageError
+from zraft.errors import StorageError
 from zraft.raft.messages import CHUNK_BYTES_MAX, InstallSnapshot
 from zraft.raft.types import EntryId, Index, Membership, NodeId, Snapshot, Term, decode_membership, encode_membership
 from zraft.storage import failures, writequeue
-from zraft.storage.filesystem import File, FileSystem, OsFileSystem
+from zraft.storage.filesystem import File, FileSystem
 from zraft.storage.segments import SECTOR_BYTES
 from zraft.storage.writequeue import Damaged, DiskNews, Draft, Fetched, Stored, Unsaved
 
@@ -45,13 +45,11 @@ def file_name(last: EntryId) -> str:
 
 # -- the head of a file ------------------------------------------------------------------------------------------------
 
-_MAGIC = b"zraftsnp"
+MAGIC = b"zraftsnp"
 _VERSION = 1
 _HEAD = struct.Struct("<8sIIQQQQQ32sI")
 """Magic, version, CRC, cluster id, term, index, time_ms, size, SHA-256, length of the membership."""
 _CRC_OFFSET = 12
-_BOLT_MAGIC, _BOLT_OFFSET = struct.pack("<II", 0xED0CDAED, 2), 16
-"""How etcd's database begins: magic and version of bbolt, after the header of a page."""
 _MEMBERSHIP_BYTES_MAX = 1 << 24
 
 
@@ -62,7 +60,7 @@ def encode_head(cluster_id: int, snapshot: Snapshot) -> bytes:
     fields = (cluster_id, term, index, snapshot.time_ms, size, snapshot.sha256, len(membership))
     head = bytearray(data_offset(snapshot.membership))
     head[SECTOR_BYTES : SECTOR_BYTES + len(membership)] = membership
-    _HEAD.pack_into(head, 0, _MAGIC, _VERSION, 0, *fields)
+    _HEAD.pack_into(head, 0, MAGIC, _VERSION, 0, *fields)
     struct.pack_into("<I", head, _CRC_OFFSET, zlib.crc32(head))
     return bytes(head)
 
@@ -76,7 +74,7 @@ def read_head(file: File, *, may_have_trailer: bool = False) -> tuple[int, Snaps
     if len(first) < SECTOR_BYTES:
         raise ValueError("too short for a snapshot")
     magic, version, crc, cluster_id, term, index, time_ms, size, sha256, length = _HEAD.unpack_from(first)
-    if magic != _MAGIC or version != _VERSION:
+    if magic != MAGIC or version != _VERSION:
         raise ValueError(f"no snapshot of format {_VERSION}")
     if length > _MEMBERSHIP_BYTES_MAX:
         raise ValueError(f"a membership of {length} bytes")
@@ -246,36 +244,6 @@ class SavedFile(msgspec.Struct, frozen=True):
     def pieces(self) -> Iterator[bytes]:
         """Yield its data."""
         return pieces(self.file, self.snapshot)
-
-
-@contextmanager
-def opened(path: Path) -> Iterator[SavedFile]:
-    """Open a snapshot file for the block, after reading and checking all of it.
-
-    Raises
-    ------
-    NotFound
-        There is no such file.
-    StorageError
-        It is damaged, or cannot be read; also if that happens within the block.
-    """
-    with failures.as_storage_error("read", str(path)):
-        if not path.is_file():
-            raise NotFound(f"{path}: no such file; zraft snapshot save writes one")
-        file = OsFileSystem(path.parent, writable=False).open(path.name)
-        try:
-            yield SavedFile(path, *_examine_saved(path, file), file)
-        finally:
-            file.close()
-
-
-def _examine_saved(path: Path, file: File) -> tuple[int, Snapshot]:
-    if file.pread(len(_BOLT_MAGIC), _BOLT_OFFSET) == _BOLT_MAGIC:
-        raise StorageError(f"{path}: is a snapshot of etcd itself; to move its data, see zraft help etcd")
-    try:
-        return examine(file, may_have_trailer=True)
-    except ValueError as error:
-        raise StorageError(f"{path}: damaged: {error}; use another copy, or save the cluster again") from error
 
 
 # -- the files of a data directory -------------------------------------------------------------------------------------

@@ -9,6 +9,11 @@ _GAP_MAX = 1_024
 """A search for open descriptors ends after so many closed ones. The system gives each file the lowest free number."""
 
 
+def path_of_descriptor(fd: int) -> str:
+    """Return the name by which this process can open one of its descriptors."""
+    return f"/dev/fd/{fd}"
+
+
 def pipe() -> tuple[int, int]:
     """Return the reading and the writing end of a new pipe that never blocks."""
     ends = os.pipe()

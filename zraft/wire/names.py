@@ -6,6 +6,9 @@ in use while a name server does not answer.
 
 In a cluster that is found by one name, ``tcp://ID@NAME:PORT`` means that address of the name at which the node ID answers. A `Finder`
 asks for it.
+
+Behind NAT, a machine may not reach its own node at its endpoint. So a socket takes the endpoint's entry in `shortcuts`, as soon as a
+process listens there.
 """
 
 import os
@@ -33,6 +36,8 @@ AGAIN_S = 1.0
 """Time between two look-ups of a name while there is no connection to its host, and between two checks of a connection."""
 MISTAKEN_S = 0.5
 """How long a connection to the wrong node is kept: time for a look-up, and a limit to the rate of attempts."""
+_SHORTCUT_AGAIN_S = 0.25
+"""Time between two attempts at a shortcut at which no process listens."""
 _HEAD_START_S, _LAST_PROBE_S = 0.1, 1.0
 """Of a host with several addresses: how long one is tried before the next is too, and how long the last one is."""
 _NAMED = re.compile(r"tcp://(?P<host>[^\[\]]*[^\[\]0-9.:][^\[\]]*):(?P<port>[0-9]+)")
@@ -189,6 +194,10 @@ _waiting: set[threading.Event] = set()
 _hosts: dict[str, _Host] = {}
 finders: dict[str, Finder] = {}
 """For each name, the last one that has found a node. A process has several if it has several keys, and some may be refused."""
+shortcuts: dict[str, str] = {}
+"""For endpoints of the nodes of this machine: where they listen."""
+_awaiting_shortcut: "WeakKeyDictionary[zmq.Socket[bytes], tuple[str, float]]" = WeakKeyDictionary()
+"""Sockets at whose shortcut no process has listened so far: that shortcut, and when to try it again."""
 _connections: "WeakKeyDictionary[zmq.Socket[bytes], _Connection]" = WeakKeyDictionary()
 _mistaken: "WeakKeyDictionary[zmq.Socket[bytes], float]" = WeakKeyDictionary()
 """Sockets that have reached the wrong node, and when to connect each again."""
@@ -263,6 +272,7 @@ def wait_for_most(endpoints: Collection[str]) -> None:
 
     A process waits for each name only once.
     """
+    endpoints = [shortcuts.get(endpoint, endpoint) for endpoint in endpoints]
     prepare(endpoints)
     hosts = [_hosts[name] for name in map(host_name, endpoints) if name is not None]
     for finder in filter(None, {host.finder for host in hosts if isinstance(host, _Member)}):
@@ -298,6 +308,12 @@ def numeric(endpoint: str, wait_s: float = FIRST_WAIT_S) -> str | None:
 
 def connect(socket: "zmq.Socket[bytes]", endpoint: str, wait_s: float = FIRST_WAIT_S) -> None:
     """Connect a socket. If the name of the host is not known yet, `renew` connects it later."""
+    if (shortcut := shortcuts.get(endpoint)) is not None:
+        if _is_listening(shortcut):
+            socket.set(zmq.IPV6, int("[" in shortcut))
+            socket.connect(shortcut)
+            return
+        _awaiting_shortcut[socket] = shortcut, time.monotonic() + _SHORTCUT_AGAIN_S
     name = host_name(endpoint)
     if name is None:
         socket.connect(endpoint)
@@ -305,6 +321,32 @@ def connect(socket: "zmq.Socket[bytes]", endpoint: str, wait_s: float = FIRST_WA
     numeric(endpoint, wait_s)
     _connections[socket] = _Connection(_hosts[name], endpoint.rpartition(":")[2])
     renew(socket)
+
+
+def _is_listening(endpoint: str) -> bool:
+    """Return whether a port of this machine accepts connections. Its node may be down, or in a container with ports of its own."""
+    import socket  # noqa: PLC0415 - as in `look_up`
+
+    host, _, port = endpoint.removeprefix("tcp://").rpartition(":")
+    address = host.strip("[]")
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
+            probe.bind((address, 0))  # It fails for the address of another machine, which must not be waited for.
+            probe.settimeout(_LAST_PROBE_S)
+            return probe.connect_ex((address, int(port))) == 0
+    except OSError:
+        return False
+
+
+def _try_shortcut(socket: "zmq.Socket[bytes]") -> None:
+    shortcut, due_at = _awaiting_shortcut[socket]
+    if time.monotonic() < due_at:
+        return
+    _awaiting_shortcut[socket] = shortcut, time.monotonic() + _SHORTCUT_AGAIN_S
+    if _is_listening(shortcut):
+        del _awaiting_shortcut[socket]
+        _move(socket, shortcut)
+        _connections.pop(socket, None)
 
 
 def connect_again(socket: "zmq.Socket[bytes]") -> bool:
@@ -336,6 +378,8 @@ def try_another(socket: "zmq.Socket[bytes]") -> None:
 
 def renew(socket: "zmq.Socket[bytes]") -> None:
     """Connect a socket to the present address of its host, if that has a name. To be called often; it seldom has to do anything."""
+    if shortcuts and socket in _awaiting_shortcut:
+        _try_shortcut(socket)
     connection = _connections.get(socket)
     if socket in _mistaken and time.monotonic() >= _mistaken[socket]:
         del _mistaken[socket]

@@ -1,0 +1,30 @@
+"""Has this process reach the nodes of its own machine where they listen. Behind NAT, their endpoints lead nowhere from here."""
+
+import os
+from collections import Counter
+
+from zraft.config import Config, listening
+from zraft.config.endpoints import on_this_machine
+from zraft.config.environment import CONTAINER_PORT
+from zraft.wire import names, sockets
+
+
+def use_own_nodes(config: Config) -> dict[str, str]:
+    """Add the nodes of this machine to `names.shortcuts`, and return what was added.
+
+    A node is on this machine if its data is. Machines may share the data directory too. So nodes that would listen at the same
+    place are left out: at most one of them is here.
+    """
+    has_port = bool(os.environ.get(CONTAINER_PORT))
+    if not has_port and not any(node.listen for node in config.nodes):
+        return {}
+    here = [node for node in config.nodes if os.path.isdir(config.data_directory(node.id))]
+    found: dict[str, str] = {}
+    for node in here:
+        if all(map(sockets.is_tcp, (node.peer, node.client, node.events))):
+            bound = listening(config, node.id, env=None if len(here) == 1 else {})  # A container has one node.
+            found |= {node.client: on_this_machine(bound.client), node.events: on_this_machine(bound.events)}
+    uses = Counter(found.values())
+    found = {endpoint: bound for endpoint, bound in found.items() if uses[bound] == 1 and bound != endpoint}
+    names.shortcuts.update(found)
+    return found

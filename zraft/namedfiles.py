@@ -1,0 +1,177 @@
+"""The files that a user names, as Unix has them.
+
+``-`` is the standard stream. A link is followed. A device, a pipe or an open descriptor is written to, and never replaced.
+"""
+
+import errno
+import io
+import os
+import select
+import stat
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, BinaryIO, TextIO
+
+from zraft.errors import ConfigError
+
+STANDARD = Path("-")
+_OUTPUT = 1
+_LINKS_MAX = 40
+
+
+class WholeOutput(io.FileIO):
+    """An output without partial writes. Python ignores them with PYTHONUNBUFFERED, and fails at a non-blocking pipe."""
+
+    failure: OSError | None = None
+    """The last error. Some libraries swallow it."""
+
+    def write(self, data: Any) -> int:
+        """Write all of `data`, waiting for the reader if need be."""
+        rest = whole = memoryview(data).cast("B")
+        while rest:
+            try:
+                rest = rest[os.write(self.fileno(), rest) :]
+            except BlockingIOError:
+                select.select([], [self], [])
+            except OSError as error:
+                self.failure = error
+                raise
+        return len(whole)
+
+    def sync(self) -> None:
+        """Make what was written durable, if it has gone to a disk."""
+        from zraft.system.disk import sync  # noqa: PLC0415 - few commands need it
+
+        mode = os.fstat(self.fileno()).st_mode
+        if stat.S_ISREG(mode) or stat.S_ISBLK(mode):
+            sync(self.fileno())
+
+
+def path_of(argument: str | Path) -> Path:
+    """Return the path that an argument names. `Path` alone would turn the file ``./-`` into the standard stream."""
+    path = Path(argument)
+    return path.absolute() if path == STANDARD and str(argument) != "-" else path
+
+
+def followed(path: Path) -> Path:
+    """Return the file that a path leads to, which need not exist; raise `OSError` if the system does not follow a link."""
+    with suppress(FileNotFoundError, NotADirectoryError):
+        path.stat()  # It finds loops, and refuses the links of other users in /tmp. `realpath` does neither.
+    return Path(os.path.realpath(path)) if path.is_symlink() else path
+
+
+def is_special(path: Path) -> bool:
+    """Return whether a path is ``-``, or leads to a device, a pipe or a socket. That can be read only once."""
+    if path == STANDARD:
+        return True
+    try:
+        mode = path.stat().st_mode
+    except OSError:  # Opening it tells why.
+        return False
+    return not (stat.S_ISREG(mode) or stat.S_ISDIR(mode))
+
+
+# -- reading -----------------------------------------------------------------------------------------------------------
+
+
+def standard_input() -> TextIO:
+    """Return the standard input; raise `ConfigError` if it is closed, or used up."""
+    if sys.stdin is None and sys.__stdin__ is not None:
+        raise ConfigError("standard input is needed twice, and can be read only once; name a file instead of -")
+    if sys.stdin is None:
+        raise ConfigError("standard input is closed; use </dev/null for an empty one")
+    return sys.stdin
+
+
+def use_up_standard_input() -> None:
+    """Have `standard_input` raise from now on. A second reader would take its end for an empty input."""
+    sys.stdin = None
+
+
+@contextmanager
+def reading(path: Path) -> Iterator[BinaryIO]:
+    """Open a file of any kind for the block; raises `OSError`, and like `standard_input`."""
+    if path == STANDARD:
+        yield standard_input().buffer
+        return
+    with path.open("rb") as file:
+        yield file
+
+
+def by_name(path: Path) -> Path:
+    """Return the path of an input for a library that opens it itself, and does not know ``-``."""
+    from zraft.system.descriptors import path_of_descriptor  # noqa: PLC0415 - as in `WholeOutput.sync`
+
+    return Path(path_of_descriptor(0)) if path == STANDARD else path
+
+
+def input_name(path: Path) -> str:
+    """Return what messages call a file that is read."""
+    return "standard input" if path == STANDARD else str(path)
+
+
+# -- writing -----------------------------------------------------------------------------------------------------------
+
+
+def is_stream(path: Path) -> bool:
+    """Return whether output goes into what is there. Otherwise the path names a file to create or replace."""
+    return is_special(path) or descriptor_of(path) is not None
+
+
+def descriptor_of(path: Path) -> int | None:
+    """Return the descriptor of this process that an output names, as ``-`` and ``/dev/stdout`` do; else None.
+
+    It may lead to a regular file. That belongs to the shell, which may have opened it to append.
+    """
+    if path == STANDARD:
+        return _OUTPUT
+    for _ in range(_LINKS_MAX):
+        if path.name.isdecimal() and _lists_descriptors(path.parent):
+            return int(path.name)
+        if not os.path.islink(path):
+            break
+        path = path.parent / path.readlink()
+    return None
+
+
+def _lists_descriptors(directory: Path) -> bool:
+    from zraft.system.descriptors import path_of_descriptor  # noqa: PLC0415 - as in `WholeOutput.sync`
+
+    return os.path.realpath(directory) == os.path.realpath(os.path.dirname(path_of_descriptor(0)))
+
+
+def is_standard_output(path: Path) -> bool:
+    """Return whether an output is the standard output, which then has no room for other text."""
+    descriptor = descriptor_of(path)
+    try:
+        there = path.stat() if descriptor is None else os.fstat(descriptor)
+        return descriptor == _OUTPUT or (not stat.S_ISCHR(there.st_mode) and os.path.samestat(there, os.fstat(_OUTPUT)))
+    except OSError:  # Opening it tells why.
+        return False
+
+
+def report_stream(output: Path | None) -> TextIO:
+    """Return where a command that writes to `output` prints what it has done."""
+    return sys.stderr if output is not None and is_standard_output(output) else sys.stdout
+
+
+def open_stream(path: Path) -> WholeOutput:
+    """Open what `is_stream` is true of; raise `OSError` if that fails. A named pipe waits for its reader."""
+    descriptor = descriptor_of(path)
+    if descriptor is None:
+        return WholeOutput(os.open(path, os.O_WRONLY | os.O_NOCTTY), "w")
+    if not os.get_inheritable(descriptor):  # It was closed at the start, and this process has given its number away.
+        raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+    return WholeOutput(os.dup(descriptor), "w")
+
+
+def open_new(path: Path) -> WholeOutput:
+    """Open a stream, or create a file; raise `FileExistsError` if there is one, and `OSError` for other failures."""
+    return open_stream(path) if is_stream(path) else WholeOutput(followed(path), "x")
+
+
+def output_name(path: Path) -> str:
+    """Return what messages call a file that is written."""
+    return "standard output" if path == STANDARD else str(path)
