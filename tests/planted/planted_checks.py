@@ -116,6 +116,7 @@ CHECKS = {
     "copies": Check(
         _pytest("tests/simulation/test_simulation_moves.py", "tests/simulation/test_simulation_copies.py"), _failed_test
     ),
+    "files": Check(_pytest("tests/test_logwriter.py", "tests/cli/test_cli_snapshot.py"), _failed_test),
     "export": Check(_pytest("tests/node/test_node_exportchild.py"), _failed_test),
     "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
     "disk": Check(
