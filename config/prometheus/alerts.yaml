@@ -9,14 +9,14 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.voter }} answers no gateway. zraft status says how many more nodes may fail."
+          summary: "{{ $labels.voter }} answers no gateway, or does not count for a majority. zraft status says why, and how many more nodes may fail."
 
       - alert: ZraftTooFewMembers
-        expr: avg by (job) (max by (job, voter) (zraft_voter_up)) <= 0.5
+        expr: avg by (job) (max by (job, voter) (zraft_voter_up)) <= 0.5 or max by (job) (zraft_voters_spare) < 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: No majority of the nodes answers, so nothing can be written. Start the others.
+          summary: No majority of the voters is up, so nothing can be written. zraft status says what to do.
 
       # "and zraft_up" leaves out servers of etcd, whose metrics have the same names.
       - alert: ZraftNoLeader

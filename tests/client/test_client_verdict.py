@@ -5,10 +5,11 @@ from typing import Any
 import msgspec
 import pytest
 
+from zraft.client.status import elected
 from zraft.client.verdict import Level, Process, judge
 from zraft.raft.types import Endpoints
 from zraft.wire.comparison import Difference
-from zraft.wire.requests import Status
+from zraft.wire.requests import LAST_RESORT, Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
@@ -35,7 +36,7 @@ def test_whole_cluster_is_ok() -> None:
 def test_voter_without_its_data_does_not_count(role: str) -> None:
     assert verdict(n2=status("n2", lost_data=["n4"]), n4=status("n4", role=role)) == (
         Level.DEGRADED,
-        "n2 leads, for 12 min.  5 of 5 nodes up: 1 more may fail.",
+        "n2 leads, for 12 min.  4 of 5 nodes up: 1 more may fail.",
         "n4 has lost its data: zraft member replace n4",
     )
 
@@ -164,7 +165,7 @@ def test_minority_is_told_what_to_start() -> None:
     assert verdict("n1", "n2", "n3", leader=None, about=damaged)[2] == "do: zraft cluster start n3"
     damaged["n3"] = Process("failed", "/srv/n3/07.wal is damaged; keep it aside")
     assert verdict("n1", "n2", "n3", leader=None, about=damaged)[2] == (
-        "n1 n2 n3 cannot start: 07.wal is damaged; see zraft cluster status"
+        "n1 n2 n3 cannot start: 07.wal is damaged; see zraft cluster status; " + LAST_RESORT
     )
     restarting = dict.fromkeys(("n1", "n2", "n3"), Process("backoff"))
     assert verdict("n1", "n2", "n3", leader=None, about=restarting)[2].endswith("are started again by themselves")
@@ -172,7 +173,7 @@ def test_minority_is_told_what_to_start() -> None:
 
 
 def test_no_supervisor_starts_a_node_again() -> None:
-    assert verdict("n1", "n2", "n3", leader=None)[2] == "start n1   (or n2, n3) on its machine"
+    assert verdict("n1", "n2", "n3", leader=None)[2] == f"start n1   (or n2, n3) on its machine; {LAST_RESORT}"
     nothing = verdict(*NODES, leader=None)
     assert nothing[1:] == (
         "Nothing can be written.  No node answers.",
@@ -269,5 +270,65 @@ def test_nodes_of_other_machines_get_no_advice_for_the_supervisor() -> None:
     own = {"n1": Process("running")}
     assert verdict("n4", about=own)[2] == "n4 does not answer; check its machine"
     assert verdict("n2", about=own)[2].startswith("the others follow n2, which does not answer here")
-    assert verdict("n3", "n4", "n5", leader=None, about=own)[2] == "start n3   (or n4, n5) on its machine"
+    assert (
+        verdict("n3", "n4", "n5", leader=None, about=own)[2] == f"start n3   (or n4, n5) on its machine; {LAST_RESORT}"
+    )
     assert verdict("n1", "n4", "n5", leader=None, about={"n1": Process("stopped")})[2] == "do: zraft cluster start n1"
+
+
+# -- who counts --------------------------------------------------------------------------------------------------------
+
+
+def test_silent_learner_does_not_count() -> None:
+    """As after a join that was not finished."""
+    alone = status("n2", members={name: MEMBERS[name] for name in ("n1", "n2")}, voters=["n2"])
+    assert judge({"n1": None, "n2": alone}) == (
+        Level.OK,
+        "n2 leads, for 12 min.  1 of 1 node up: none may fail.",
+        "the learner n1 does not answer: start it, or zraft member remove n1",
+    )
+
+
+def test_learners_are_no_majority_for_a_leader() -> None:
+    said = {name: status(name, role="learner") for name in ("n4", "n5")} | {"n2": status("n2", voters=[*NODES[:3]])}
+    assert elected(said, 5) is None
+    assert judge(said).text == "Nothing can be written.  1 of 3 nodes up, 2 are needed."
+
+
+def test_follower_tells_the_voters_of_an_older_leader() -> None:
+    follows = status("n1", voters=[*NODES[:3]])
+    assert verdict("n4", "n5", n1=follows)[1].endswith("3 of 3 nodes up: 1 more may fail.")
+    outdated = msgspec.structs.replace(follows, term=3)
+    assert verdict("n4", n1=outdated)[1].endswith("4 of 5 nodes up: 1 more may fail.")
+
+
+def test_joint_membership_needs_both_majorities() -> None:
+    leader = status("n2", voters=["n2", "n4", "n5"], outgoing=["n1", "n2", "n3"])
+    assert verdict(n2=leader)[1].endswith("5 of 5 nodes up: 1 more may fail.")
+    assert verdict("n1", "n3", n2=leader)[:2] == (
+        Level.NO_LEADER,
+        "Nothing can be written.  3 of 5 nodes up, majorities of n1 n2 n3 and of n2 n4 n5 are needed.",
+    )
+
+
+def test_voter_that_the_leader_does_not_count_is_not_up() -> None:
+    assert verdict(n2=status("n2", hindered={"n4": "gets no further"})) == (
+        Level.DEGRADED,
+        "n2 leads, for 12 min.  4 of 5 nodes up: 1 more may fail.",
+        "n4 gets no further: zraft status n4",
+    )
+
+
+def test_blank_voter_elects_no_leader() -> None:
+    blank = status("n3", None, commit_index=0, last_applied=0, last_index=0)
+    assert verdict("n1", "n2", leader=None, n3=blank)[1:] == (
+        "Nothing can be written.  2 of 5 nodes up, 3 are needed.",
+        f"n3 has no data: zraft status n3; start n1   (or n2) on its machine; {LAST_RESORT}",
+    )
+
+
+def test_conflict_is_the_advice() -> None:
+    knows = status("n3", conflicts=["a second process claims to be n4; stop it", "another"])
+    assert verdict(n3=knows) == (Level.DEGRADED, verdict()[1], knows.conflicts[0])
+    assert verdict("n1", n3=knows) == (*verdict("n1")[:2], knows.conflicts[0])
+    assert verdict("n1", "n2", "n4", n3=knows)[::2] == (Level.NO_LEADER, knows.conflicts[0])

@@ -139,7 +139,7 @@ def test_replaced_node_without_data_votes_again(three: Clusters, load: Load) -> 
     three.say("start", lost)
     warning = f"{lost} has lost its data: zraft member replace {lost}"
     eventually("it is seen", lambda: warning in three.run("status").stdout)
-    eventually("it does not count", lambda: "3 of 3 nodes up: none may fail" in three.run("status").stdout)
+    eventually("it does not count", lambda: "2 of 3 nodes up: none may fail" in three.run("status").stdout)
     lines(three, "member", "replace", lost)
     eventually("it votes again", lambda: lost in voters(three))
     eventually("all is well", lambda: warning not in three.run("status").stdout)

@@ -22,6 +22,7 @@ WELL = {
     **dict.fromkeys(["zraft_machines_differing", "zraft_store_nearly_full", "zraft_leader_script_failed"], "0x20"),
     **{f'{DISK} le="{limit}"': "0+100x20" for limit in ("0.4096", "0.8192", "+Inf")},
     "etcd_server_is_leader": "0x20",
+    "zraft_voters_spare": "1x20",
     "zraft_store_size_bytes": "10x20",
     "zraft_store_quota_bytes": "100x20",
     'zraft_snapshots_total outcome="written"': "0+1x20",
@@ -57,6 +58,10 @@ SITUATIONS = {
     "two of four are no majority": (
         {"all": down("n3", "n4")},
         {"ZraftNodeDown": ['voter="n3"', 'voter="n4"'], "ZraftTooFewMembers": [""]},
+    ),
+    "one half of a change of members has no majority": (
+        {"all": down("n3") | {"zraft_voters_spare": "-1x20"}},
+        {"ZraftNodeDown": ['voter="n3"'], "ZraftTooFewMembers": [""]},
     ),
     "no leader": ({"all": NO_LEADER}, {"ZraftNoLeader": [""]}),
     "one election": ({"all": {"etcd_server_has_leader": "1x19 0", "zraft_term": "1x19 2"}}, {}),

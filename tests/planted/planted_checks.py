@@ -105,6 +105,7 @@ CHECKS = {
     "leases": Check(_pytest("tests/client/test_client_locks.py", "tests/client/test_client_leases.py"), _failed_test),
     "addresses": Check(_pytest("tests/node/test_node_transport_addressees.py"), _failed_test),
     "comparison": Check(_pytest("tests/replica/test_replica_comparison.py"), _failed_test),
+    "verdict": Check(_pytest("tests/replica/test_replica_verdict.py"), _failed_test),
     "classes": Check(
         _pytest("tests/replica/test_replica_query_time.py", "tests/replica/test_replica_automatic_comparison.py"),
         _failed_test,

@@ -1,12 +1,9 @@
 """The feature level: raised once all members know it, and kept from nodes that do not."""
 
-from typing import Any
-
-import msgspec
 import pytest
 
-from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
-from tests.replica.virtual_members import at, found, listed
+from tests.replica.virtual_cluster import VirtualCluster
+from tests.replica.virtual_members import at, found, listed, pretend_older
 from tests.replica.virtual_state import levels
 from zraft.errors import ConfigError, StorageError
 from zraft.machines import featurelevel
@@ -20,23 +17,10 @@ from zraft.machines.kv.commands import (
     encode,
 )
 from zraft.machines.state import Machines
-from zraft.raft.messages import HeartbeatResponse
 from zraft.raft.types import FEATURE_LEVEL, Entry, EntryKind
 from zraft.wire.requests import Batch, Commands, Joining, MembershipChange, Outcome
 
 PUT = Transaction([], [Write(b"a", b"1")], [])
-
-
-def pretend_older(node: VirtualNode, level: int = 0) -> None:
-    """Let a node say that it knows no higher level, until it starts again."""
-    encode_message = node.codec.encode
-
-    def encode_older(message: Any, batch: bytes | None = None) -> list[bytes]:
-        if isinstance(message, HeartbeatResponse):
-            message = msgspec.structs.replace(message, feature_level=level)
-        return encode_message(message, batch)
-
-    node.codec.encode = encode_older  # type: ignore[method-assign]
 
 
 def test_level_rises_once_all_members_know_it() -> None:

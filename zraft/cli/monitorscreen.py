@@ -236,7 +236,7 @@ def _votes(scene: Scene) -> list[str]:
     return [
         "ELECTION IN PROGRESS",
         f"  ask for votes: {' '.join(asks) or '-'}   down: {' '.join(down) or '-'}",
-        f"  needed: {scene.majority} votes of {len(scene.nodes)}",
+        f"  needed: {scene.majority} votes of {scene.voters}",
         *(_election(each.term, one) for each in newest for one in each.candidacies),
     ]
 

@@ -162,7 +162,7 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     """Return the table of all nodes, followed by the size of the store, the script lease and the warnings."""
     whole = {name: _with_removal(answer, answers.values()) for name, answer in answers.items()}
     rows = [_line(name, present(config.node(name).client), answer) for name, answer in whole.items()]
-    warned = {name: answer.warnings for name, answer in answers.items() if answer is not None}
+    warned = {name: _warnings(answer) for name, answer in answers.items() if answer is not None}
     warnings = {
         f"{' '.join(name for name in warned if warning in warned[name])}: {one_line(warning)}": None
         for own in warned.values()
@@ -181,6 +181,11 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
         *scripts,
         *(f"warning: {warning}" for warning in warnings),
     ]
+
+
+def _warnings(status: Status) -> list[str]:
+    """Return the warnings and the conflicts of a node, each once. The verdict has room for one conflict only."""
+    return list(dict.fromkeys((*status.warnings, *status.conflicts)))
 
 
 def _secret_lines(answers: Answers) -> list[str]:
@@ -255,7 +260,7 @@ def block(status: Status) -> list[str]:
         facts["leader script"] = _run_text(status.script)
     width = max(map(len, facts))
     lines = [f"{status.node} {status.endpoint}", *(f"  {name:<{width}}  {value}" for name, value in facts.items())]
-    lines += [f"  warning: {warning}" for warning in status.warnings]
+    lines += [f"  warning: {warning}" for warning in _warnings(status)]
     if status.log:
         lines.append("  log, newest first (* committed and applied)")
     size = max((len(f"{entry.index}@{entry.term}") for entry in status.log), default=0)

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from functools import partial
 
 from zraft.client.status import TIMEOUT_S, ask, read_status
+from zraft.client.voters import why_no_writes
 from zraft.config import Config, Node, listening
 from zraft.config.endpoints import on_this_machine
 from zraft.config.secret import keyring_of
@@ -89,7 +90,10 @@ class _Probe:
     def reads(self) -> str:
         if waiting := self._greet():
             raise Unavailable(f"{self._node} is not ready: {waiting}")
-        self._ask(EMPTY_READ, f"{self._node} is not ready: no leader has confirmed a read; see zraft status")
+        reply = self._ask(EMPTY_READ, f"{self._node} is not ready: no leader has confirmed a read; see zraft status")
+        status = read_status(self._ask(StatusRequest, self._silence).result) if reply.leader == self._node else None
+        if status is not None and (why := why_no_writes(status)):
+            raise Unavailable(f"{self._node} is not ready: {why}; see zraft status")
         return f"{self._node} is ready"
 
     def _greet(self) -> str:

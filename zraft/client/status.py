@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from zraft.client.voters import voters_of
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of
 from zraft.errors import ProtocolError
@@ -121,20 +122,21 @@ class Elected(NamedTuple):
 
 
 def elected(statuses: Mapping[NodeId, Status], total: int) -> Elected | None:
-    """Return the leader of the newest term, if it has committed an entry and a majority of the nodes follows it.
+    """Return the leader of the newest term, if it has committed an entry and a majority of the voters follows it.
 
-    The majority is one of the members that the leader reports, or of `total` nodes if it reports none.
+    If the leader reports no members, the majority is one of `total` nodes.
     """
     leader = leading(statuses)
     if leader is None:
         return None
-    total = len(leader.members) or total
     agreeing = tuple(
         name
         for name, status in statuses.items()
         if status.term == leader.term and leader.node in (status.leader, status.node)
     )
-    if leader.commit_index == 0 or 2 * len(agreeing) <= total:
+    knows_members = bool(leader.members or leader.voters)
+    is_followed = voters_of(statuses).has_majority(agreeing) if knows_members else 2 * len(agreeing) > total
+    if leader.commit_index == 0 or not is_followed:
         return None
     return Elected(leader.node, leader.term, agreeing)
 

@@ -10,15 +10,13 @@ from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
-from zraft.client.status import differences, elected, newest
-from zraft.raft.types import NodeId, Role
+from zraft.client.headcount import ARRIVING, CUT_OFF, Headcount, headcount
+from zraft.client.status import differences, elected, is_removed
+from zraft.client.voters import Voters
+from zraft.raft.types import NodeId
 from zraft.text import spoken
-from zraft.wire.requests import Status
+from zraft.wire.requests import LAST_RESORT, Hindrance, Status
 from zraft.wire.scriptlease import ScriptRun
-
-CUT_OFF_S = 1.0
-"""A node that has asked for votes for so long does not hear the leader."""
-
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
 _TERM = re.compile(r" \(term \d+\) to end")
@@ -30,9 +28,9 @@ class Level(StrEnum):
     """How good the state of a cluster is."""
 
     OK = "OK"
-    """All nodes are up, and the leader script does its work."""
+    """All voters are up, and the leader script does its work."""
     DEGRADED = "DEGRADED"
-    """The cluster serves, but a node is missing, cut off, without its data or not healthy, or nodes differ."""
+    """The cluster serves, but a voter is not up or not healthy, nodes differ, or there is a conflict of addresses."""
     FAILING = "FAILING"
     """The cluster serves, but its leader script fails."""
     NO_LEADER = "NO LEADER"
@@ -48,6 +46,9 @@ class Process(NamedTuple):
     """Why it does not run."""
 
 
+Processes = Mapping[NodeId, Process]
+
+
 class Verdict(NamedTuple):
     """How a cluster is."""
 
@@ -59,7 +60,7 @@ class Verdict(NamedTuple):
 
     @property
     def serves(self) -> bool:
-        """Whether there is a leader that a majority follows."""
+        """Whether there is a leader with a majority of voters that are up."""
         return self.level is not Level.NO_LEADER
 
     def lines(self) -> list[str]:
@@ -67,30 +68,9 @@ class Verdict(NamedTuple):
         return [f"{self.level}  {self.text}", *([f"    {self.advice}"] if self.advice else [])]
 
 
-class _Nodes(NamedTuple):
-    """The voters of a cluster, and what they say."""
-
-    voters: list[NodeId]
-    known: Mapping[NodeId, Status]
-    """The nodes that answer."""
-    processes: Mapping[NodeId, Process]
-
-    @property
-    def up(self) -> list[NodeId]:
-        return [name for name in self.voters if name in self.known]
-
-    @property
-    def down(self) -> list[NodeId]:
-        return [name for name in self.voters if name not in self.known]
-
-    @property
-    def majority(self) -> int:
-        return len(self.voters) // 2 + 1
-
-
 def judge(
     statuses: Mapping[NodeId, Status | None],
-    processes: Mapping[NodeId, Process] | None = None,
+    processes: Processes | None = None,
     *,
     members: Iterable[NodeId] = (),
     before: NodeId | None = None,
@@ -111,50 +91,68 @@ def judge(
     leaderless_s
         For how long there has been no leader, if that is known.
     """
-    known = {name: status for name, status in statuses.items() if status is not None}
-    voters = voters_of(statuses, members)
-    is_supervised = any(name in (processes or ()) for name in voters if name not in known)  # Else they run elsewhere.
-    nodes = _Nodes(voters, known, processes if processes and is_supervised else {})
-    leader = elected(known, len(voters))
-    if leader is None or len({*voters} - {*known[leader.leader].cut_off_from}) < nodes.majority:
-        return _with_addresses(_without_leader(nodes, leaderless_s), nodes)
-    told = known[leader.leader]
+    nodes = headcount(statuses, members)
+    is_supervised = any(name in (processes or ()) for name in nodes.down)  # Else they run elsewhere.
+    processes = processes if processes and is_supervised else {}
+    leader = elected(nodes.known, len(nodes.voters.names))
+    if leader is None or nodes.spare < 0:
+        return _with_conflicts(_with_addresses(_without_leader(nodes, processes, leaderless_s), nodes), nodes)
+    told = nodes.known[leader.leader]
     who = f"{leader.leader} leads{_for(told.role_s)}{f' ({before} before)' if before else ''}."
-    verdict = _paused(told, who) or _failing(nodes, told) or _with_addresses(_serving(nodes, told, who), nodes)
-    return _with_differences(verdict, nodes)
+    verdict = _paused(told, who) or _failing(nodes, processes, told)
+    verdict = verdict or _with_addresses(_serving(nodes, processes, told, who), nodes)
+    return _with_differences(_with_conflicts(verdict, nodes), nodes)
 
 
-def voters_of(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId] = ()) -> list[NodeId]:
-    """Return the members, without those that say that they have no vote; see `judge` for the parameters."""
-    known = {name: status for name, status in statuses.items() if status is not None}
-    reported: Iterable[NodeId] = next(iter(newest(known.values())), statuses)
-    counted = list(members) or list(reported)
-    return [name for name in counted if name not in known or known[name].role != Role.LEARNER]
-
-
-def _serving(nodes: _Nodes, leader: Status, who: str) -> Verdict:
+def _serving(nodes: Headcount, processes: Processes, leader: Status, who: str) -> Verdict:
     """Return the verdict on a cluster that serves, and whose leader script does not fail."""
-    blank = [name for name in nodes.up if name in leader.lost_data]
-    cut = [name for name in nodes.up if name not in blank and _is_cut_off(nodes.known[name], leader)]
-    spare = len(nodes.up) - len(blank) - len(cut) - nodes.majority
-    if cut:
-        rest = [name for name in nodes.up if name not in cut]
-        undo = "; zraft cluster heal" if any(nodes.known[name].cut_off_from for name in nodes.up) else ""
-        about = f"{_are(cut)} cut off from {leader.node}: {_may_fail(spare)}{undo}"
+    if cut := [name for name in nodes.answering if nodes.hindered.get(name) == CUT_OFF]:
+        rest = [name for name in nodes.answering if name not in cut]
+        undo = "; zraft cluster heal" if any(nodes.known[name].cut_off_from for name in nodes.answering) else ""
+        about = f"{_are(cut)} cut off from {leader.node}: {_may_fail(nodes.spare)}{undo}"
         return Verdict(Level.DEGRADED, f"{who}  Network cut: {' '.join(cut)} | {' '.join(rest)}", about)
-    text = f"{who}  {len(nodes.up)} of {_count(nodes.voters)} up: {_may_fail(spare)}."
-    if nodes.down:
-        return Verdict(Level.DEGRADED, text, _about_down(nodes))
-    if blank:
-        return Verdict(Level.DEGRADED, text, f"{blank[0]} has lost its data: zraft member replace {blank[0]}")
+    text = f"{who}  {_how_many(nodes)}: {_may_fail(nodes.spare)}."
+    if missing := _joined(_about_down(nodes, processes) if nodes.down else "", _about_hindered(nodes, nodes.answering)):
+        return Verdict(Level.DEGRADED, text, missing)
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
         return Verdict(Level.DEGRADED, text, f"{_are(ill)} not healthy: zraft status {ill[0]}")
     waits = leader.office.waits_for if leader.office is not None else ""
-    about = f"the leader script waits for {without_term(waits)}" if waits else _script(leader)
+    about = f"the leader script waits for {without_term(waits)}" if waits else _about_learners(nodes) or _script(leader)
     return Verdict(Level.OK, text, _failed_before(nodes, leader) or about)
 
 
-def _with_differences(verdict: Verdict, nodes: _Nodes) -> Verdict:
+def _about_hindered(nodes: Headcount, names: Iterable[NodeId]) -> str:
+    """Return why the first of these nodes that answers is not up, and what to do; empty if all are up."""
+    name = next((name for name in names if name in nodes.hindered), None)
+    if name is None:
+        return ""
+    why = nodes.hindered[name]
+    if why == ARRIVING:
+        return f"{name} {why}"
+    if why == Hindrance.LOST_DATA:
+        return f"{name} {why}: zraft member replace {name}"
+    is_test = any(status.cut_off_from for status in nodes.known.values())
+    return f"{name} {why}: {'zraft cluster heal' if is_test else f'zraft status {name}'}"
+
+
+def _about_learners(nodes: Headcount) -> str:
+    """Return what is wrong with a learner; empty if nothing is. The cluster does not depend on it."""
+    if silent := [name for name in nodes.voters.learners if name not in nodes.known]:
+        return f"the learner {silent[0]} does not answer: start it, or zraft member remove {silent[0]}"
+    about = _about_hindered(nodes, nodes.voters.learners)
+    return about and f"the learner {about}"
+
+
+def _with_conflicts(verdict: Verdict, nodes: Headcount) -> Verdict:
+    """Return the verdict with the first conflict as its advice, if there is one: that is the cause."""
+    known = nodes.known.values()
+    first = next((each.conflicts[0] for each in known if each.conflicts and not is_removed(each, known)), None)
+    if first is None:
+        return verdict
+    return Verdict(Level.DEGRADED if verdict.level is Level.OK else verdict.level, verdict.text, first)
+
+
+def _with_differences(verdict: Verdict, nodes: Headcount) -> Verdict:
     """Return the verdict with the oldest difference between the nodes, if there is one."""
     found = differences(nodes.known.values())
     if not found:
@@ -163,10 +161,10 @@ def _with_differences(verdict: Verdict, nodes: _Nodes) -> Verdict:
     text = f"{verdict.text}  {found[0].text}{more}."
     if verdict.level is Level.OK:
         return Verdict(Level.DEGRADED, text, found[0].advice)
-    return Verdict(verdict.level, text, "; ".join(filter(None, (verdict.advice, found[0].advice))))
+    return Verdict(verdict.level, text, _joined(verdict.advice, found[0].advice))
 
 
-def _with_addresses(verdict: Verdict, nodes: _Nodes) -> Verdict:
+def _with_addresses(verdict: Verdict, nodes: Headcount) -> Verdict:
     """Return the verdict with other advice if something is wrong, and nodes get each other's messages: that is the cause."""
     mistakes = [f"{other} leads to {name}" for name, status in nodes.known.items() for other in status.mistaken_for]
     if not mistakes or verdict.level is Level.OK:
@@ -174,9 +172,9 @@ def _with_addresses(verdict: Verdict, nodes: _Nodes) -> Verdict:
     return verdict._replace(advice=f"the address of {', that of '.join(sorted(mistakes))}: correct the addresses")
 
 
-def _failed_before(nodes: _Nodes, leader: Status) -> str:
+def _failed_before(nodes: Headcount, leader: Status) -> str:
     """Return on which other nodes the leader script has failed when they led last; empty if on none."""
-    runs = {name: nodes.known[name].script for name in nodes.up if name != leader.node}
+    runs = {name: nodes.known[name].script for name in nodes.answering if name != leader.node}
     failed = [name for name, run in runs.items() if run is not None and run.state == "failed"]
     broken = [name for name in failed if (run := runs[name]) is not None and _is_broken(run)]
     if broken:
@@ -199,9 +197,9 @@ def _paused(leader: Status, who: str) -> Verdict | None:
     )
 
 
-def _failing(nodes: _Nodes, leader: Status) -> Verdict | None:
+def _failing(nodes: Headcount, processes: Processes, leader: Status) -> Verdict | None:
     """Return the verdict if the newest run of the leader script has failed, on any node."""
-    runs = {name: run for name in nodes.up if (run := nodes.known[name].script) is not None}
+    runs = {name: run for name in nodes.answering if (run := nodes.known[name].script) is not None}
     newest = max(runs.values(), key=lambda run: run.term, default=None)
     if newest is None or newest.state != "failed":
         return None
@@ -211,10 +209,10 @@ def _failing(nodes: _Nodes, leader: Status) -> Verdict | None:
         return None  # It has run since, on a node that does not answer.
     worked = max((run.term for run in runs.values() if run.state != "failed"), default=0)
     failed = [name for name, run in runs.items() if run.state == "failed" and run.term > worked]
-    where = "every node" if len(failed) == len(nodes.voters) > 1 else " ".join(failed)
+    where = "every node" if len(failed) == len(nodes.voters.names) > 1 else " ".join(failed)
     waits = [run.retry_ms for run in runs.values() if run.retry_ms is not None]
     again = f"  Next try in {spoken(math.ceil(min(waits) / 1_000))}." if waits and leader.script is not None else ""
-    down = f"  {_about_down(nodes)}." if nodes.down else ""
+    down = f"  {_about_down(nodes, processes)}." if nodes.down else ""
     broken = [name for name in failed if _is_broken(runs[name])]
     advice = f"it cannot be run on {_to_repair(broken)}" if broken else newest.output
     return Verdict(Level.FAILING, f"the leader script fails on {where}: {newest.ending}.{again}{down}", advice)
@@ -232,57 +230,69 @@ def _to_repair(names: list[NodeId]) -> str:
 # -- no leader ---------------------------------------------------------------------------------------------------------
 
 
-def _without_leader(nodes: _Nodes, leaderless_s: float | None) -> Verdict:
+def _without_leader(nodes: Headcount, processes: Processes, leaderless_s: float | None) -> Verdict:
     since = f"for {spoken(leaderless_s)}.  " if leaderless_s and leaderless_s >= 1 else ""
-    groups = groups_of({name: frozenset({*nodes.up} & {*nodes.known[name].cut_off_from}) for name in nodes.up})
-    if not nodes.up:
-        text, advice = "No node answers.", _to_start(nodes)
-    elif len(groups) > 1 and max(map(len, groups)) < nodes.majority <= len(nodes.up):
-        text = f"Network cut: {' | '.join(map(' '.join, groups))}.  No side has {nodes.majority} nodes."
+    voters, answering = nodes.voters, nodes.answering
+    groups = groups_of({name: frozenset({*answering} & {*nodes.known[name].cut_off_from}) for name in answering})
+    if not answering:
+        text, advice = "No node answers." if not nodes.known else "No voter answers.", _to_start(nodes, processes)
+    elif voters.has_majority(answering) and not any(map(voters.has_majority, groups)):
+        text = f"Network cut: {' | '.join(map(' '.join, groups))}.  No side has {voters.majority} nodes."
         advice = "the network is cut for a test: zraft cluster heal"
     else:
-        text = f"{len(nodes.up)} of {_count(nodes.voters)} up, {_are_needed(nodes.majority)}."
+        text = f"{_how_many(nodes)}, {_are_needed(voters)}."
         advice = "an election takes about a second; if this lasts: zraft events"
-        if len(nodes.up) < nodes.majority:
-            advice = _to_start(nodes)
-        elif not nodes.processes and (unseen := _unseen_leader(nodes)):
+        if nodes.spare < 0 and not _is_deposed_soon(nodes):
+            advice = _joined(_about_hindered(nodes, answering), _to_start(nodes, processes))
+        elif not processes and (unseen := _unseen_leader(nodes)):
             advice = f"the others follow {unseen}, which does not answer here; if this lasts, check its client endpoint and firewall"
     return Verdict(Level.NO_LEADER, f"{since}Nothing can be written.  {text}", advice)
 
 
-def _unseen_leader(nodes: _Nodes) -> NodeId | None:
+def _is_deposed_soon(nodes: Headcount) -> bool:
+    """Whether a majority answers that is only cut off from a leader. It elects another one."""
+    able = [
+        name for name in nodes.answering if nodes.hindered.get(name) in (None, ARRIVING, CUT_OFF, Hindrance.UNHEARD)
+    ]
+    return nodes.voters.has_majority(able)
+
+
+def _unseen_leader(nodes: Headcount) -> NodeId | None:
     """Return the node that all others follow, if it does not answer."""
     return next((name for name in nodes.down if all(nodes.known[each].leader == name for each in nodes.up)), None)
 
 
-def _to_start(nodes: _Nodes) -> str:
+def _to_start(nodes: Headcount, processes: Processes) -> str:
     """Return what to do with the nodes that are down, so that there is a majority again."""
-    down, processes = nodes.down, nodes.processes
+    down = nodes.down
+    if not down:
+        return LAST_RESORT
     if not processes:
         return (
-            f"start {down[0]}{_or(down[1:])} on its machine"
-            if nodes.up
+            f"start {down[0]}{_or(down[1:])} on its machine; {LAST_RESORT}"
+            if nodes.known
             else "do: zraft cluster up, or start the nodes on their machines"
         )
     paused = [name for name in down if name in processes and processes[name].state == "paused"]
     if all(_starts_by_itself(processes.get(name)) for name in down):
-        return _about_down(nodes)
+        return _about_down(nodes, processes)
     if paused:
         return f"do: zraft cluster resume {paused[0]}{_or(paused[1:])}"
     failed = [name for name in down if name in processes and processes[name].state == "failed"]
-    if failed and len(nodes.voters) - len(failed) < nodes.majority:
-        return f"{' '.join(failed)} cannot start: {brief(processes[failed[0]].reason)}; see zraft cluster status"
+    if failed and not nodes.voters.has_majority({*nodes.up, *down} - {*failed}):
+        why = brief(processes[failed[0]].reason)
+        return f"{' '.join(failed)} cannot start: {why}; see zraft cluster status; {LAST_RESORT}"
     down = [name for name in down if name in processes and name not in failed] or down
     return f"do: zraft cluster start {down[0]}{_or(down[1:])}"
 
 
-def _about_down(nodes: _Nodes) -> str:
+def _about_down(nodes: Headcount, processes: Processes) -> str:
     """Return what is known of the nodes that do not answer, and what to do."""
     down = nodes.down
-    first = nodes.processes.get(down[0])
-    if all(_starts_by_itself(nodes.processes.get(name)) for name in down):
+    first = processes.get(down[0])
+    if all(_starts_by_itself(processes.get(name)) for name in down):
         them = ("it is", "itself") if len(down) == 1 else ("they are", "themselves")
-        reasons = [brief(process.reason) for name in down if (process := nodes.processes[name]).state == "backoff"]
+        reasons = [brief(process.reason) for name in down if (process := processes[name]).state == "backoff"]
         why = f" ({reasons[0]})" if any(reasons) else ""
         return f"{_are(down)} down{why}; {them[0]} started again by {them[1]}"
     if first is not None and first.state == "stopped":
@@ -292,7 +302,7 @@ def _about_down(nodes: _Nodes) -> str:
     if first is not None and first.state == "failed":
         return f"{down[0]} has failed: {brief(first.reason)}; see zraft cluster status"
     does = f"{', '.join(down)} {'does' if len(down) == 1 else 'do'} not answer"
-    return f"{does}: zraft cluster status" if nodes.processes else f"{does}; check its machine"
+    return f"{does}: zraft cluster status" if processes else f"{does}; check its machine"
 
 
 def _starts_by_itself(process: Process | None) -> bool:
@@ -342,21 +352,23 @@ def _script(leader: Status) -> str:
     return f"leader script on {leader.node}: {said.get(run.state, f'{run.ending}, {ago} ago')}"
 
 
-def _is_cut_off(status: Status, leader: Status) -> bool:
-    """Whether a node that answers clients does not hear the leader."""
-    return leader.node in status.cut_off_from or (status.role == Role.PRE_CANDIDATE and status.role_s >= CUT_OFF_S)
-
-
 def _may_fail(spare: int) -> str:
     return f"{spare} more may fail" if spare > 0 else "none may fail"
 
 
-def _are_needed(majority: int) -> str:
-    return f"{majority} {'is' if majority == 1 else 'are'} needed"
+def _are_needed(voters: Voters) -> str:
+    if voters.outgoing:
+        return f"majorities of {' '.join(voters.outgoing)} and of {' '.join(voters.incoming)} are needed"
+    return f"{voters.majority} {'is' if voters.majority == 1 else 'are'} needed"
 
 
-def _count(voters: list[NodeId]) -> str:
-    return f"{len(voters)} node{'' if len(voters) == 1 else 's'}"
+def _how_many(nodes: Headcount) -> str:
+    count = len(nodes.voters.names)
+    return f"{len(nodes.up)} of {count} node{'' if count == 1 else 's'} up"
+
+
+def _joined(*parts: str) -> str:
+    return "; ".join(filter(None, parts))
 
 
 def _for(seconds: float) -> str:

@@ -19,13 +19,13 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from zraft.client.headcount import Headcount, headcount
 from zraft.client.status import TIMEOUT_S, StoreUse, survey
 from zraft.client.status import differences as known_differences
-from zraft.client.verdict import voters_of
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import FRESH_S, Backend, Statuses
 from zraft.gateway.shared import Shared
-from zraft.raft.types import NodeId, Role
+from zraft.raft.types import Role
 from zraft.wire.comparison import Difference
 from zraft.wire.counters import WATCH, Counters, Histogram
 from zraft.wire.requests import CountersRequest, Reply, Status
@@ -53,8 +53,8 @@ class Reading(NamedTuple):
     """None also if its version does not count."""
     differences: Sequence[Difference] | None = None
     """Those of the whole cluster, since a gateway may speak for the leader alone; None if no node answers."""
-    voters: Mapping[NodeId, bool] | None = None
-    """Whether each voter of the cluster answers; None if they cannot be asked."""
+    voters: Headcount | None = None
+    """Which voters of the cluster are up; None if they cannot be asked."""
 
 
 Key = TypeVar("Key", bound=tuple[str, ...])
@@ -150,10 +150,18 @@ class _Collected(Collector):
         if differences is not None:
             yield from _from_differences(differences)
         if voters is not None:
-            up = GaugeMetricFamily("zraft_voter_up", "Whether each voter answers this gateway.", labels=["voter"])
-            for name, answers in voters.items():
-                up.add_metric([name], answers)
-            yield up
+            yield from _from_voters(voters)
+
+
+def _from_voters(count: Headcount) -> Iterator[Metric]:
+    text = "Whether each voter answers this gateway, and counts for a majority."
+    up = GaugeMetricFamily("zraft_voter_up", text, labels=["voter"])
+    for name in count.voters.names:
+        up.add_metric([name], name in count.up)
+    yield up
+    yield GaugeMetricFamily(
+        "zraft_voters_spare", "How many more voters may fail; below 0 without a majority.", count.spare
+    )
 
 
 def _from_differences(differences: Sequence[Difference]) -> Iterator[Metric]:
@@ -293,8 +301,7 @@ async def read(backend: Backend) -> Reading:
     if statuses is None:
         return own
     differences = known_differences(statuses.values()) if any(statuses.values()) else None
-    voters = {name: statuses.get(name) is not None for name in voters_of(statuses)}
-    return own._replace(differences=differences, voters=voters)
+    return own._replace(differences=differences, voters=headcount(statuses))
 
 
 async def _read_all(backend: Backend) -> Statuses | None:

@@ -10,7 +10,9 @@ path                           for one node                                for t
 ``/health?serializable=true``  the same as ``/livez``                      any node works
 =============================  ==========================================  ===========================================
 
-So ``/livez`` never depends on other nodes, and an orchestrator restarts nothing because a quorum is missing.
+``/readyz`` and ``/health`` also fail if the leader reports that it can commit nothing.
+
+``/livez`` never depends on other nodes, and an orchestrator restarts nothing because a quorum is missing.
 """
 
 import asyncio
@@ -21,7 +23,8 @@ from fastapi.responses import JSONResponse, PlainTextResponse
 
 from zraft import __version__
 from zraft.client.health import EMPTY_READ, trouble
-from zraft.client.status import TIMEOUT_S, survey
+from zraft.client.status import TIMEOUT_S, ask_statuses, survey
+from zraft.client.voters import why_no_writes
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import Backend
 from zraft.gateway.shared import Shared
@@ -100,7 +103,14 @@ class Health:
         reply = (await self._backend.run(survey, config, EMPTY_READ, nodes=[node], timeout_s=timeout_s))[node]
         if reply is None:
             return f"{node} does not answer"
-        return "" if reply.outcome == Outcome.DONE else f"{node}: {reply.message}"
+        return await self._ask_writes(reply.leader) if reply.outcome == Outcome.DONE else f"{node}: {reply.message}"
+
+    async def _ask_writes(self, leader: NodeId | None) -> str:
+        """Return why the leader can commit nothing, if it says so. Voters that get no further still confirm reads."""
+        config = self._backend.config
+        known = [each.id for each in config.nodes if each.id == leader]
+        answers = await self._backend.run(ask_statuses, config, known) if known else {}
+        return "".join(why_no_writes(status) for status in answers.values() if status is not None)
 
 
 def routes(backend: Backend, timeout_s: float) -> APIRouter:

@@ -11,6 +11,7 @@ import msgspec
 
 from zraft.client.elections import Election, merged_elections
 from zraft.client.happenings import Happening, happenings, is_relevant
+from zraft.client.headcount import headcount
 from zraft.client.history import hook_runs
 from zraft.client.leaderperiods import leader_periods
 from zraft.client.status import newest, read_status
@@ -50,6 +51,8 @@ class Scene(NamedTuple):
 
     majority: int
     """How many votes a leader needs."""
+    voters: int
+    """How many nodes have a vote."""
 
 
 class _Kept:
@@ -183,7 +186,7 @@ class MonitorModel:
         # A process that was stopped stays so, also if the supervisor has gone since.
         stopped = {name: process for name, process in self._processes.items() if process.state == "stopped"}
         processes = {**stopped, **self._known_processes}
-        cluster = Cluster(statuses, processes, groups if len(groups) > 1 else [], members)
+        cluster = Cluster(statuses, processes, groups if len(groups) > 1 else [], members, headcount(statuses, members))
         shown = [name for name in self._nodes if not members or name in members or statuses[name] is not None]
         nodes = [node_row(name, self._seen(name, rows[name]), cluster) for name in shown]
         return Scene(
@@ -194,7 +197,8 @@ class MonitorModel:
             merged_elections([], self._votes.all()),
             [list(group) for group in cluster.groups],
             [row for row in nodes if not self._only or row.name in self._only],
-            cluster.majority,
+            cluster.headcount.voters.majority,
+            len(cluster.headcount.voters.names),
         )
 
     @property

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from zraft.client.headcount import Headcount
 from zraft.client.verdict import Process, brief, without_term
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken
@@ -39,11 +40,8 @@ class Cluster(NamedTuple):
     """The nodes that reach each other, if a test has cut the network; else empty."""
     members: Collection[NodeId]
     """Empty if they are not known."""
-
-    @property
-    def majority(self) -> int:
-        """How many votes a leader needs."""
-        return len(self.members or self.statuses) // 2 + 1
+    headcount: Headcount
+    """The voters, and which of them are up."""
 
 
 class Seen(NamedTuple):
@@ -88,9 +86,10 @@ def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
     """Return mark, state and explanation of a node that answers."""
     group = next((group for group in cluster.groups if status.node in group), ())
     leads = [node for node, each in cluster.statuses.items() if each is not None and each.role == Role.LEADER]
+    voters = cluster.headcount.voters
     if cluster.members and status.node not in cluster.members and status.last_index > 0:
         return " ", "removed", "no longer a member; it can be stopped"
-    if group and (len(group) < cluster.majority or (leads and leads[0] not in group)):
+    if group and (not voters.has_majority(group) or (leads and leads[0] not in group)):
         others = " ".join(node for node in group if node != status.node)
         return "!", "CUT OFF", f"serves nothing; reaches {others or 'no other node'}"
     if status.differences and status.role not in (Role.PRE_CANDIDATE, Role.CANDIDATE):
@@ -99,10 +98,11 @@ def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
     if status.role == Role.LEADER:
         return _leader(status)
     if status.role in (Role.PRE_CANDIDATE, Role.CANDIDATE):
-        up = len(group) or sum(each is not None for each in cluster.statuses.values())
-        can = f", can get {up}" if up < cluster.majority else ""
-        return "?", "stands", f"needs {cluster.majority} votes{can}"
-    return " " if status.healthy else "!", str(status.role or "-"), _about(status)
+        up = [node for node in group or cluster.headcount.answering if node in cluster.headcount.answering]
+        can = "" if voters.has_majority(up) else f", can get {len(up)}"
+        return "?", "stands", f"needs {voters.majority} votes{can}"
+    why = str(cluster.headcount.hindered.get(status.node, ""))
+    return " " if status.healthy and not why else "!", str(status.role or "-"), why or _about(status)
 
 
 def _leader(status: Status) -> tuple[str, str, str]:

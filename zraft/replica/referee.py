@@ -21,7 +21,9 @@ from zraft.raft.types import EntryKind, Index, NodeId
 from zraft.replica.checksums import SIZE
 from zraft.replica.comparison import Comparison, difference_of, groups_of
 from zraft.replica.environment import Network
+from zraft.replica.hindrances import Hindrances
 from zraft.wire.comparison import ANSWERS, STATE, DigestOrder, Digests, Finding, Inquiry, Report, Verification
+from zraft.wire.requests import Hindrance
 
 EVERY_MS = 1_000.0
 """How often the nodes are asked, and how long a dispute waits for all of them."""
@@ -31,6 +33,7 @@ RECHECK_MS = 600_000
 """How long one may take that the leader has begun by itself."""
 FIRST_AFTER_MS = 2_000.0
 """When a new leader compares the used machines, from when it is established. The nodes have reported them by then."""
+_GETS_NO_ENTRIES = (Hindrance.STUCK, Hindrance.TOO_OLD, Hindrance.LACKS_MACHINE)
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -64,16 +67,28 @@ class Referee:
         The Raft core of the node, and its role.
     own
         This node's part in the comparisons.
+    hindrances
+        Which members get no entries.
     network
         Sends the inquiries.
     every_ms
         How often to compare the states of the used machines; 0 for never.
     """
 
-    def __init__(self, raft: Raft, leader: Leader, own: Comparison, network: Network, every_ms: int = 0) -> None:
+    def __init__(
+        self,
+        raft: Raft,
+        leader: Leader,
+        own: Comparison,
+        hindrances: Hindrances,
+        network: Network,
+        *,
+        every_ms: int = 0,
+    ) -> None:
         self._raft = raft
         self.leader = leader
         self._own = own
+        self._hindrances = hindrances
         self._network = network
         self._reports: dict[NodeId, Report] = {}
         """The newest of each node."""
@@ -223,7 +238,19 @@ class Referee:
         """Return the members whose digests may still come."""
         missing = [node for node in self._raft.memberships.current.members if node not in poll.digests]
         is_early = now < poll.began + SILENCE_MS
-        return [node for node in missing if self._is_there(node) or (is_early and not self._is_old(node))]
+        coming = [node for node in missing if self._is_there(node) and not self._why_never(node, poll)]
+        return [node for node in missing if node in coming or (is_early and not self._is_old(node))]
+
+    def _why_never(self, node: NodeId, poll: _Poll) -> str:
+        """Return why a member does not get to the entry of a comparison, although it answers; empty if it may."""
+        why, progress = self._hindrances.of(node), self.leader.progress.get(node)
+        if why in _GETS_NO_ENTRIES and (progress is None or progress.match_index < poll.at):
+            return str(why)
+        if poll.at <= self._raft.log.commit_index:
+            return ""
+        current = self._raft.memberships.current
+        helps = {each: self._hindrances.of(each) in (None, Hindrance.REFILLED) for each in current.members}
+        return "" if quorum.tally(helps, current) is quorum.Tally.WON else "waits for a majority that gets further"
 
     def _is_old(self, node: NodeId) -> bool:
         progress = self.leader.progress.get(node)
@@ -255,4 +282,6 @@ class Referee:
             return digests.failure or (f"has no machine {', '.join(lacking)}" if lacking else "")
         if self._is_old(node):
             return "runs a version of zraft before 0.4"
-        return "did not finish in time" if self._is_there(node) else "does not answer the leader"
+        if not self._is_there(node):
+            return Hindrance.UNHEARD.value
+        return self._why_never(node, poll) or "did not finish in time"

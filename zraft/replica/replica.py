@@ -32,6 +32,8 @@ from zraft.replica.comparison import Comparison
 from zraft.replica.confidential import shown
 from zraft.replica.environment import Environment, Host
 from zraft.replica.handover import Handovers
+from zraft.replica.hindrances import Hindrances
+from zraft.replica.leaderless import Leaderless
 from zraft.replica.leadertasks import ROUND, LeaderTasks
 from zraft.replica.logtext import Describer
 from zraft.replica.members import Addresses
@@ -194,7 +196,9 @@ class Replica:
             log=log,
             on_change=self._difference_changed,
         )
-        self._verifier = Verifier(self.raft, self.comparison, environment.network, compare_every_ms)
+        self._hindrances = Hindrances(self.raft, log)
+        self._leaderless = Leaderless(self.raft, log)
+        self._verifier = Verifier(self.raft, self.comparison, self._hindrances, environment.network, compare_every_ms)
         self._query_watches = QueryWatches(
             self.raft, machines, environment.network, self.comparison.refusal, self.pending.usage
         )
@@ -232,6 +236,7 @@ class Replica:
         self._now = self._environment.clock.now_ms()
         if self._now >= self.deadline:
             self.raft.tick(self._now)
+            self._hindrances.look(self._now)
         return self._now
 
     def receive(self, source: NodeId, message: PeerMessage) -> None:
@@ -490,6 +495,8 @@ class Replica:
         self._publisher.publish("role", **data, prev_role=before)
         if before != change.role:
             self._role_since = self._now
+        if change.leader is not None:
+            self._leaderless.end()
         self.lease_holder.role_changed(change.reason)
         self.publish_status()
 
@@ -501,7 +508,8 @@ class Replica:
         if note.kind == "round_lost":
             count, self._rounds_lost = self._rounds_lost[0], (0, self._now)
             text += f" ({count} more before)" if count else ""
-        self._log(level, text)
+        if not self._leaderless.replaces(note, self._now):
+            self._log(level, text)
         event = logtext.event(note)
         if event is not None:
             self._publisher.publish(event[0], **event[1])
@@ -558,8 +566,22 @@ class Replica:
             store_bytes_max=self._machines.quota.bytes_max or None,
             store_is_full=self._machines.quota.is_full,
             machines=self._machines.own.views(),
+            voters=list(raft.memberships.current.voters),
+            outgoing=self._outgoing(),
+            hindered=self._hindrances.all(),
+            conflicts=self._conflicts(),
             **self._host.health(),
         )
+
+    def _outgoing(self) -> list[NodeId]:
+        """Return the voters before a change. If a leader fails before it has committed the end of it, they count again."""
+        known = self.raft.memberships
+        earlier = known.others(self.raft.log.commit_index) if self._led else ()
+        return list(next((each.outgoing for each in (known.current, *earlier) if each.outgoing), ()))
+
+    def _conflicts(self) -> list[str]:
+        """Return what is wrong about who is at which address, each with the fix."""
+        return []
 
     def _warnings(self) -> list[str]:
         """Return how this node differs, how full it is, and the problems that a leader knows of. Only the leader tracks its followers."""
@@ -575,7 +597,7 @@ class Replica:
             return own
         lost = [logtext.line(Note("data_lost", {"node": node}))[1] for node in sorted(role.reconfiguration.lost)]
         pythons = {node: each.python for node, each in role.progress.items() if each.python}
-        waiting = self._levels.warnings(self._now)
+        waiting = self._hindrances.warnings() + self._levels.warnings(self._now)
         return own + lost + waiting + logtext.different_pythons(self.raft.id, self.raft.settings.python, pythons)
 
     def publish_status(self) -> None:

@@ -9,6 +9,7 @@ from zraft.raft.leader import Leader
 from zraft.raft.types import NodeId
 from zraft.replica.comparison import Comparison
 from zraft.replica.environment import Network
+from zraft.replica.hindrances import Hindrances
 from zraft.replica.referee import Referee
 from zraft.wire.comparison import DigestOrder, Inquiry, Report, Verification
 from zraft.wire.requests import Outcome, Reply, VerifyRequest
@@ -23,15 +24,20 @@ class Verifier:
         The Raft core of the node.
     own
         This node's part in the comparisons.
+    hindrances
+        Which members get no entries.
     network
         Sends messages and replies.
     every_ms
         How often a leader compares the states of the used machines; 0 for never.
     """
 
-    def __init__(self, raft: Raft, own: Comparison, network: Network, every_ms: int = 0) -> None:
+    def __init__(
+        self, raft: Raft, own: Comparison, hindrances: Hindrances, network: Network, every_ms: int = 0
+    ) -> None:
         self._raft = raft
         self._own = own
+        self._hindrances = hindrances
         self._network = network
         self._every_ms = every_ms
         self._referee: Referee | None = None
@@ -84,7 +90,9 @@ class Verifier:
         if not isinstance(role, Leader):
             self._referee = None
         elif self._referee is None or self._referee.leader is not role:
-            self._referee = Referee(self._raft, role, self._own, self._network, self._every_ms)
+            self._referee = Referee(
+                self._raft, role, self._own, self._hindrances, self._network, every_ms=self._every_ms
+            )
         return self._referee
 
     def _report(self) -> None:

@@ -5,7 +5,7 @@ once. From then on it is opaque bytes: it becomes the `data` of one log entry un
 when it applies the entry. Every answer is a `Reply` with the `id` of its request.
 """
 
-from enum import IntEnum
+from enum import IntEnum, StrEnum
 from typing import Annotated, Any
 
 import msgspec
@@ -411,6 +411,22 @@ class MachineView(msgspec.Struct, frozen=True):
     """The version in force; None while the machine waits for other members."""
 
 
+LAST_RESORT = "if a majority is lost for good, the last resort is zraft cluster recover"
+"""The end of the advice for a cluster without a majority, in the log and in the verdict."""
+
+
+class Hindrance(StrEnum):
+    """Why a member does not help its leader to commit; the words follow its name."""
+
+    LOST_DATA = "has lost its data"
+    NOT_COUNTED = "is not counted by the leader"
+    UNHEARD = "does not answer the leader"
+    TOO_OLD = "runs a version of zraft that is too old"
+    LACKS_MACHINE = "lacks a state machine in the version in force"
+    REFILLED = "has lost log entries, and waits for them"
+    STUCK = "gets no further"
+
+
 class Status(msgspec.Struct, frozen=True):
     """One node's own view of its state; the keys of ``zraft status --json``."""
 
@@ -474,6 +490,14 @@ class Status(msgspec.Struct, frozen=True):
     """The users' machines that it has, by name."""
     store_is_full: bool = False
     """Whether the quota still has no room for the last write that it has refused. Not part of ``zraft status --json``."""
+    voters: list[NodeId] = []
+    """The voters of the membership in force here; empty from a version up to 0.10, and at a node that waits to be added."""
+    outgoing: list[NodeId] = []
+    """The voters before a change of membership that is not complete."""
+    hindered: dict[NodeId, str] = {}
+    """Of a leader: the members that do not help it to commit, each with a `Hindrance`. Later versions may have others."""
+    conflicts: list[str] = []
+    """What is wrong about who is at which address, each a short sentence with the fix."""
 
 
 class Member(msgspec.Struct, frozen=True):

@@ -1,0 +1,102 @@
+"""Which voters are up. The verdict, the rows of monitor and page, and the metrics all take it from here.
+
+An answer to a status request is not enough to be up. The process may be a copy that the leader does not count, or its
+log may not grow. So the leader says which members do not help it to commit (`Status.hindered`).
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from zraft.client.status import leading
+from zraft.client.voters import Voters, voters_of
+from zraft.raft.types import NodeId, Role
+from zraft.wire.requests import Hindrance, Status
+
+CUT_OFF_S = 1.0
+"""A node that has asked for votes for so long does not hear the leader."""
+ARRIVING_S = 2.0
+"""How long it is no fault that the leader has not heard from a node that has started, or whose link is back."""
+CUT_OFF = "is cut off from the leader"
+ARRIVING = "has not reached the leader yet"
+BLANK = "has no data"
+
+
+class Headcount(NamedTuple):
+    """The voters of a cluster, and what they say."""
+
+    voters: Voters
+    known: Mapping[NodeId, Status]
+    """The nodes that answer."""
+    hindered: Mapping[NodeId, str]
+    """The members that answer and are not up, each with the words that follow its name."""
+
+    @property
+    def answering(self) -> list[NodeId]:
+        """The voters that answer."""
+        return [name for name in self.voters.names if name in self.known]
+
+    @property
+    def down(self) -> list[NodeId]:
+        """The voters that do not answer."""
+        return [name for name in self.voters.names if name not in self.known]
+
+    @property
+    def up(self) -> list[NodeId]:
+        """The voters that answer and count for a majority."""
+        return [name for name in self.answering if name not in self.hindered]
+
+    @property
+    def spare(self) -> int:
+        """How many more voters may fail; less than 0 if no majority is up."""
+        return self.voters.spare(self.up)
+
+
+def headcount(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId] = ()) -> Headcount:
+    """Return which voters are up; see `voters_of` for the parameters."""
+    known = {name: status for name, status in statuses.items() if status is not None}
+    voters = voters_of(statuses, members)
+    present = {name: known[name] for name in (*voters.names, *voters.learners) if name in known}
+    leader = leading(known)
+    if leader is None:
+        return Headcount(voters, known, _blank(present, voters))
+    if any(each.term > leader.term and each.leader for each in present.values()):
+        return Headcount(voters, known, {})  # It is deposed, and does not know it yet.
+    hindered = {name: why for name, status in present.items() if (why := _hindrance(status, leader))}
+    rest = [present[name] for name in voters.names if name in present and name not in hindered]
+    return Headcount(voters, known, hindered | _apart(rest))
+
+
+def _blank(present: Mapping[NodeId, Status], voters: Voters) -> dict[NodeId, str]:
+    """Return the voters without a log if others have one: they vote for none of these."""
+    blank = [
+        name for name, each in present.items() if name in voters.names and each.last_index == each.commit_index == 0
+    ]
+    return dict.fromkeys(blank, BLANK) if any(each.last_index for each in present.values()) else {}
+
+
+def _hindrance(status: Status, leader: Status) -> str:
+    """Return why a member does not help the leader to commit; empty if it does."""
+    if status.node in leader.lost_data:
+        return Hindrance.LOST_DATA
+    if _are_cut(status, leader):
+        return CUT_OFF
+    told = leader.hindered.get(status.node, "")
+    if status.role == Role.PRE_CANDIDATE and status.role_s >= CUT_OFF_S and told in ("", Hindrance.UNHEARD):
+        return CUT_OFF
+    return ARRIVING if told == Hindrance.UNHEARD and status.role_s < ARRIVING_S else told
+
+
+def _apart(voters: list[Status]) -> dict[NodeId, str]:
+    """Return voters without which all others reach each other. They must, to elect the next leader."""
+    together: list[Status] = []
+    apart = {}
+    for status in voters:
+        if lost := [other.node for other in together if _are_cut(status, other)]:
+            apart[status.node] = f"is cut off from {' '.join(lost)}"
+        else:
+            together.append(status)
+    return apart
+
+
+def _are_cut(one: Status, other: Status) -> bool:
+    return one.node in other.cut_off_from or other.node in one.cut_off_from

@@ -1,0 +1,138 @@
+"""The leader's view of which members do not help it to commit, and why.
+
+A member may answer every heartbeat while its log does not grow: its disk has stalled, or the entries do not reach it. That
+shows only over time. So the leader looks at each member once per heartbeat interval, and adds up for how long it has lacked
+entries without getting further. A member that is far behind and gets further is not hindered.
+"""
+
+from collections.abc import Callable
+
+import msgspec
+
+from zraft.raft.core import Raft
+from zraft.raft.leader import Leader
+from zraft.raft.messages import CHUNK_BYTES_MAX
+from zraft.raft.progress import SLOW_BYTES_PER_MS, Progress
+from zraft.raft.types import Index, NodeId
+from zraft.wire.requests import Hindrance
+
+STUCK_MS = 3_000.0
+"""A member that lacks entries and gets no further for so long is stuck, but not before two election timeouts."""
+
+
+class _Mark(msgspec.Struct):
+    """How far a member was at the last look."""
+
+    progress: Progress | None
+    """None for the leader."""
+    index: Index = 0
+    offset: int = 0
+    """In the snapshot that it receives."""
+    waited_ms: float = 0.0
+    """For how long it has answered and lacked entries since it last got further."""
+    is_refilled: bool = False
+    """It has lost entries in this term, and has got no further since."""
+    is_stuck: bool = False
+
+
+class Hindrances:
+    """Tracks the members while this node leads.
+
+    Parameters
+    ----------
+    raft
+        The Raft core of the node.
+    log
+        Called with level and line, for the node's log.
+    """
+
+    def __init__(self, raft: Raft, log: Callable[[str, str], None]) -> None:
+        self._raft = raft
+        self._log = log
+        self._term = 0
+        """The term of the marks."""
+        self._marks: dict[NodeId, _Mark] = {}
+        self._looked_at = 0.0
+
+    def look(self, now: float) -> None:
+        """Record how far each member is. It needs no deadline of its own: a leader has one in each heartbeat interval."""
+        leader, interval_ms = self._raft.role, self._raft.settings.heartbeat_interval_ms
+        if not isinstance(leader, Leader) or now < self._looked_at + interval_ms / 2:
+            return
+        passed_ms = min(now - self._looked_at, 2 * interval_ms)  # A pause of the leader is not the fault of a member.
+        before = self._marks if self._term == self._raft.term else {}
+        self._term, self._looked_at, self._marks = self._raft.term, now, {}
+        for node in self._raft.memberships.current.members:
+            progress, mark = leader.progress.get(node), before.get(node)
+            if mark is None or mark.progress is not progress:
+                mark = _Mark(progress, is_refilled=mark is not None)
+            self._marks[node] = mark
+            self._update(node, mark, passed_ms if self._gets_entries(node, leader) else 0.0)
+
+    def of(self, node: NodeId) -> Hindrance | None:
+        """Return why a member does not help this leader to commit; None if it does, or if this node does not lead."""
+        leader = self._raft.role
+        if not isinstance(leader, Leader):
+            return None
+        progress = leader.progress.get(node)
+        if progress is not None and (why := self._why_absent(node, leader) or self._why_unfit(progress)):
+            return why
+        mark = self._marks.get(node) if self._term == self._raft.term else None
+        if mark is None:
+            return None
+        if mark.is_stuck:
+            return Hindrance.STUCK
+        return Hindrance.REFILLED if mark.is_refilled or mark.progress is not progress else None
+
+    def all(self) -> dict[NodeId, str]:
+        """Return the hindered members, for the status."""
+        return {node: why.value for node in self._raft.memberships.current.members if (why := self.of(node))}
+
+    def warnings(self) -> list[str]:
+        """Return a line for each member that is stuck."""
+        return [_stuck_line(node, mark) for node, mark in self._marks.items() if self.of(node) is Hindrance.STUCK]
+
+    def _gets_entries(self, node: NodeId, leader: Leader) -> bool:
+        progress = leader.progress.get(node)
+        return progress is None or (leader.reconfiguration.answers(node) and not self._why_unfit(progress))
+
+    def _update(self, node: NodeId, mark: _Mark, passed_ms: float) -> None:
+        progress, log = mark.progress, self._raft.log
+        index = log.stable_index if progress is None else progress.match_index
+        offset = 0 if progress is None or progress.snapshot is None else progress.offset
+        if index > mark.index or offset > mark.offset or index >= log.last_index:
+            if mark.is_stuck:
+                self._log("INFO", f"{node} gets further again")
+            mark.waited_ms, mark.is_refilled, mark.is_stuck = 0.0, False, False
+        else:
+            mark.waited_ms += passed_ms
+        mark.index, mark.offset = index, offset
+        if not mark.is_stuck and mark.waited_ms >= self._patience_ms(progress):
+            mark.is_stuck = True
+            self._log("WARNING", _stuck_line(node, mark))
+
+    def _patience_ms(self, progress: Progress | None) -> float:
+        """Return how long a member may get no further. A piece of a snapshot gets the time of a slow network on top."""
+        piece = 0 if progress is None or progress.snapshot is None else min(CHUNK_BYTES_MAX, progress.snapshot.size)
+        return max(STUCK_MS, 2 * self._raft.settings.election_timeout_upper_ms) + piece / SLOW_BYTES_PER_MS
+
+    def _why_absent(self, node: NodeId, leader: Leader) -> Hindrance | None:
+        """Return why the answers of a follower are missing. A new leader gives all an election timeout for the first."""
+        members = leader.reconfiguration
+        is_new = self._raft.now < leader.timer_from + leader.timeout_ms
+        if node in members.lost:
+            return Hindrance.LOST_DATA
+        if not members.counts(node) and node in members.current.disk_ids:
+            return Hindrance.NOT_COUNTED
+        return None if is_new or members.answers(node) else Hindrance.UNHEARD
+
+    def _why_unfit(self, progress: Progress) -> Hindrance | None:
+        """Return why the leader sends no entries to a follower."""
+        if progress.is_too_old(self._raft.required_level):
+            return Hindrance.TOO_OLD
+        return Hindrance.LACKS_MACHINE if progress.lacks_any(self._raft.required_machines) else None
+
+
+def _stuck_line(node: NodeId, mark: _Mark) -> str:
+    after = f" than entry {mark.index}" if mark.index else ""
+    return f"{node} answers, but gets no further{after}; check its disk, its log and the network"

@@ -1,0 +1,70 @@
+"""The log of a node that finds no majority: one warning a minute, in place of a line for each attempt."""
+
+from collections.abc import Callable
+from math import inf
+
+from zraft.raft import quorum
+from zraft.raft.candidate import PreCandidate
+from zraft.raft.core import Raft
+from zraft.raft.ready import Note
+from zraft.text import spoken
+from zraft.wire.requests import LAST_RESORT
+
+WARN_AFTER_TIMEOUTS = 3
+"""For how many election timeouts a node asks for votes before it warns. An ordinary election is over by then."""
+WARN_EVERY_MS = 60_000.0
+
+
+class Leaderless:
+    """Follows the pre-votes of a node from one leader to the next.
+
+    Parameters
+    ----------
+    raft
+        The Raft core of the node.
+    log
+        Called with level and line, for the node's log.
+    """
+
+    def __init__(self, raft: Raft, log: Callable[[str, str], None]) -> None:
+        self._raft = raft
+        self._log = log
+        self._attempt: PreCandidate | None = None
+        """The newest pre-vote."""
+        self._since = inf
+        """When the first one began."""
+        self._warned_at = -inf
+
+    def end(self) -> None:
+        """Record that there is a leader."""
+        self._attempt, self._since, self._warned_at = None, inf, -inf
+
+    def replaces(self, note: Note, now: float) -> bool:
+        """Warn if that is due; return whether the warning stands for the line of this note."""
+        if note.kind == "pre_vote_requested" and isinstance(self._raft.role, PreCandidate):
+            before, self._attempt = self._attempt, self._raft.role
+            self._since = min(self._since, now)
+            patience_ms = WARN_AFTER_TIMEOUTS * self._raft.settings.election_timeout_upper_ms
+            if before is not None and now >= max(self._since + patience_ms, self._warned_at + WARN_EVERY_MS):
+                self._warn(before, now)
+        elif note.kind != "vote_refused" or not note.data.get("pre"):
+            return False
+        return self._warned_at > -inf
+
+    def _warn(self, attempt: PreCandidate, now: float) -> None:
+        """Log why a pre-vote has failed, if it has."""
+        current = self._raft.memberships.current
+        if quorum.tally(attempt.votes, current) is quorum.Tally.WON:
+            return
+        voters = dict.fromkeys((*current.voters, *current.outgoing))
+        silent = ", ".join(node for node in voters if node not in attempt.votes)
+        refusing = ", ".join(node for node in voters if attempt.votes.get(node) is False)
+        reasons = filter(None, (silent and f"no answer from {silent}", refusing and f"refused by {refusing}"))
+        if attempt.is_removed:
+            advice = "this node is no member any more, and can be stopped"
+        elif quorum.tally(dict.fromkeys(attempt.votes, True), current) is quorum.Tally.WON:
+            advice = "zraft status says why"
+        else:
+            advice = f"start the other nodes, or check the network; {LAST_RESORT}"
+        self._warned_at = now
+        self._log("WARNING", f"no majority for {spoken((now - self._since) / 1_000)}: {', '.join(reasons)}; {advice}")
