@@ -49,7 +49,7 @@ def test_frames_fit_every_terminal() -> None:
 def test_long_names_leave_room_for_the_state() -> None:
     name = f"database-server-{'x' * 17}"
     frame = lines(app([leads(1_000, 1, name)], nodes=[name, "n2"]))
-    assert "LEADER" in frame[4]
+    assert "LEADER" in next(line for line in frame if "database-" in line)
 
 
 def test_keys_choose_what_to_see() -> None:
@@ -70,7 +70,7 @@ def test_keys_choose_what_to_see() -> None:
 def test_frozen_screen_goes_step_by_step() -> None:
     shown = app([leads(1_000, 1), leads(5_000, 2, "n2"), leads(9_000, 3, "n3")])
     frozen = lines(shown, "space")
-    assert "FROZEN" in frozen[1]
+    assert "FROZEN" in "".join(frozen[:4])
     shown.take([leads(12_000, 4)])
     assert lines(shown) == frozen
     assert not any("term 3" in line for line in lines(shown, "left"))
@@ -78,7 +78,7 @@ def test_frozen_screen_goes_step_by_step() -> None:
     assert not any("term 2" in line for line in lines(shown, "left"))
     assert any("term 1" in line for line in lines(shown, "left", "left")), "the first event stays"
     assert any("term 4" in line for line in lines(shown, "right", "right", "right", "right"))
-    assert "FROZEN" not in lines(shown, "space")[1]
+    assert "FROZEN" not in "".join(lines(shown, "space")[:4])
 
 
 def test_frozen_recording_goes_on_by_steps() -> None:

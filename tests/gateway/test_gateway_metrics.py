@@ -12,7 +12,7 @@ from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters, lent
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.metrics_rig import needs_promtool, numbers, scrape
-from zraft.client.verdict import voters_of
+from zraft.client.voters import voters_of
 from zraft.gateway.metrics import Reading, text_of
 from zraft.wire.counters import WATCH, Counters, RequestCounts
 from zraft.wire.requests import Status
@@ -95,7 +95,7 @@ def test_every_gateway_tells_which_voters_answer() -> None:
 
 def test_learner_is_no_voter() -> None:
     statuses = {"n1": STATUS, "n2": None, "n3": msgspec.structs.replace(STATUS, node="n3", role="learner")}
-    assert voters_of(statuses) == ["n1", "n2"]
+    assert voters_of(statuses).names == ["n1", "n2"]
 
 
 def test_watches_are_streams_as_in_etcd() -> None:

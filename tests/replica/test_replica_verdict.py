@@ -111,8 +111,9 @@ def harmed(seed: int) -> VirtualCluster:
         cluster.call(leader, MembershipChange(0, add=tuple(Joining(id, at(id)) for id in learners), manual=True))
     cluster.until(lambda: {*levels(cluster)} == {FEATURE_LEVEL}, "the newest level")
     victims = random.sample(cluster.ids, random.choice((0, 1, 1, 1, 2, 2)))
-    for id in victims:
-        random.choice(FAULTS)(cluster[id])
+    # No fault comes twice: a majority without data would found another cluster.
+    for id, fault in zip(victims, random.sample(FAULTS, len(victims)), strict=True):
+        fault(cluster[id])
     for _ in range(7 if victims else 0):  # Time for an election, and for the new leader to notice.
         write(cluster)
         cluster.run(1_000)

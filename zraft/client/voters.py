@@ -3,7 +3,6 @@
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
-from zraft.raft.quorum import majority
 from zraft.raft.types import NodeId, Role
 from zraft.wire.requests import Status
 
@@ -31,12 +30,12 @@ class Voters(NamedTuple):
     @property
     def majority(self) -> int:
         """How many votes are needed at least."""
-        return majority(max(len(self.incoming), len(self.outgoing)))
+        return _majority(max(len(self.incoming), len(self.outgoing)))
 
     def spare(self, up: Collection[NodeId]) -> int:
         """Return how many of these nodes may fail, whichever they are; less than 0 if they are no majority."""
         halves = [self.incoming, self.outgoing] if self.outgoing else [self.incoming]
-        return min(sum(name in up for name in half) - majority(len(half)) for half in halves)
+        return min(sum(name in up for name in half) - _majority(len(half)) for half in halves)
 
     def has_majority(self, nodes: Collection[NodeId]) -> bool:
         """Return whether these nodes can elect and commit."""
@@ -72,6 +71,10 @@ def why_no_writes(status: Status) -> str:
     if not hindered or voters.has_majority({*voters.names} - {*hindered}):
         return ""
     return f"nothing can be written: {', '.join(f'{name} {status.hindered[name]}' for name in hindered)}"
+
+
+def _majority(count: int) -> int:
+    return count // 2 + 1
 
 
 def _advance(status: Status) -> tuple[bool, int, bool, int]:
