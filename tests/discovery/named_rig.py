@@ -4,6 +4,7 @@ The answers for the name are in a file. As a program, this module runs zraft wit
 """
 
 import os
+import random
 import signal
 import socket
 import subprocess
@@ -42,7 +43,8 @@ def look_up(name):
         time.sleep(0.01)
     if name != NAME or not text:
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
-    return tuple(text.split())
+    addresses, _, limit = text.partition("/")
+    return tuple(random.sample(addresses.split(), int(limit)) if limit else addresses.split())
 
 
 class Name:
@@ -62,9 +64,9 @@ class Name:
         self._processes: list[subprocess.Popen] = []
         self.has()
 
-    def has(self, *hosts) -> None:
-        """Give the name these addresses; without any it does not exist."""
-        (self.place / "new").write_text(" ".join(map(address, hosts)))
+    def has(self, *hosts, limit: int = 0) -> None:
+        """Give the name these addresses; without any it does not exist. With a `limit`, each answer has so many, by chance."""
+        (self.place / "new").write_text(" ".join(map(address, hosts)) + (f"/{limit}" if limit else ""))
         (self.place / "new").replace(self.place / "answers")
 
     def is_silent(self) -> None:

@@ -70,6 +70,23 @@ def test_the_last_addresses_are_asked_while_the_name_server_is_silent(name, surv
         shows(surveys, {2: "a"})
 
 
+def test_partial_answers_count_together_from_the_first_that_differs(name, surveys):
+    """So the pilot never sees a survey in which a silent member has made room for a newcomer."""
+    name.has(1, 2, 3)
+    shows(surveys, dict.fromkeys((1, 2, 3)))
+    made = []
+    surveys.add_listener(lambda: made.append(surveys.newest))
+    name.has(1, 2, 3, 4, 5, limit=3)
+    assert shows(surveys, dict.fromkeys((1, 2, 3, 4, 5))).is_partial
+    assert all(address(host) in each.answers for each in made for host in (1, 2, 3))
+
+
+def test_a_whole_answer_counts_alone_at_once(name, surveys):
+    for hosts in ((1, 2, 3, 4, 5), (1, 2, 3), (1, 2, 6), (1, 7, 6), (8, 7, 6)):
+        name.has(*hosts)
+        assert not shows(surveys, dict.fromkeys(hosts)).is_partial
+
+
 def test_looking_never_waits(name, surveys):
     name.is_silent()
     began = time.monotonic()

@@ -76,7 +76,8 @@ def test_founding_needs_a_look_up_that_succeeds_and_has_this_node():
     a.step(survey(a, *others, failure="the name server does not answer"), 0)
     assert (a.identity, a.waiting.rpartition(": ")[2]) == (Identity(A), "the name server does not answer")
     a.step(survey(*others), 0)
-    assert (a.identity, a.waiting) == (Identity(A), "waiting until node leads to this node too")
+    assert a.identity == Identity(A)
+    assert a.waiting.startswith("waiting until node leads to this node too; give the name its address")
 
 
 @pytest.mark.parametrize("terms", [{"join": True}, {"cluster": f"{7:016x}"}])
@@ -127,3 +128,11 @@ def test_pledged_node_prefers_its_own_cluster_and_is_no_founder_of_another():
     b.step(survey(member(1), member(int(b.identity.pledge.cluster, 16))), 0)
     a.step(survey(member(1)), 0)
     assert (b.identity.founders, a.identity.founders, a.identity.cluster) == ((A, B, C), (), f"{1:016x}")
+
+
+@pytest.mark.parametrize(("boot_id", "proposes"), [(1, True), (2, False)], ids=["one process", "two"])
+def test_two_addresses_under_one_id_are_a_list_only_for_one_process(boot_id, proposes):
+    a = empty(A)
+    a.step(survey(a, empty(B), *(Sighting(C, 0, empty(C).hello(), each) for each in (1, boot_id))), 0)
+    assert (a.identity.pledge is not None) == proposes
+    assert (f"one process runs as {C}, not those at 10.0.0.3, 10.0.0.4" in a.waiting) != proposes

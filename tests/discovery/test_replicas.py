@@ -1,12 +1,13 @@
 """``zraft node run`` without an id: processes on one volume wait, found a cluster, and come back."""
 
 import json
+import shutil
 import signal
 
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from zraft import config
+from zraft import Client, config
 from zraft.config.secret import write_secret
 from zraft.discovery.founding import Identity
 from zraft.discovery.surveyor import surveyor_of
@@ -155,3 +156,51 @@ def test_replica_runs_with_its_priority(name, monkeypatch):
     directory = identical.take_directory(config.load(None))
     directory.store(Identity(directory.identity.node, f"{7:016x}"))
     assert identical.run(config.load(None), directory) == 7
+
+
+def warnings():
+    """Return those of each node that answers."""
+    with Client() as client:
+        return {node: " ".join(status.warnings) for node, status in client.status().items() if status}
+
+
+def test_replicas_found_a_cluster_on_partial_answers(name):
+    name.has(1, 2, 3, 4, limit=2)
+    for host in (1, 2, 3, 4):
+        name.start_replica(host)
+    assert len({each["cluster_id"] for each in led(4)}) == 1
+
+
+def test_replica_that_the_name_lacks_is_named_on_both_sides(name):
+    name.has(1)
+    name.start_replica(1, ZRAFT_DISCOVERY_EXPECT="1")
+    member = led(1)[0]["node"]
+    name.start_replica(2)
+    name.says("2", "this is ")
+    (node,) = {path.name for path in (name.place / "data").iterdir()} - {member}
+    warning = f"the name nodes.test does not lead to {node}, so the leader cannot add it"
+    name.says("2", warning)
+    name.says("1", warning)
+    assert warning in name.run("status", code=0)
+    name.has(1, 2)
+    led(2)
+    eventually("no warning is left", lambda: warnings() == {member: "", node: ""})
+    assert [name.said(each).count(warning) for each in "12"] == [1, 1]
+
+
+def test_copy_of_a_replica_counts_no_more_than_the_replica_until_one_is_gone(name):
+    name.has(1, 2)
+    for host in (1, 2):
+        name.start_replica(host, ZRAFT_DISCOVERY_EXPECT="2")
+    first, second = (each["node"] for each in led(2))
+    shutil.copytree(name.place / "data" / second, name.place / "copy" / second)
+    copy = name.start_replica(3, ZRAFT_STORAGE_DIRECTORY="copy")
+    name.has(1, 2, 3)
+    warning = f"several processes run as {second}, at 127.0.33.2 and at 127.0.33.3, so none of them counts"
+    for output in "123":
+        name.says(output, warning)
+    eventually("there is no majority", lambda: [each["leader"] for each in hellos()] == [None] * 3)
+    assert warning in warnings()[first]
+    stop(copy)
+    name.says("1", f"{second} counts again")
+    name.run("kv", "put", "greeting", "hello", "--timeout", "30")

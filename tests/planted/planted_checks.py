@@ -104,6 +104,9 @@ CHECKS = {
     ),
     "leases": Check(_pytest("tests/client/test_client_locks.py", "tests/client/test_client_leases.py"), _failed_test),
     "addresses": Check(_pytest("tests/node/test_node_transport_addressees.py"), _failed_test),
+    "names": Check(
+        _pytest("tests/discovery/test_discovery_answers.py", "tests/node/test_node_namewatch.py"), _failed_test
+    ),
     "comparison": Check(_pytest("tests/replica/test_replica_comparison.py"), _failed_test),
     "classes": Check(
         _pytest("tests/replica/test_replica_query_time.py", "tests/replica/test_replica_automatic_comparison.py"),

@@ -181,7 +181,8 @@ def test_nodes_with_different_secrets_say_so(here: Host) -> None:
     nodes = Nodes(here)
     nodes.start("n1", "n2")
     nodes.start("n3", under=("env", "ZRAFT_SECURITY_SECRET_FILE=config/other"))
-    eventually("status warns", lambda: "n3 has another secret; give all nodes" in here.zraft("status", code=None))
+    warning = "n3 has another secret, so another cluster may run at "
+    eventually("status warns", lambda: warning in here.zraft("status", code=None))
     nodes.stop("n3")
     nodes.start("n3")
     here.leader()

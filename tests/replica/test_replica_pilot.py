@@ -9,6 +9,7 @@ from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_environment import CLUSTER_ID
 from tests.replica.virtual_members import at, members_in
 from tests.replica.virtual_name import REMOVE_AFTER_MS, SURVEY_MS, NamedCluster, said
+from zraft.discovery.answers import RecentAnswers
 from zraft.discovery.survey import Sighting
 from zraft.machines import featurelevel
 from zraft.raft import follower
@@ -459,3 +460,24 @@ def test_random_history_keeps_the_rules_and_ends_with_the_running_replicas(seed)
     leaving = random.sample(cluster.ids, 3)
     cluster.stop(*leaving)
     cluster.until_members({*cluster.ids} - {*leaving}, within_ms=LONG_MS)
+
+
+def test_partial_answers_cost_only_the_member_that_is_gone():
+    """Each answer has three addresses. One member is listed but silent, and another one is stopped for good."""
+    cluster, answers, random = running(5), RecentAnswers(), Random(1)
+    silent, gone, *_ = cluster.followers()
+    listed = dict(cluster.addresses)
+
+    def go_on(addresses):
+        for _ in range(90):
+            answers.add(tuple(random.sample(addresses, 3)), cluster.now / 1_000)
+            cluster.addresses = {address: listed[address] for address in answers.addresses}
+            cluster.run(SURVEY_MS)
+
+    go_on([*listed])
+    cluster[silent].kill()
+    go_on([*listed])
+    assert {*cluster.membership.voters} == FIVE and not said(cluster.led(), "is gone")
+    cluster[gone].kill()
+    go_on([address for address, node in listed.items() if node != gone])
+    assert {*cluster.membership.voters} == FIVE - {gone}

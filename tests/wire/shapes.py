@@ -50,6 +50,8 @@ def _of(info: inspect.Type) -> st.SearchStrategy[Any]:  # noqa: PLR0911 - one li
             return st.dictionaries(_of(info.key_type), _of(info.value_type), max_size=3)
         case inspect.VarTupleType():
             return st.lists(_of(info.item_type), min_size=info.min_length or 0, max_size=4).map(tuple)
+        case inspect.TupleType():
+            return st.tuples(*map(_of, info.item_types))
         case inspect.UnionType():
             return st.one_of(*map(_of, info.types))
         case inspect.NamedTupleType() | inspect.StructType():

@@ -6,7 +6,7 @@ others in each `Survey`. It shows only what it has stored.
 1. A node that hears of a cluster records its id, and never founds one. It is a founder if it has pledged itself to just
    that cluster; otherwise it joins.
 2. Otherwise it needs a *list*: a look-up that includes itself, in which every address answers and is empty, with at least
-   `expect` ids and the same `expect` everywhere.
+   `expect` ids, one process for each, and the same `expect` everywhere.
 3. The lowest id of its list proposes that list, with a random cluster id. Its proposal is its own pledge.
 4. A node without a pledge pledges itself to a proposal of the very list that it sees.
 5. With the pledges of the whole list, the proposer records the cluster. If it sees another list, has waited too long or was
@@ -15,7 +15,8 @@ others in each `Survey`. It shows only what it has stored.
 
 So a pledge counts for at most one founding. Among fewer than twice `expect` nodes any two lists share a node, so there is
 at most one cluster. An answer may be late by any time: a pledge that the proposer sees stands until the proposer itself
-gives up, and a proposal that was given up stays so.
+gives up, and a proposal that was given up stays so. None of this needs all addresses of the name, or addresses from one
+look-up; so recent look-ups may count together (`answers`).
 """
 
 from collections.abc import Callable, Iterable
@@ -172,6 +173,8 @@ class Founding:
         for address, each in sorted(survey.answers.items()):
             if each is not None and (self._is_stranger(each) or each.node not in standings):
                 return f"until {dns} no longer leads to {each.node} at {address}, which belongs to another cluster"
+        if twins := _twins_in(survey):
+            return f"until one process runs as {twins}; stop the copy, and delete its directory"
         if self._terms.cluster is not None or self._terms.join:
             return f"for a node of the cluster at {dns}; with {'--join' if self._terms.join else 'cluster.id'}, none is founded"
         if silent := [address for address, each in survey.answers.items() if each is None]:
@@ -185,7 +188,7 @@ class Founding:
         if others := [f"{node} has {each.expect}" for node, each in standings.items() if each.expect != expect]:
             return f"until all nodes have the same discovery.expect: this one has {expect}, {_some(others)}"
         if self.identity.node not in standings:
-            return f"until {dns} leads to this node too"
+            return f"until {dns} leads to this node too; give the name its address, also while it is not ready"
         if len(standings) < expect:
             return f"for {expect} nodes at {dns} (discovery.expect); it leads to {len(standings)}"
         return ""
@@ -255,6 +258,15 @@ def _standing_of(seen: Sighting) -> Standing | None:
         return msgspec.convert(seen.hello.get("founding"), Standing)
     except msgspec.ValidationError:
         return None
+
+
+def _twins_in(survey: Survey) -> str:
+    """Return an id under which several processes answer, and their addresses; empty if there is none. Each could pledge."""
+    processes: dict[NodeId, dict[int, str]] = {}
+    for address, each in sorted(survey.answers.items()):
+        if each is not None:
+            processes.setdefault(each.node, {}).setdefault(each.boot_id, address)
+    return next((f"{node}, not those at {_some(at.values())}" for node, at in processes.items() if len(at) > 1), "")
 
 
 def _some(names: Iterable[str]) -> str:

@@ -23,6 +23,8 @@ class Sighting(msgspec.Struct, frozen=True):
     """0 for a node that belongs to no cluster yet."""
     hello: dict[str, Any] = {}
     """The whole answer."""
+    boot_id: int = 0
+    """Stands for the process that has answered."""
 
     @property
     def leads(self) -> bool:
@@ -35,6 +37,11 @@ class Sighting(msgspec.Struct, frozen=True):
         found = self.hello.get("nodes")
         listed = found.items() if self.cluster_id and isinstance(found, dict) else ()
         return {node: str(endpoint) for node, endpoint in listed if is_node_id(node)}
+
+    def bars(self, node: NodeId) -> bool:
+        """Return whether the cluster keeps a node out, since a command has removed it."""
+        barred = self.hello.get("barred")
+        return isinstance(barred, list | tuple) and node in barred
 
 
 class Survey(msgspec.Struct, frozen=True):
@@ -50,6 +57,13 @@ class Survey(msgspec.Struct, frozen=True):
     """Why handshakes fail at some address, in words that follow the name of a node."""
     refusal: str = ""
     """The message of `KeyRefused`, if no address lets this process in, and waiting will not help."""
+    is_partial: bool = False
+    """Whether the name server gives a part of the addresses each time; then these are those of its recent answers."""
+
+    def leader_of(self, cluster_id: int) -> Sighting | None:
+        """Return the answer of a node that leads that cluster, if there is one."""
+        found = filter(None, self.answers.values())
+        return next((each for each in found if each.cluster_id == cluster_id and each.leads), None)
 
     def warning_for(self, cluster_id: int) -> str:
         """Return what a node of that cluster should say if the name also leads to another one; otherwise an empty text."""

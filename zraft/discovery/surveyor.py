@@ -14,6 +14,7 @@ import zmq
 
 from zraft.config import Config
 from zraft.config.secret import keyring_of
+from zraft.discovery.answers import RecentAnswers, is_exchange
 from zraft.discovery.survey import Sighting, Survey, is_node_id
 from zraft.errors import KeyRefused
 from zraft.keys import Keyring
@@ -37,6 +38,8 @@ LAST_ANSWERS_S = 0.1
 """How long the first survey waits for the rest, once most members of a cluster have answered. A command waits for it."""
 ADDRESSES_MAX = 64
 """Each takes a connection."""
+REPEATS, REPEATS_S = 12, 0.2
+"""How often a look-up is repeated at once if addresses were exchanged, and for how long. That shows whether answers are partial."""
 NO_ANSWER = "the name server does not answer"
 
 
@@ -50,6 +53,8 @@ class Surveyor:
         self._look_ups = _LookUps(name)
         self.places: dict[NodeId, tuple[str, ...]] = {}
         """Where the nodes are. It is replaced when one has moved, and only then."""
+        self.unlisted: tuple[NodeId, int] | None = None
+        """As in `Hello`; the node of this process sets it."""
         self._threads: dict[int, threading.Thread] = {}
         """By process. No lock guards this: a fork would copy it locked."""
         self._listeners: dict[Callable[[], object], int] = {}
@@ -124,7 +129,7 @@ class Surveyor:
             before = self.newest
             failure = self._look_ups.renew()
             halt_unless(process)
-            answers = questions.ask(self._look_ups.addresses, is_first=not self.is_recent)
+            answers = questions.ask(self._look_ups.addresses, Hello(0, self.unlisted), is_first=not self.is_recent)
             survey = self._publish(answers, failure, questions.obstacle, questions.refusal)
             if before is None or _outline(before) != _outline(survey):
                 changed_at = began
@@ -137,7 +142,7 @@ class Surveyor:
     ) -> Survey:
         self._place(answers)
         number = self.newest.number + 1 if self.newest else 1
-        survey = self.newest = Survey(number, answers, failure, obstacle, refusal)
+        survey = self.newest = Survey(number, answers, failure, obstacle, refusal, self._look_ups.answers.are_partial)
         self._made_at = time.monotonic()
         for listener, process in self._listeners.copy().items():
             if process == this_process():
@@ -209,22 +214,27 @@ def _start(thread: threading.Thread) -> str:
     return ""
 
 
+_Outcome = list[tuple[str, ...]] | str
+"""The answers of a look-up and its repetitions, or why it has failed."""
+
+
 class _LookUps:
     """The look-ups of a name, one at a time."""
 
     def __init__(self, name: str) -> None:
         self._name = name
         self.addresses: tuple[str, ...] = ()
-        """Those of the last look-up that has succeeded."""
-        self._running: tuple[int, threading.Thread, list[tuple[str, ...] | str]] | None = None
-        """Process, thread, and the place for its addresses or its failure."""
+        """Those of the name after the last look-up that has succeeded."""
+        self.answers = RecentAnswers()
+        self._running: tuple[int, threading.Thread, list[_Outcome]] | None = None
+        """Process, thread, and the place for its outcome."""
         self._asked_at = -inf
 
     def renew(self) -> str:
         """Look the name up, and return why that has failed. A late answer serves the next call, if that comes soon."""
         is_outdated = time.monotonic() > self._asked_at + IDLE_S
         if self._running is None or self._running[0] != this_process() or (self._running[2] and is_outdated):
-            outcome: list[tuple[str, ...] | str] = []
+            outcome: list[_Outcome] = []
             thread = threading.Thread(target=self._run, args=(outcome,), name=f"lookup-{self._name}", daemon=True)
             if failure := _start(thread):
                 return failure
@@ -236,23 +246,32 @@ class _LookUps:
         self._running = None
         if isinstance(outcome[0], str):
             return outcome[0]
-        if len(outcome[0]) > ADDRESSES_MAX:
-            return f"it has {len(outcome[0])} addresses, and a cluster may have {ADDRESSES_MAX}"
-        self.addresses = outcome[0]
+        for answer in outcome[0]:
+            self.answers.add(answer, self._asked_at)
+        if len(found := self.answers.addresses) > ADDRESSES_MAX:
+            return f"it has {len(found)} addresses, and a cluster may have {ADDRESSES_MAX}"
+        self.addresses = found
         return ""
 
-    def _run(self, outcome: list[tuple[str, ...] | str]) -> None:
+    def _run(self, outcome: list[_Outcome]) -> None:
+        until = time.monotonic() + REPEATS_S
         try:
-            outcome.append(names.look_up(self._name))
+            answers = [names.look_up(self._name)]
+            is_doubtful = not self.answers.are_partial and is_exchange(self.answers.newest, answers[0])
+            while is_doubtful and len(answers) <= REPEATS and time.monotonic() < until:
+                answers.append(names.look_up(self._name))
         except OSError as error:
             outcome.append(error.strerror or str(error))
+        else:
+            outcome.append(answers)
 
 
 class _Contact(Channel):
     """The connection to one address."""
 
+    question = Hello(0)
     is_due = False
-    """Whether a question is to be sent."""
+    """Whether it is to be sent."""
     silent_since: float | None = None
     """When the first question without an answer was due."""
     answer: Sighting | None = None
@@ -261,12 +280,12 @@ class _Contact(Channel):
     def advance(self) -> None:
         """Send the question if there is a connection, and read the answers."""
         self.is_due |= self.take_reports() and self.silent_since is not None
-        if self.is_due and self.send(Hello(0)):
+        if self.is_due and self.send(self.question):
             self.is_due = False
         for reply in self.replies():
             hello = reply.result
             if reply.outcome == Outcome.DONE and isinstance(hello, dict) and is_node_id(hello.get("node")):
-                self.answer, self.silent_since = Sighting(hello["node"], self.cluster_id, hello), None
+                self.answer, self.silent_since = Sighting(hello["node"], self.cluster_id, hello, self.boot_id), None
 
 
 class _Questions:
@@ -294,13 +313,13 @@ class _Questions:
             return str(error)
         return ""
 
-    def ask(self, addresses: Collection[str], *, is_first: bool) -> dict[str, Sighting | None]:
+    def ask(self, addresses: Collection[str], question: Hello, *, is_first: bool) -> dict[str, Sighting | None]:
         """Return who answers at each address. An answer that was too late for the last call counts, if no newer one comes."""
         began = time.monotonic()
         self._connect(addresses, began)
         contacts = self._contacts.values()
         for contact in contacts:
-            contact.is_due, contact.silent_since = True, contact.silent_since or began
+            contact.question, contact.is_due, contact.silent_since = question, True, contact.silent_since or began
         until = began + ROUND_TRIP_MAX_S
         while any(each.silent_since for each in contacts) and (left_s := until - time.monotonic()) > 0:
             self.listen(left_s)

@@ -12,6 +12,8 @@ With a secret, `callers` and `admission` tell who has sent a request, and `joins
 
 One of identical replicas starts in `identical`: it takes a directory of the `volume`, and waits in the `lobby` for a cluster.
 
+`otherclusters` and `namewatch` notice who else is at the addresses of the cluster, and `reminders` logs that.
+
 `loadcheck` is a program of its own, which tries whether a node could load the user's classes.
 
 No decision of the Raft protocol is made here. Those are in `zraft.raft`, and `zraft.replica` carries them out; the

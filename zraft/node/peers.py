@@ -12,6 +12,7 @@ from zraft.config.endpoints import is_canonical
 from zraft.discovery.members import endpoints_of
 from zraft.node.heartbeats import HeartbeatLane
 from zraft.node.memberfile import MemberFile
+from zraft.node.otherclusters import Refusal
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.types import Endpoints, Membership, NodeId
@@ -92,10 +93,13 @@ class PeerLinks:
         if node in self._lanes:
             self._lanes[node].look()
 
-    def refusals(self) -> list[str]:
-        """Return a line for each peer that does not let this node in."""
-        found = ((node, lane.refusal) for node, lane in sorted(self._lanes.items()))
-        return [f"{node} {why}; give all nodes the same security.secret_file" for node, why in found if why]
+    def refusals(self) -> dict[NodeId, Refusal]:
+        """Return for each peer whether and how its address refuses this node."""
+        failing = {node: lane.refusal for node, lane in self._lanes.items()}
+        return {
+            node: Refusal(names.present(endpoint), failing.get(node, ""), addressing.sent_back_by(socket))
+            for node, (endpoint, socket) in self._links.items()
+        }
 
     def renew(self) -> None:
         """Connect to the present addresses of peers; called about once a second.

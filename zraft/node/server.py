@@ -24,6 +24,7 @@ from zraft.config import Config
 from zraft.config import Node as NodeConfig
 from zraft.discovery.survey import Survey
 from zraft.discovery.surveyor import surveyor_of
+from zraft.discovery.twins import Process
 from zraft.errors import StorageError, ZraftError
 from zraft.files import LockWatch
 from zraft.hooks.foreignprocesses import ForeignProcessWatch
@@ -37,14 +38,15 @@ from zraft.machines.chunks import RestoreFailed
 from zraft.machines.registry import mount, size_describers
 from zraft.node import bootstrap, debuglog, digestfile, logsinks, memory, servicemanager
 from zraft.node.admission import Admission
-from zraft.node.connectionlimit import RareWarning
 from zraft.node.counters import NodeCounters, drops, to_peers
 from zraft.node.digestchild import ForkedDigester
 from zraft.node.diskthread import DiskThread
 from zraft.node.exportchild import ForkedExport
 from zraft.node.failurelog import FailureLog
 from zraft.node.joins import Joins
+from zraft.node.namewatch import NameWatch
 from zraft.node.peers import PeerMembership
+from zraft.node.reminders import Reminders
 from zraft.node.slowcalls import SlowCalls
 from zraft.node.transport import FaultyLinks, Rejections, Transport
 from zraft.node.volume import ReplicaDirectory
@@ -62,7 +64,7 @@ from zraft.wire import names
 from zraft.wire.codec import new_boot_id
 from zraft.wire.counters import Counters
 from zraft.wire.events import Event, Publisher
-from zraft.wire.requests import CountersRequest, JoinRequest, LinkFaults, Outcome, PastEvents, Reply
+from zraft.wire.requests import CountersRequest, Hello, JoinRequest, LinkFaults, Outcome, PastEvents, Reply
 
 MESSAGES_PER_TURN_MAX = 256
 """How many messages from peers, and how many from clients, one turn of the loop takes."""
@@ -164,6 +166,8 @@ class Node:
     """Since the last status; without long calls of users' machines, which a restart would not cure."""
     _places: object = None
     """The places of the surveyor that the connections have followed."""
+    _name_watch: NameWatch | None = None
+    """None if the nodes are listed."""
     on_voting: Callable[[], None] | None = None
     """Called every second while this node is a voter and has a leader."""
     on_ready: Callable[[], None] | None = None
@@ -227,7 +231,10 @@ class Node:
         self._next_status_at = self._started_at - STATUS_SLACK_MS
         """When to publish the next status."""
         self._quota_log = memory.QuotaLog()
-        self._warn_of_stranger = RareWarning(logger.warning)
+        self._reminders = Reminders(logger.warning)
+        if self._surveyor is not None:
+            me = Process(node_id, self._boot_id)
+            self._name_watch = NameWatch(self._surveyor, me, config.cluster_id, logger.info)
 
     def _new_transport(self, listening: NodeConfig) -> Transport:
         return Transport(
@@ -367,8 +374,7 @@ class Node:
         if self._disk in found:
             replica.disk_done()
         if transport.peers_in in found:
-            for source, message in transport.receive_peers(MESSAGES_PER_TURN_MAX):
-                replica.receive(source, message)
+            self._receive_messages()
         transport.authenticate(found)
         if transport.clients in found:
             self._receive_requests()
@@ -388,6 +394,12 @@ class Node:
             self._signals.take()
         self._do_periodic_work(began)
 
+    def _receive_messages(self) -> None:
+        replica, watch = self._replica, self._name_watch
+        for source, message in self._transport.receive_peers(MESSAGES_PER_TURN_MAX):
+            if watch is None or watch.counts(source):
+                replica.receive(source, message)
+
     def _receive_requests(self) -> None:
         for client, request, batch, key in self._admission.requests(
             MESSAGES_PER_TURN_MAX, by_clock(self._clock.now_ms)()
@@ -401,6 +413,9 @@ class Node:
                     self._transport.reply(client, self._faulty_links.apply(request))
                 case CountersRequest():
                     self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counted()))
+                case Hello(unlisted=(node, boot_id)) if key is None and self._name_watch is not None:
+                    self._name_watch.heard(Process(node, boot_id), self._clock.now_ms())
+                    self._replica.request(client, request, batch, key)
                 case _:
                     self._replica.request(client, request, batch, key)
 
@@ -431,8 +446,7 @@ class Node:
             return
         self._next_status_at = max(now - STATUS_SLACK_MS, self._next_status_at) + STATUS_EVERY_MS
         self._peer_membership.disconnect_removed(self._replica.raft)
-        if stranger := self._stranger():  # Also, the surveys go on as long as they are asked for.
-            self._warn_of_stranger(stranger)
+        self._look_who_is_there(now)
         self._peer_membership.renew_addresses()
         if self._replica.raft.leader is None:
             self._transport.check_own_address()
@@ -449,6 +463,12 @@ class Node:
         self._guard.ping(now)
         self._foreign_processes.look_if_due(now)
         logsinks.publish_pending()
+
+    def _look_who_is_there(self, now: float) -> None:
+        self._transport.other_clusters.look()
+        if self._name_watch is not None:
+            self._name_watch.look(now)
+        self._reminders.log(self._who_is_there(), now)
 
     def failed(self, error: BaseException) -> None:
         """Leave the scripts to the guard, as if this process had been killed; publish that the node stops because of `error`.
@@ -493,13 +513,22 @@ class Node:
         """Return who answers at the addresses of the cluster's name; None without discovery, and before the first look-up."""
         return None if self._surveyor is None else self._surveyor.look()
 
-    def _stranger(self) -> str:
-        survey = self.survey()
-        return "" if survey is None else survey.warning_for(self._config.cluster_id)
+    def conflicts(self) -> list[str]:
+        """Return the warnings that degrade the cluster: another one at a member's address, or two processes under one id."""
+        others = self._transport.other_clusters
+        found = others.refusers(self._transport.links.refusals())
+        # Addresses of replicas pass from one cluster to the next, so there a caller is no fault of this one.
+        return found + (others.callers() if self._name_watch is None else self._name_watch.conflicts())
+
+    def _who_is_there(self) -> list[str]:
+        """Return the conflicts, and the other warnings about addresses."""
+        others = self._transport.other_clusters
+        found = self.conflicts() + others.warnings()
+        return found if self._name_watch is None else found + others.callers() + self._name_watch.warnings()
 
     def warnings(self) -> list[str]:
         """Return the problems that the replica does not know of."""
-        others = (*self._transport.links.refusals(), self.unfit(), self._foreign_processes.warning, self._stranger())
+        others = (*self._who_is_there(), self.unfit(), self._foreign_processes.warning)
         others += (*self._slow_calls.warnings(),)
         return self._faulty_links.warnings + self._addressee.warnings() + [warning for warning in others if warning]
 

@@ -37,6 +37,7 @@ from zraft.node.callers import Callers, key_in
 from zraft.node.connectionlimit import ConnectionLimit, RareWarning
 from zraft.node.counters import NodeCounters
 from zraft.node.heartbeats import HeartbeatLane
+from zraft.node.otherclusters import OtherClusters
 from zraft.node.peers import HEARTBEATS, PeerLinks, routing_id
 from zraft.raft.messages import Heartbeat, flaw
 from zraft.raft.types import NodeId
@@ -138,6 +139,7 @@ class Transport:
         """Each peer gets another boot id; see `addressing.boot_id_towards`."""
         self._addressee = addressee or Addressee(me.id, boot_ms, logger.warning)
         self._rejected = rejected
+        self.other_clusters = OtherClusters(cluster_id, boot_ms)
         counters = counters or NodeCounters(me.id)
         self._peer_counters, self._client_counters = counters.peers, counters.clients
         self.dropped: Counter[str] = Counter()
@@ -177,6 +179,8 @@ class Transport:
             self._authenticator = Authenticator(self._factory, self._rejected)
             self.poller.register(self._authenticator.socket)
         self.peers_in = self._bound(zmq.ROUTER, PEERS_IN, me.peer, "peer")
+        if sockets.is_tcp(me.peer):
+            self.other_clusters.watch(self.peers_in)
         self.clients = self._bound(zmq.ROUTER, CLIENTS, me.client, CLIENT)
         self.events = self._bound(zmq.XPUB, EVENTS, me.events, EVENTS_PORT)
         for socket, endpoint in ((self.peers_in, me.peer), (self.clients, me.client), (self.events, me.events)):
@@ -188,6 +192,7 @@ class Transport:
         """Close all sockets; replies and events get their linger time."""
         for limit in self._limits:
             limit.close()
+        self.other_clusters.close()
         self._factory.close()
         for lock in self._locks:
             lock.release()
@@ -406,7 +411,13 @@ class Transport:
                 theirs = self._codec.of_sender(found)
                 if theirs is not self._codec and (addressee is not None or socket is not self.peers_in):
                     with suppress(ProtocolError):  # Otherwise it is a valid message of another cluster.
-                        self._send_back(socket, connection, getattr(theirs.decode(found, kinds).message, "id", 0))
+                        foreign = theirs.decode(found, kinds)
+                        self._send_back(socket, connection, getattr(foreign.message, "id", 0))
+                        if socket is self.peers_in:
+                            address = (
+                                sockets.property_of(last, "Peer-Address") if sockets.is_tcp(self._me.peer) else None
+                            )
+                            self.other_clusters.called(theirs.cluster_id, foreign.source, addressee, address)
                 continue
             if self._addressee.accepts(addressee, received.source, is_client=socket is not self.peers_in):
                 yield sender, received, sum(map(len, found))

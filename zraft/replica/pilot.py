@@ -4,7 +4,8 @@ The name gives hints, never a quorum: each decision is an ordinary change of the
 A wrong hint costs little, since a node that was removed here joins again when it answers.
 
 A member is *gone* if it is silent, and the address at which it answered last is missing from the name or answers with
-another id. Only a look-up that has succeeded and includes the leader can show that.
+another id. Only a look-up that has succeeded and includes the leader can show that. If the name server gives partial
+answers, a survey has the addresses of all recent ones (`discovery.answers`).
 """
 
 from collections.abc import Callable, Iterable
@@ -89,7 +90,7 @@ class Pilot:
         self._number, self._surveyed_at = survey.number, now
         sightings = [each for each in survey.answers.values() if each is not None]
         self._remember(survey)
-        self._say_if_barred(sightings)
+        self._say_if_barred(survey)
         if leader is not None:
             self._find_gone(leader, survey, now)
             self._change(leader, sightings, now)
@@ -109,18 +110,15 @@ class Pilot:
             node: count if node in found else self._voters_then.get(node, count) for node in current.members
         }
 
-    def _say_if_barred(self, sightings: list[Sighting]) -> None:
+    def _say_if_barred(self, survey: Survey) -> None:
         """Log why this node is not added. Its own log cannot tell: it may have been down when it was removed."""
-        own = self._raft.id
-        for each in sightings:
-            if each.cluster_id != self._discovery.cluster_id or each.hello.get("leader") != each.node:
-                continue
-            barred = each.hello.get("barred")
-            is_barred = isinstance(barred, list | tuple) and own in barred
-            if is_barred and not self._is_barred:
-                advice = f"this node can be stopped, or added again: zraft member add {own}"
-                self._log("WARNING", f"stays out of the cluster, since zraft member remove has removed it; {advice}")
-            self._is_barred = is_barred
+        own, leader = self._raft.id, survey.leader_of(self._discovery.cluster_id)
+        if leader is None:
+            return
+        if leader.bars(own) and not self._is_barred:
+            advice = f"this node can be stopped, or added again: zraft member add {own}"
+            self._log("WARNING", f"stays out of the cluster, since zraft member remove has removed it; {advice}")
+        self._is_barred = leader.bars(own)
 
     # -- who is gone ---------------------------------------------------------------------------------------------------
 

@@ -6,15 +6,23 @@ header. A node refuses what is meant for another (`replica.addressee`). A client
 one that it has asked, since nodes of older versions answer in any case. Either way, the connection is then made again.
 """
 
+import time
 import zlib
+from weakref import WeakKeyDictionary
+
+import zmq
 
 from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
-from zraft.wire import names, sockets
+from zraft.wire import codec, names, sockets
 from zraft.wire.sockets import Socket
 
 misled: dict[NodeId, NodeId] = {}
 """For each node at whose address another one has ever answered this process: that other one."""
+SENT_BACK_S = 10.0
+"""How long `sent_back_by` remembers a refusal."""
+_sent_back: WeakKeyDictionary[Socket, tuple[int | None, str, float]] = WeakKeyDictionary()
+"""For connections to peers that have reached another node: its cluster, its endpoint, and when it has refused a message last."""
 
 
 class Misdirected(ProtocolError):
@@ -44,9 +52,19 @@ def was_sent_back(socket: Socket) -> bool:
     """Return whether a connection to a peer has reached another node. Only such a node sends anything on it."""
     count = 0
     while count < sockets.MESSAGES_MAX and sockets.waits(socket):
-        sockets.receive(socket)
+        cluster_id = codec.cluster_of(sockets.receive(socket))
+        _sent_back[socket] = cluster_id, socket.get_string(zmq.LAST_ENDPOINT), time.monotonic()
         count += 1
     return count > 0
+
+
+def sent_back_by(socket: Socket) -> int | None:
+    """Return the cluster of the node that `was_sent_back` has lately found where a socket leads; None if it has found none."""
+    if socket not in _sent_back:
+        return None
+    cluster_id, endpoint, at = _sent_back[socket]
+    is_present = time.monotonic() < at + SENT_BACK_S and endpoint == socket.get_string(zmq.LAST_ENDPOINT)
+    return cluster_id if is_present else None
 
 
 def renew_peer(socket: Socket) -> bool:

@@ -110,6 +110,11 @@ def new_boot_id() -> int:
     return int.from_bytes(os.urandom(8))
 
 
+def cluster_of(frames: Sequence[bytes]) -> int | None:
+    """Return the cluster that a message names, without checking it; None if it is too short."""
+    return _PREFIX.unpack_from(frames[0])[3] if frames and len(frames[0]) >= _PREFIX.size else None
+
+
 class Codec:
     """Encodes and decodes messages for one sender in one cluster.
 
@@ -136,10 +141,10 @@ class Codec:
 
     def of_sender(self, frames: Sequence[bytes]) -> "Codec":
         """Return a codec that decodes `frames` whichever cluster they belong to: this one, or that of the other cluster."""
-        if not frames or len(frames[0]) < _PREFIX.size:
+        cluster_id = cluster_of(frames)
+        if cluster_id is None or cluster_id == self.cluster_id:
             return self
-        cluster_id = _PREFIX.unpack_from(frames[0])[3]
-        return self if cluster_id == self.cluster_id else Codec(cluster_id, self._source.decode(), 0)
+        return Codec(cluster_id, self._source.decode(), 0)
 
     def encode(self, message: msgspec.Struct, batch: bytes | None = None) -> list[bytes]:
         """Return the frames of `message`; `batch` is the encoded third frame of `Commands`."""

@@ -190,8 +190,8 @@ class Channel(ConnectionWatch):
         """Whether a connection is being replaced. ZeroMQ would still accept requests for the old one, and lose them."""
         self._queued: list[list[bytes]] | None = [] if queues else None
         """The requests that wait for the first connection. The socket drops them when it connects again."""
-        self.cluster_id = 0
-        """That of the last reply."""
+        self.cluster_id = self.boot_id = 0
+        """Those of the last reply."""
         self.mistake: ProtocolError | None = None
         """What was wrong with the last message: `Misdirected`, `OtherCluster`, or that it was no reply."""
         try:
@@ -272,7 +272,7 @@ class Channel(ConnectionWatch):
         self._unanswered -= 1
         codec = own.of_sender(frames)
         try:
-            source, _, reply, _ = codec.decode(frames, REPLY_KINDS)
+            source, self.boot_id, reply, _ = codec.decode(frames, REPLY_KINDS)
         except ProtocolError as error:
             self.mistake = error
             return None

@@ -56,6 +56,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     """
 
     id: int
+    unlisted: tuple[MemberName, int] | None = None
+    """Id and boot id of the sender, if it is a replica to which the name of its cluster does not lead."""
 
 
 class OpenSession(msgspec.Struct, frozen=True, array_like=True):

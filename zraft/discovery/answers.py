@@ -1,0 +1,62 @@
+"""The addresses of a name whose name server may give a different part of them each time, as that of Consul does. No I/O.
+
+Such a server gives answers of one size. So its sign is a *return*: an answer lacks an address of the one before, and has an
+earlier one again. After several returns the answers are *partial*, and recent ones count together. A name that only grows,
+shrinks or gets new addresses has no returns, so its newest answer counts alone, at once.
+
+Counting together is safe, since it only adds addresses, and each is asked afresh who answers there:
+
+- A founding never relies on a whole answer. It needs `expect` pledges, and holds for any addresses (`founding`). More addresses
+  make a list longer or delay it; two lists that share a node still do.
+- A member is gone only if its address is missing (`replica.pilot`). More addresses delay a removal, and never cause one.
+"""
+
+from collections.abc import Collection
+from math import inf
+
+RETURNS = 3
+"""After so many returns the answers are partial. Fewer happen when replicas take each other's addresses."""
+STEADY_S = 15.0
+"""An answer that has not changed for so long is whole."""
+MISSES = 20
+"""An address is forgotten once chance should have shown it so often. It is missed so long once in 500 million times."""
+
+
+def is_exchange(before: Collection[str], answer: Collection[str]) -> bool:
+    """Return whether each of two answers has an address that the other lacks."""
+    return not ({*before} <= {*answer} or {*answer} <= {*before})
+
+
+class RecentAnswers:
+    """The answers of the name server for one name."""
+
+    def __init__(self) -> None:
+        self.newest: tuple[str, ...] = ()
+        self._changes = self._returns = 0
+        self._changed_at = -inf
+        self._shown_at: dict[str, int] = {}
+        """For each recent address, the number of the last change after which the answer had it."""
+
+    @property
+    def are_partial(self) -> bool:
+        """Whether the name server gives a different part of the addresses each time."""
+        return self._returns >= RETURNS
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """Those of the name."""
+        return tuple(self._shown_at) if self.are_partial else self.newest
+
+    def add(self, answer: tuple[str, ...], now_s: float) -> None:
+        """Take the answer of a look-up that has succeeded."""
+        before, self.newest = self.newest, answer
+        if now_s >= self._changed_at + STEADY_S:
+            self._returns, self._shown_at = 0, dict.fromkeys(before, self._changes)
+        if {*answer} == {*before}:
+            return
+        self._changes, self._changed_at = self._changes + 1, now_s
+        if is_exchange(before, answer) and ({*answer} - {*before}) & self._shown_at.keys():
+            self._returns += 1
+        self._shown_at |= dict.fromkeys(answer, self._changes)
+        oldest = self._changes - MISSES * len(self._shown_at) / len(answer)
+        self._shown_at = {address: change for address, change in self._shown_at.items() if change > oldest}

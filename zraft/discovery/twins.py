@@ -1,0 +1,59 @@
+"""Tells when two processes run under one id, as after the directory of a replica was copied. No I/O.
+
+A process is known by its boot id, not by its address: one process may have several addresses. Two processes are *twins* if each
+was seen after the other. That never holds for a restart, at whatever address.
+"""
+
+from collections.abc import Iterable
+from itertools import combinations
+from typing import NamedTuple
+
+from zraft.raft.types import NodeId
+
+OVERLAP_MS = 500.0
+"""For how long both must have been seen. One survey may have the last answer of a process and the first of its successor."""
+GONE_MS = 5_000.0
+"""A process that was not seen for so long is gone. One answer that is late must not end a conflict."""
+
+
+class Process(NamedTuple):
+    """One run of a node."""
+
+    node: NodeId
+    boot_id: int
+
+
+class _Seen(NamedTuple):
+    first_at: float
+    last_at: float
+    place: str
+
+
+class Twins:
+    """The processes of one cluster that were seen lately."""
+
+    def __init__(self) -> None:
+        self._seen: dict[Process, _Seen] = {}
+        self.places: dict[NodeId, list[str]] = {}
+        """For each id that has twins, where they are."""
+
+    def see(self, processes: dict[Process, str], now_ms: float) -> None:
+        """Take the processes that run now, each with its place."""
+        for process, place in processes.items():
+            first_at = self._seen[process].first_at if process in self._seen else now_ms
+            self._seen[process] = _Seen(first_at, now_ms, place)
+        self._seen = {process: seen for process, seen in self._seen.items() if now_ms < seen.last_at + GONE_MS}
+        by_node: dict[NodeId, list[_Seen]] = {}
+        for process, seen in self._seen.items():
+            by_node.setdefault(process.node, []).append(seen)
+        self.places = {node: places for node, seen in by_node.items() if (places := _places_of_twins(seen))}
+
+
+def _places_of_twins(processes: Iterable[_Seen]) -> list[str]:
+    twins = {
+        each
+        for one, other in combinations(processes, 2)
+        if min(one.last_at, other.last_at) >= max(one.first_at, other.first_at) + OVERLAP_MS
+        for each in (one, other)
+    }
+    return sorted({each.place for each in twins})

@@ -1,0 +1,123 @@
+"""What a replica that is found by a name reports of that name: twins, replicas that it lacks, partial answers, other clusters.
+
+A replica that the name lacks cannot be asked, neither by members nor by `zraft status`. So it names itself in its own `Hello`s.
+"""
+
+from collections.abc import Callable
+from math import inf
+
+from zraft.discovery.survey import Survey, is_node_id
+from zraft.discovery.surveyor import Surveyor
+from zraft.discovery.twins import Process, Twins
+from zraft.raft.types import NodeId
+from zraft.wire.requests import MEMBERS_MAX
+
+UNLISTED_MS = 10_000.0
+"""How long the name may take to lead to a new replica."""
+PARTIAL_MS = 45_000.0
+"""For how long partial answers are no news. The caches of several name servers disagree for a while after each change."""
+HEARD_MS = 5_000.0
+"""How long the `Hello` of a replica that the name lacks is reported."""
+_ELSEWHERE = "an address that the name lacks"
+
+
+class NameWatch:
+    """Follows the surveys for one node.
+
+    Parameters
+    ----------
+    surveyor
+        Makes them.
+    me
+        The process of this node.
+    cluster_id
+        Its cluster.
+    inform
+        Called with a line for the node's log.
+    """
+
+    def __init__(self, surveyor: Surveyor, me: Process, cluster_id: int, inform: Callable[[str], None]) -> None:
+        self._surveyor, self._me, self._cluster_id, self._inform = surveyor, me, cluster_id, inform
+        self._twins = Twins()
+        self._survey: Survey | None = None
+        self._now_ms = -inf
+        """When it came."""
+        self._overlooked_since = self._partial_since = inf
+        self._heard_at: dict[Process, float] = {}
+        """When each process has last reported that the name lacks it."""
+
+    def counts(self, sender: NodeId) -> bool:
+        """Return whether a message of a peer counts. Twins take none at all, so that older versions count neither too."""
+        twins = self._twins.places
+        return sender not in twins and self._me.node not in twins
+
+    def heard(self, process: Process, now_ms: float) -> None:
+        """Note the `Hello` of a process that the name lacks."""
+        if is_node_id(process.node) and (process in self._heard_at or len(self._heard_at) < MEMBERS_MAX):
+            self._heard_at[process] = now_ms
+
+    def look(self, now_ms: float) -> None:
+        """Read the newest survey; called about once a second. That also keeps the surveys going."""
+        survey = self._surveyor.look()
+        if survey is None or survey is self._survey:
+            return
+        listed = {
+            Process(each.node, each.boot_id): address
+            for address, each in sorted(survey.answers.items(), reverse=True)
+            if each is not None and each.cluster_id == self._cluster_id
+        }
+        heard = [process for process, at in self._heard_at.items() if at >= self._now_ms]
+        self._survey, self._now_ms = survey, now_ms
+        self._heard_at = {process: at for process, at in self._heard_at.items() if now_ms < at + HEARD_MS}
+        self._find_twins(dict.fromkeys((self._me, *heard), _ELSEWHERE) | listed)
+        self._overlooked_since = min(self._overlooked_since, now_ms) if self._is_overlooked(survey) else inf
+        self._partial_since = min(self._partial_since, now_ms) if survey.is_partial else inf
+        must_tell = self._waits_in_vain or (self._me.node in self._twins.places and self._me not in listed)
+        self._surveyor.unlisted = self._me if must_tell else None
+
+    def conflicts(self) -> list[str]:
+        """Return a sentence for each id under which several processes run."""
+        return [
+            f"several processes run as {node}, at {' and at '.join(places)}, so none of them counts; stop the copy, and"
+            " delete its directory"
+            for node, places in sorted(self._twins.places.items())
+        ]
+
+    def warnings(self) -> list[str]:
+        """Return a sentence for each other problem."""
+        name = self._surveyor.name
+        unlisted = {each.node for each in (*self._heard_at, *([self._me] if self._waits_in_vain else ()))}
+        found = [
+            f"the name {name} does not lead to {node}, so the leader cannot add it; give the name the address of that"
+            " replica, also while it is not ready"
+            for node in sorted(unlisted - self._twins.places.keys() - self._members())
+        ]
+        if self._now_ms >= self._partial_since + PARTIAL_MS:
+            found.append(
+                f"the name server gives only a part of the addresses of {name} each time, so a replica that is gone is removed"
+                " late; let it give all (Consul: dns_config.udp_answer_limit and enable_truncate)"
+            )
+        if self._survey is not None and (stranger := self._survey.warning_for(self._cluster_id)):
+            found.append(stranger)
+        return found
+
+    @property
+    def _waits_in_vain(self) -> bool:
+        return self._now_ms >= self._overlooked_since + UNLISTED_MS
+
+    def _find_twins(self, running: dict[Process, str]) -> None:
+        before = self._twins.places
+        self._twins.see(running, self._now_ms)
+        for node in sorted(before.keys() - self._twins.places.keys()):
+            self._inform(f"{node} counts again: its copy is gone")
+
+    def _is_overlooked(self, survey: Survey) -> bool:
+        """Return whether the name lacks this node, and the leader would add it otherwise. The own log may be too old to tell."""
+        me, leader = self._me.node, survey.leader_of(self._cluster_id)
+        if survey.failure or leader is None or me in leader.members or leader.bars(me):
+            return False
+        return all(each is None or each.node != me for each in survey.answers.values())
+
+    def _members(self) -> set[NodeId]:
+        leader = self._survey and self._survey.leader_of(self._cluster_id)
+        return {*leader.members} if leader else set()

@@ -1,0 +1,135 @@
+"""Notices another cluster at the address of a member, as after `zraft init` on a machine that was installed again.
+
+Both clusters can notice it. In plain text, the messages of the old one and the refusals of the new one name their cluster. With
+different secrets no message passes: the old cluster is not let in, and the new one only sees handshakes fail at its peer port.
+Any stranger can cause that, so it is a warning and never a conflict.
+"""
+
+from collections.abc import Callable, Mapping
+from math import inf
+from typing import NamedTuple
+
+import zmq
+
+from zraft.raft.types import NodeId
+from zraft.text import one_line
+from zraft.wire import sockets
+from zraft.wire.sockets import Socket
+
+LASTING_MS = 2_000.0
+"""For how long another cluster must have called before it is reported. The nodes of a restored cluster start one by one."""
+QUIET_MS = 10_000.0
+"""How long it is reported after its last message."""
+FAILING_MS, FAILING_PAUSE_MS = 5_000.0, 3_000.0
+"""For how long handshakes must fail, without such a pause. A node tries every second; one with two secrets fails once."""
+CALLERS_MAX = 16
+"""How many other clusters are reported at a time."""
+_OF_OTHER_KEYS = (zmq.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC, zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
+"""How the handshake of a node with another secret fails, or with none. That of a port scanner fails earlier."""
+_REJOIN = "it needs zraft join, not zraft init (zraft help machines)"
+
+
+class Refusal(NamedTuple):
+    """Why a peer does not take the messages of this node."""
+
+    endpoint: str
+    handshake: str
+    """Why handshakes fail, in words that follow the name of a node; empty if they succeed."""
+    cluster_id: int | None
+    """That of the node which has lately sent messages back."""
+
+
+class _Caller(NamedTuple):
+    first_at: float
+    last_at: float
+    who: str
+    """The sender of the first message, and its address."""
+    addressee: str
+
+
+class OtherClusters:
+    """What the peer port of one node shows of other clusters.
+
+    Parameters
+    ----------
+    cluster_id
+        That of this node.
+    now_ms
+        The clock.
+    """
+
+    def __init__(self, cluster_id: int, now_ms: Callable[[], float]) -> None:
+        self._cluster_id, self._now_ms = cluster_id, now_ms
+        self._callers: dict[int, _Caller] = {}
+        """By cluster id."""
+        self._port: tuple[Socket, Socket] | None = None
+        """The peer port, and its monitor."""
+        self._failing_since = self._failed_at = -inf
+
+    def watch(self, port: Socket) -> None:
+        """Follow the handshakes at the peer port."""
+        self._port = port, sockets.monitor(port, zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL)
+
+    def called(self, cluster_id: int, sender: str, addressee: str | None, address: str | None) -> None:
+        """Note a valid message of a node of another cluster."""
+        now = self._now_ms()
+        if known := self._callers.get(cluster_id):
+            self._callers[cluster_id] = known._replace(last_at=now)
+        elif len(self._callers) < CALLERS_MAX:
+            who = f"{sender} at {address.removeprefix('::ffff:')}" if address else sender
+            self._callers[cluster_id] = _Caller(now, now, who, addressee[:64] if addressee else "a member")
+
+    def look(self) -> None:
+        """Read the failed handshakes, and forget what has ended; called about once a second."""
+        now = self._now_ms()
+        self._callers = {cluster: each for cluster, each in self._callers.items() if now < each.last_at + QUIET_MS}
+        if now >= self._failed_at + FAILING_PAUSE_MS:
+            self._failing_since = inf
+        if self._port is not None and {why for _, why in sockets.reports(self._port[1])} & {*_OF_OTHER_KEYS}:
+            self._failing_since, self._failed_at = min(self._failing_since, now), now
+
+    def refusers(self, refusals: Mapping[NodeId, Refusal]) -> list[str]:
+        """Return a sentence for each peer at whose address another cluster runs, or may run."""
+        found = []
+        for node, (endpoint, handshake, cluster_id) in sorted(refusals.items()):
+            cure = f"if that machine was installed again, {_REJOIN}"
+            if handshake:
+                found.append(
+                    f"{node} {handshake}, so another cluster may run at {endpoint}; {cure}; otherwise give all nodes the same"
+                    " security.secret_file"
+                )
+            elif cluster_id not in (None, self._cluster_id):
+                found.append(
+                    f"another cluster, {cluster_id:016x}, runs at the address of {node}, {endpoint}; {cure}; otherwise"
+                    " correct the address"
+                )
+        return found
+
+    def callers(self) -> list[str]:
+        """Return a sentence for each other cluster that has a member at the address of this node."""
+        return [
+            one_line(
+                f"another cluster, {cluster:016x}, expects {each.addressee} at the address of this node, and {each.who} calls"
+                f" here; if this machine was installed again, {_REJOIN}; otherwise correct the address in that cluster"
+            )
+            for cluster, each in sorted(self._callers.items())
+            if each.last_at >= each.first_at + LASTING_MS
+        ]
+
+    def warnings(self) -> list[str]:
+        """Return a sentence if handshakes keep failing at the peer port."""
+        if self._failed_at < self._failing_since + FAILING_MS:
+            return []
+        line = (
+            "a process with another secret keeps calling at the peer port, so another cluster may expect a member here; if this"
+            f" machine was installed again, {_REJOIN}; otherwise give all nodes the same security.secret_file"
+        )
+        return [line]
+
+    def close(self) -> None:
+        """Stop following the handshakes. Must come before the port is closed."""
+        if self._port is not None:
+            port, monitor = self._port
+            port.disable_monitor()
+            monitor.close(0)
+        self._port = None
