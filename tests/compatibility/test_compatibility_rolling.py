@@ -1,0 +1,98 @@
+"""Joined hosts, and replicas that are found by a name, are upgraded from the latest release one by one, and no call fails."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cluster.cluster_rig import lent
+from tests.compatibility.released_versions import LATEST, NEW, ROOT, unpack
+from tests.compatibility.writer import Writer
+from tests.discovery.conftest import name  # noqa: F401 - a fixture
+from tests.ports import free_ports_in_a_row
+from zraft import Client
+from zraft.config.secret import write_secret
+from zraft.keys import new_pair
+
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(200)]
+
+
+def old_code(place: Path) -> dict[str, str]:
+    """Return the variables with which a process runs the latest release, and finds the rigs of this checkout."""
+    code = unpack(LATEST, place / "code")
+    variables = {"PYTHONPATH": f"{code}:{ROOT}"}
+    words = [sys.executable, "-c", "import zraft; print(zraft.__file__)"]
+    assert subprocess.check_output(words, cwd=place, env=variables, text=True).startswith(str(code))
+    return variables
+
+
+def await_three_voters(config: Path | None) -> set[str]:
+    """Wait until three voters follow one leader, and none warns; return their ids."""
+    with Client(config, timeout_s=30) as client:
+
+        def found() -> set[str]:
+            voters = {each.node for each in client.members.list().members if each.role == "voter"}
+            well = [each for each in client.status().values() if each and each.leader and not each.warnings]
+            return voters if len(voters) == len(well) == 3 and len({each.leader for each in well}) == 1 else set()
+
+        return eventually(lambda: f"three voters, not {client.status()}", found)
+
+
+def test_encrypted_cluster_of_joined_hosts_is_upgraded() -> None:
+    with lent("zj") as hosts:
+        old, port = old_code(hosts.place), free_ports_in_a_row(3)
+
+        def on(host: str, code: dict[str, str], *words: str) -> str:
+            hosts.environment |= code | {"ZRAFT_DIR": host}
+            return hosts.run(*words).stdout
+
+        def start(host: str, code: dict[str, str], *words: str) -> str:
+            said = on(host, code, *words, "--id", host, "--listen", f"tcp://127.0.34.{ord(host)}:{port}")
+            hosts.remember()
+            return said
+
+        said = start("a", old, "init", "--name", "prod", "--json")
+        token = json.loads(said[said.index("{") :])["token"]
+        for host in "bc":
+            start(host, old, "join", token)
+        on("a", old, "key", "create", "app", "--role", "write", "--output", "app.yaml")
+        writer = Writer(hosts.place / "app.yaml")
+        for host in "abc":
+            writer.goes_on()
+            on(host, NEW, "cluster", "down")
+            writer.goes_on()
+            on(host, NEW, "cluster", "up", "--detach")
+            hosts.remember()
+            assert await_three_voters(hosts.place / host / "cluster.yaml") == {*"abc"}
+        writer.goes_on()
+        writer.finish()
+        assert on("a", NEW, "verify").startswith("all 3 nodes agree")
+
+
+def test_cluster_of_replicas_is_upgraded(name, monkeypatch) -> None:  # noqa: F811
+    """Each comes back at a new address, as a container does. That raises no alarm."""
+    write_secret(name.place / "secret", [new_pair()])
+    name.variables["ZRAFT_SECURITY_SECRET_FILE"] = "secret"
+    monkeypatch.setenv("ZRAFT_SECURITY_SECRET_FILE", "secret")
+    old = old_code(name.place)
+    name.has(1, 2, 3)
+    running = {host: name.start_replica(host, **old) for host in (1, 2, 3)}
+    voters = await_three_voters(None)
+    writer = Writer(None)
+    for host in (1, 2, 3):
+        writer.goes_on()
+        running[host].terminate()
+        assert running.pop(host).wait(PATIENCE_S) == 0
+        name.has(*running)
+        writer.goes_on()
+        running[host + 3] = name.start_replica(host + 3)
+        name.has(*running)
+        assert await_three_voters(None) == voters
+    writer.goes_on()
+    writer.finish()
+    assert name.run("verify").startswith("all 3 nodes agree")
+    logs = "".join(name.said(str(host)) for host in range(1, 7))
+    assert not [alarm for alarm in ("several processes", "does not lead", "another cluster") if alarm in logs]
