@@ -139,6 +139,9 @@ class VirtualNode:
         """Return no warnings."""
         return []
 
+    def conflicts(self) -> list[str]:
+        return []
+
     def survey(self) -> None:
         """Return no survey: the nodes are listed."""
 

@@ -182,8 +182,11 @@ class Host(Protocol):
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that concern the process."""
 
+    def conflicts(self) -> list[str]:
+        """Return what is wrong about who is at which address, each with the fix."""
+
     def warnings(self) -> list[str]:
-        """Return the problems of the process, one sentence each."""
+        """Return the other problems of the process, one sentence each."""
 
     def unfit(self) -> str:
         """Return the reason why this node should not lead; empty if it may."""

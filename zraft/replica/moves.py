@@ -1,6 +1,6 @@
 """Lets one process count as each member, and moves a member whose process is at a new address. `raft.moves` says why that is safe.
 
-A node that no leader reaches sends a `AddressClaim` with its endpoints. The leader answers there, and begins the move once
+A node that no leader reaches sends an `AddressClaim` with its endpoints. The leader answers there, and begins the move once
 
 * the old address has not answered as that member for `SILENT_TIMEOUTS`, and
 * a claim repeats the number of an answer, so the new address can be reached.
@@ -14,6 +14,7 @@ once the first entry is committed.
 """
 
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from random import Random
 
@@ -28,6 +29,7 @@ from zraft.raft.moves import move_of
 from zraft.raft.types import Endpoints, NodeId
 from zraft.replica.addresses import Addresses
 from zraft.replica.environment import Network
+from zraft.replica.reminders import Reminders
 from zraft.text import one_line
 from zraft.wire.moves import AddressAnswer, AddressClaim
 
@@ -38,7 +40,6 @@ SILENT_TIMEOUTS = 3
 """How long the old address must be silent."""
 LASTING_TIMEOUTS = 5
 """How long a claim or an answer stands after the last one."""
-LOG_AGAIN_MS = 60_000.0
 CLAIMS_MAX = 16
 ADDRESS_MAX = 160
 """The longest address that fits into the name of a connection, with any id."""
@@ -73,7 +74,7 @@ class Moves:
     def __init__(
         self, raft: Raft, addresses: Addresses, network: Network, random: Random, log: Callable[[str, str], None]
     ) -> None:
-        self._raft, self._addresses, self._network, self._random, self._log = raft, addresses, network, random, log
+        self._raft, self._addresses, self._network, self._random = raft, addresses, network, random
         self._own = raft.settings.endpoints
         self._timeout_ms = raft.settings.election_timeout_upper_ms
         self._began_at = self._led_at = self._claim_at = raft.now
@@ -87,7 +88,7 @@ class Moves:
         self._proof = 0
         self._refusal = "", -inf
         """Why this node is not moved, and when it was told."""
-        self._logged_at: dict[str, float] = {}
+        self._reminders = Reminders(partial(log, "WARNING"))
         self.deadline = inf
         """When to call `turn` next."""
 
@@ -125,7 +126,6 @@ class Moves:
             self._proof = message.proof or self._proof
             if message.refusal or message.proof:
                 self._refusal = one_line(message.refusal), now
-            self._warn(message.refusal, now)
         elif message.last is not None and message.last > self._raft.log.last:
             self._follow(source, message, now)
         elif self._is_elsewhere(source, message.endpoints):
@@ -164,7 +164,6 @@ class Moves:
         why = self._move(role, node, claim, claimant, now) if isinstance(role, Leader) else self._why_not(node, now)
         claimant.last_at = now
         claimant.refusal = why and one_line(f"{node} is not moved to {claim.endpoints.peer}: {why}")
-        self._warn(claimant.refusal, now)
         if why or isinstance(role, Leader):
             proof = claimant.proof if isinstance(role, Leader) else 0
             answer = AddressAnswer(self._raft.durable.term, proof, claimant.refusal)
@@ -244,6 +243,7 @@ class Moves:
         if now >= self._claim_at:
             self._claim_at = now + raft.settings.election_timeout_lower_ms
             self._claim(own, now)
+            self._reminders.log(self.conflicts(now), now)
         self.deadline = max(self._claim_at, self._led_at + UNHEARD_TIMEOUTS * self._timeout_ms)
 
     def _follow_orders(self, now: float) -> None:
@@ -292,16 +292,5 @@ class Moves:
             f" {self._by_hand}"
         )
 
-    def warn_of_waiting(self, now: float) -> None:
-        """Log that this node waits in vain, if it does; called about once a second."""
-        if not self._stands(self._refusal[1], now):
-            self._warn(self._waiting(now), now)
-
     def _stands(self, since: float, now: float) -> bool:
         return now < since + LASTING_TIMEOUTS * self._timeout_ms
-
-    def _warn(self, text: str, now: float) -> None:
-        self._logged_at = {line: at for line, at in self._logged_at.items() if now < at + LOG_AGAIN_MS}
-        if text and text not in self._logged_at and len(self._logged_at) < CLAIMS_MAX:
-            self._logged_at[text] = now
-            self._log("WARNING", one_line(text))

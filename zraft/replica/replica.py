@@ -552,7 +552,8 @@ class Replica:
         Without values, its entries and warnings show no data of the machines.
         """
         raft, role = self.raft, self.raft.role
-        warnings = self._warnings() + self.lease_holder.warnings() + self._host.warnings()
+        conflicts = self.moves.conflicts(self._now) + self._host.conflicts()
+        warnings = conflicts + self._warnings() + self.lease_holder.warnings() + self._host.warnings()
         return Status(
             node=raft.id,
             role=role.name,
@@ -581,7 +582,7 @@ class Replica:
             voters=list(raft.memberships.current.voters),
             outgoing=self._outgoing(),
             hindered=self._hindrances.all(),
-            conflicts=self._conflicts(),
+            conflicts=conflicts,
             **self._host.health(),
         )
 
@@ -591,10 +592,6 @@ class Replica:
         earlier = known.others(self.raft.log.commit_index) if self._led else ()
         return list(next((each.outgoing for each in (known.current, *earlier) if each.outgoing), ()))
 
-    def _conflicts(self) -> list[str]:
-        """Return what is wrong about who is at which address, each with the fix."""
-        return []
-
     def _warnings(self) -> list[str]:
         """Return how this node differs, how full it is, and the problems that a leader knows of. Only the leader tracks its followers."""
         role = self.raft.role
@@ -602,7 +599,7 @@ class Replica:
         own += filter(
             None, [self._machines.quota.warning(), self._compaction.limit.warning(), *self._replay_check.warnings]
         )
-        own += self._machines.own.warnings() + self._handovers.warnings + self.moves.conflicts(self._now)
+        own += self._machines.own.warnings() + self._handovers.warnings
         if self._committed and self._now > self._behind_since + BEHIND_MS:
             own.append("is still applying its log, which has heavy requests; reads and writes wait for that")
         if not isinstance(role, Leader):

@@ -481,6 +481,10 @@ class Process:
         """Return what clients must know of the cluster."""
         return {"cluster": "simulated", "cluster_id": self.context.cluster_id, "nodes": {}, "limits": {}}
 
+    def conflicts(self) -> list[str]:
+        """Return no conflict: there is one cluster, and its nodes are listed."""
+        return []
+
     def warnings(self) -> list[str]:
         """Return the warnings about messages for other nodes."""
         return self._addressee.warnings()

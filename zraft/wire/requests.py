@@ -56,6 +56,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     """
 
     id: int
+    unlisted: tuple[MemberName, int] | None = None
+    """Id and boot id of the sender, if it is a replica to which the name of its cluster does not lead."""
 
 
 class OpenSession(msgspec.Struct, frozen=True, array_like=True):
@@ -499,7 +501,7 @@ class Status(msgspec.Struct, frozen=True):
     hindered: dict[NodeId, str] = {}
     """Of a leader: the members that do not help it to commit, each with a `Hindrance`. Later versions may have others."""
     conflicts: list[str] = []
-    """What is wrong about who is at which address, each a short sentence with the fix."""
+    """What is wrong about who is at which address, each a short sentence with the fix. They are among the `warnings` too."""
 
 
 class Member(msgspec.Struct, frozen=True):
