@@ -256,3 +256,21 @@ def test_rolled_back_follower_keeps_its_promise_across_a_restart() -> None:
     assert not commits(cluster), "neither of the two has the acknowledged entry"
     start(cluster.nodes[leader])
     assert commits(cluster)
+
+
+def test_rolled_back_follower_is_told_while_its_removal_is_not_committed() -> None:
+    cluster, leader, (behind, late) = established(3)
+    node, older = cluster.nodes[behind], copy(cluster, behind)
+    assert commits(cluster)
+    cluster.run_for(500)
+    acknowledged, process = node.process.raft.log.last, cluster.nodes[leader].process
+    stop(node)
+    node.hears = lambda message: type(message).__name__ == "Heartbeat"
+    cluster.nodes[late].hears = lambda message: (
+        node.hears(message) or behind in process.raft.memberships.current.members
+    )
+    process.call_soon(lambda: process.raft.change_membership(Change(remove=(behind,)), process.clock.now_ms()))
+    assert cluster.run_until(lambda: behind not in process.raft.memberships.current.members, 500)
+    node.put_disk(older.disk, older.durable, has_lost=True)
+    start(node)
+    assert cluster.run_until(lambda: node.process.raft.acknowledged == acknowledged, 1_000)

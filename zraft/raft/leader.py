@@ -236,11 +236,11 @@ class Leader:
         state = self.state
         number = self.rounds.start(state.now)
         self.next_heartbeat_at = state.now + state.settings.heartbeat_interval_ms
-        state.heard_time_ms, disk_ids = self.time_ms, state.memberships.current.disk_ids
+        state.heard_time_ms = self.time_ms
         for peer, progress in self.progress.items():
             known = min(progress.match_index, state.log.commit_index)
             required = state.required_machines if progress.lacks_any(state.required_machines) else None
-            promise = (progress.promised, disk_ids.get(peer, ""))
+            promise = (progress.promised, self.reconfiguration.disk_id_of(peer) or "")
             state.send(peer, Heartbeat(state.term, known, number, required, state.heard_time_ms, *promise))
         self._confirm_rounds()
 

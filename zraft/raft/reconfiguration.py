@@ -87,10 +87,14 @@ class Reconfiguration:
             return False
         return peer not in self.lost and (peer in current.disk_ids or peer in self._leaving)
 
+    def disk_id_of(self, peer: NodeId) -> str | None:
+        """Return the registered data directory of a member, or of a removed node that may not know it yet."""
+        departure = self._leaving.get(peer)
+        return self.current.disk_ids.get(peer) if departure is None else departure.disk_id
+
     def recognizes(self, peer: NodeId, disk_id: str) -> bool:
         """Return whether `disk_id` is the registered data directory of `peer`; if so, its data is not lost."""
-        departure = self._leaving.get(peer)
-        known = self.current.disk_ids.get(peer) if departure is None else departure.disk_id
+        known = self.disk_id_of(peer)
         if known == disk_id and peer in self.lost:
             self.lost.remove(peer)
             self._state.note("data_back", node=peer)
