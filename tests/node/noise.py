@@ -27,6 +27,7 @@ from zraft.raft.messages import (
 from zraft.raft.types import Endpoints, Entry, EntryId, EntryKind, Membership, Snapshot
 from zraft.wire.codec import PEER_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import ANSWERS, Digests, Finding, Inquiry, Report
+from zraft.wire.moves import AddressAnswer, AddressClaim
 from zraft.wire.requests import (
     CALLS_MAX,
     BackupRequest,
@@ -140,6 +141,8 @@ def peer_messages(cluster_id: int, source: str) -> list[list[bytes]]:
         Notice(1_000, bytes(SECRET_BYTES), ("n1",)),
         Inquiry(1_000, 900, (900,), 900, (Finding("kv", ANSWERS, 899, 900, {"n1": b"sum"}, ("n1",)),)),
         Report(1_000, 900, b"sums", {900: b"sum"}, Digests(900, {"kv": b"sum"}), (), {"kv": 900}, True),
+        AddressClaim(1_000, Endpoints("tcp://127.0.0.1:1", "tcp://127.0.0.1:2", "tcp://127.0.0.1:3"), "disk"),
+        AddressAnswer(1_000, 7, "refused"),
     ]
     assert {type(message) for message in messages} == set(PEER_KINDS.values())
     return [Codec(cluster_id, source, NODE_BOOT).encode(message) for message in messages]

@@ -142,7 +142,7 @@ class Network:
 
     def send(self, source: Name, addressee: Name, frames: list[bytes], address: Name | None = None) -> bool:
         """Send a message, to `address` if the source has one. Return False if the link refuses it; a lost message returns True."""
-        target = address or self.followed.get(addressee, addressee)
+        target: Name = self.followed.get(addressee, addressee) if address is None else address
         target = self.misdirected.get((source, target), target) if self.misdirected else target
         link = self._links.get((source, target)) or self.link(source, target)
         if target in self.absent:
