@@ -38,13 +38,16 @@ def test_monitor_key_learns_no_argument() -> None:
         monitor, reader = (cluster.channel(cluster.keyring(cluster.pair(role)[1])) for role in ("monitor", "read"))
         admin = cluster.channel(cluster.keyring(cluster.secret))
         cluster.admin.command("plain", PASSWORD.encode())
-        cluster.admin.kv.put("filler", bytes(4_000))
+        cluster.admin.kv.put(
+            "filler", bytes(100_000)
+        )  # An earlier snapshot stretches the period to a multiple of its size.
         vault.store("db", PASSWORD)
         with pytest.raises(MachineFailed):
             vault.fail(PASSWORD)
         vault.check(PASSWORD, 0.8)
         eventually("the backup fails", lambda: call(admin, BackupRequest(0, 1)).outcome == Outcome.INVALID)
-        wanted = ("failed: KeyError", "for the query check(", "cannot write its snapshot", "is incomplete", "INVALID")
+        # The backup's line says "cannot write its snapshot" too. Only the node's own snapshot sets the warning.
+        wanted = ("failed: KeyError", "for the query check(", "a leader refuses commands", "is incomplete", "INVALID")
 
         def is_logged() -> bool:
             lines = [line for line in cluster.output(leader).splitlines() if PASSWORD in line]
