@@ -101,6 +101,7 @@ def test_rare_file(text: str, named: Format | None, values: dict[bytes, bytes]) 
         ("", "it is empty"),
         ("a\n1\n", "not a JSON array or object"),
         ("null", "not a JSON array or object"),
+        (b"\x1f\x8b\x08\x00", "compressed with gzip"),
         ("[][]", "trailing characters"),
         ("[" * 100_000, "give the output of"),
         ('{"a": "1"}', "an object, and not an array"),

@@ -163,6 +163,14 @@ def test_backup_that_starts_again_reaches_a_pipe_once(
         assert reader.read() == (tmp_path / "whole").read_bytes()
 
 
+@pytest.mark.parametrize("name", ["backup", "backup.gz"])
+def test_name_of_an_archive_gets_a_note(
+    tmp_path: Path, save: Callable[[Path], None], capsys: pytest.CaptureFixture[str], name: str
+) -> None:
+    save(tmp_path / name)
+    assert ("is not compressed" in capsys.readouterr().err) == name.endswith(".gz")
+
+
 @pytest.mark.parametrize("pack", [bytes, gzip.compress])
 def test_backup_is_read_from_a_file_or_a_pipe(
     tmp_path: Path, save: Callable[[Path], None], capsys: pytest.CaptureFixture[str], pack: Callable[[bytes], bytes]

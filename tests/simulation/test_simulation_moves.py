@@ -100,6 +100,7 @@ def test_older_copy_takes_the_place_and_the_old_one_is_refused(is_joined: bool, 
     cluster.run_for(10_000)
     assert commits(cluster), "the moved member is needed for that"
     assert f"{moved} still answers at {moved}b" in warnings(cluster.nodes[moved])
+    assert not any("cluster recover" in line for _, line in cluster.nodes[moved].process.log_lines)
 
 
 @BOTH
@@ -238,6 +239,24 @@ def test_rolled_back_follower_is_refilled_and_stays_a_voter(count: int) -> None:
     assert commits(cluster) and leader_of(cluster) is first
     assert any(f"disk of {behind} has lost log entries" in line for _, line in first.log_lines)
     assert any("disk was rolled back" in line for _, line in cluster.nodes[behind].process.log_lines)
+
+
+@BOTH
+def test_follower_rolled_back_to_before_its_leader_moved_finds_that_leader(is_joined: bool) -> None:
+    cluster, leader, (moved, behind) = established(3, has_joined_hosts=is_joined)
+    older, second = copy(cluster, behind), clone(cluster, moved)
+    stop(cluster.nodes[moved])
+    await_move(cluster, second)
+    first = cluster.nodes[leader].process
+    first.call_soon(lambda: first.raft.transfer(moved, first.clock.now_ms()))
+    assert cluster.run_until(lambda: leader_of(cluster) is second.process, 5_000) and commits(cluster)
+    cluster.run_for(500)
+    cluster.nodes[behind].put_disk(older.disk, older.durable, has_lost=True)
+    start(cluster.nodes[behind])
+    assert cluster.run_until(
+        lambda: cluster.nodes[behind].process.raft.log.last == second.process.raft.log.last, 10_000
+    )
+    assert leader_of(cluster) is second.process
 
 
 def test_rolled_back_follower_keeps_its_promise_across_a_restart() -> None:

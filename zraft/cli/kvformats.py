@@ -23,6 +23,7 @@ import msgspec
 from zraft.config.schema import Limits
 from zraft.errors import ConfigError
 from zraft.machines.kv.commands import KeyValue, printable, why_invalid
+from zraft.storage.backupfile import GZIP
 
 _CHUNK_BYTES = 1 << 20
 _JSON_PER_BYTE_MAX = 6
@@ -135,6 +136,8 @@ def read(file: BinaryIO, limits: Limits, named: Format | None = None) -> Content
 def _utf8(file: BinaryIO, limits: Limits) -> bytearray:
     """Return the text of a file as UTF-8; stop reading once it is clear that it cannot be imported."""
     chunk = file.read(_CHUNK_BYTES)
+    if chunk.startswith(GZIP):
+        raise ConfigError("it is compressed with gzip; unpack it: gunzip < FILE | zraft kv import -")
     if chunk.lstrip(b"\xef\xbb\xbf\xfe\xff\0 \t\r\n")[:1] not in (b"[", b"{"):  # After any byte order mark.
         what = "it is not a JSON array or object" if chunk.strip() else "it is empty"
         raise ConfigError(f"{what}; give the output of {_WRITERS}")

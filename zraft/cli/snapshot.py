@@ -4,6 +4,7 @@ import json
 import os
 import secrets
 import shutil
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from functools import partial
@@ -73,6 +74,8 @@ def save(
             last = _send(path, config.cluster_id, fetch)
         else:
             last = fetch(partial(_write, *_place(namedfiles.followed(path)), config.cluster_id))
+    if path.suffix == ".gz":
+        print(f"zraft: note: {file} is not compressed; for that: zraft snapshot save - | gzip > FILE", file=sys.stderr)
     size = last.offset + len(last.data)
     if as_json:
         told = {"file": str(file), "node": last.node, "index": last.last.index, "term": last.last.term, "bytes": size}

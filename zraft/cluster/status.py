@@ -156,6 +156,8 @@ def own_diagnosis(own: Status) -> str:
         return f"{own.node} is running, and {own.leader} leads"
     if is_removed(own, [own]):
         return f"{own.node} is running, but was removed from the cluster; stop it: zraft cluster down"
+    if own.conflicts:
+        return f"{own.node} is running, but {own.conflicts[0]}"
     if not own.last_index:
         return f"{own.node} is running without data, and waits for a leader to send them; see zraft status"
     return (

@@ -24,10 +24,13 @@ class Leaderless:
         The Raft core of the node.
     log
         Called with level and line, for the node's log.
+    is_refused
+        Says whether the others have refused this process as their member. Then they may well have a majority.
     """
 
-    def __init__(self, raft: Raft, log: Callable[[str, str], None]) -> None:
+    def __init__(self, raft: Raft, log: Callable[[str, str], None], is_refused: Callable[[float], bool]) -> None:
         self._raft = raft
+        self._is_refused = is_refused
         self._log = log
         self._attempt: PreCandidate | None = None
         """The newest pre-vote."""
@@ -62,7 +65,7 @@ class Leaderless:
         reasons = filter(None, (silent and f"no answer from {silent}", refusing and f"refused by {refusing}"))
         if attempt.is_removed:
             advice = "this node is no member any more, and can be stopped"
-        elif quorum.tally(dict.fromkeys(attempt.votes, True), current) is quorum.Tally.WON:
+        elif self._is_refused(now) or quorum.tally(dict.fromkeys(attempt.votes, True), current) is quorum.Tally.WON:
             advice = "zraft status says why"
         else:
             advice = f"start the other nodes, or check the network; {LAST_RESORT}"

@@ -267,10 +267,13 @@ class Moves:
     def _needs_claim(self, peer: NodeId, now: float) -> bool:
         raft, role = self._raft, self._raft.role
         if isinstance(role, Leader):
-            progress = role.progress[peer]
-            is_behind = progress.match_index < raft.memberships.changed_at and now > role.timer_from + self._timeout_ms
-            is_logged = raft.id in raft.memberships.current.endpoints and not raft.is_displaced
-            return is_behind and is_logged and not progress.is_too_old(featurelevel.MOVES)
+            progress, current = role.progress[peer], raft.memberships.current
+            # A silent follower may have been rolled back to before this node's move, whatever it has acknowledged.
+            may_have_forgotten = move_of(current, raft.id) is not None and not role.reconfiguration.answers(peer)
+            is_behind = progress.match_index < raft.memberships.changed_at or may_have_forgotten
+            is_logged = raft.id in current.endpoints and not raft.is_displaced
+            is_due = now > role.timer_from + self._timeout_ms
+            return is_behind and is_logged and is_due and not progress.is_too_old(featurelevel.MOVES)
         heard_at = max(self._led_at, self._heard_at.get(peer, self._began_at))
         return raft.waits_for_move or now >= heard_at + UNHEARD_TIMEOUTS * self._timeout_ms
 
@@ -279,9 +282,13 @@ class Moves:
     def conflicts(self, now: float) -> list[str]:
         """Return why this node, or a process that it hears, does not count as its member."""
         heard = [each.refusal for each in self._claimants.values() if self._stands(each.last_at, now)]
-        refusal, told_at = self._refusal
-        own = refusal if self._stands(told_at, now) else self._waiting(now)
+        own = self._refusal[0] if self._stands(self._refusal[1], now) else self._waiting(now)
         return list(dict.fromkeys(filter(None, [own, *heard])))
+
+    def is_refused(self, now: float) -> bool:
+        """Return whether a member has lately told this process why it does not count."""
+        refusal, told_at = self._refusal
+        return bool(refusal) and self._stands(told_at, now)
 
     def _waiting(self, now: float) -> str:
         raft = self._raft

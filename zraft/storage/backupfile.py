@@ -18,7 +18,7 @@ from zraft.storage.filesystem import OsFile
 from zraft.storage.segments import SECTOR_BYTES
 from zraft.storage.snapshots import MAGIC, SavedFile, examine
 
-_GZIP = b"\x1f\x8b"
+GZIP = b"\x1f\x8b"
 _COMPRESSORS = {b"\x28\xb5\x2f\xfd": "zstd", b"\xfd7zXZ\x00": "xz", b"BZh": "bzip2", b"\x04\x22\x4d\x18": "lz4"}
 """How the output of other programs begins."""
 _BOLT_MAGIC, _BOLT_OFFSET = b"\xed\xda\x0c\xed\x02\x00\x00\x00", 16
@@ -62,7 +62,7 @@ def _unpacked(name: str, source: IO[bytes]) -> OsFile:
         raise ConfigError(f"{name}: is a terminal; name a backup, or send one through a pipe")
     is_whole_file = stat.S_ISREG(os.fstat(source.fileno()).st_mode) and source.tell() == 0
     file = OsFile(os.dup(source.fileno()), name) if is_whole_file else _copy(source)
-    if file.pread(len(_GZIP), 0) != _GZIP:
+    if file.pread(len(GZIP), 0) != GZIP:
         return file
     try:
         with open(file.fileno(), "rb", closefd=False) as packed, gzip.GzipFile(fileobj=packed) as plain:
@@ -79,7 +79,7 @@ def _copy(source: IO[bytes] | gzip.GzipFile) -> OsFile:
     first = source.read(SECTOR_BYTES)
     with temporary_file() as copy:
         copy.write(first)
-        if first.startswith((MAGIC, _GZIP)):
+        if first.startswith((MAGIC, GZIP)):
             shutil.copyfileobj(source, copy)
         return OsFile(os.dup(copy.fileno()), tempfile.gettempdir())
 
