@@ -188,6 +188,8 @@ class Lease(msgspec.Struct):
     keys: set[bytes]
     owner: str = ""
     """The public key that was granted it; empty for the secret."""
+    user: str = ""
+    """The user of a gateway for whom it was granted; empty for none."""
 
 
 @runtime_checkable

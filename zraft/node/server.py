@@ -22,6 +22,7 @@ from loguru import logger
 from zraft import __version__
 from zraft.config import Config
 from zraft.config import Node as NodeConfig
+from zraft.config.endpoints import url_for_others
 from zraft.discovery.survey import Survey
 from zraft.discovery.surveyor import surveyor_of
 from zraft.discovery.twins import Process
@@ -548,7 +549,7 @@ class Node:
         guard_answers = self._guard.ready and silent_ms < 2 * STATUS_EVERY_MS
         return {
             "endpoint": names.present(self._me.client),
-            "http": self._me.http,
+            "http": url_for_others(self._me.http, self._me.peer),
             "version": __version__,
             "python": bootstrap.python_version(),
             "feature_level": FEATURE_LEVEL,

@@ -13,10 +13,11 @@ from typing import Any
 
 import msgspec
 
+from zraft.errors import AccessDenied
 from zraft.machines.keys import rights
 from zraft.machines.keys.commands import MACHINE, MONITOR, Key
 from zraft.machines.kv import confinement
-from zraft.machines.kv.commands import CHANGES, decode_watch, lies_under
+from zraft.machines.kv.commands import CHANGES, decode_watch
 from zraft.machines.state import Machines, Result
 from zraft.raft.core import Raft
 from zraft.raft.ready import ReadReady
@@ -210,6 +211,10 @@ def _judge(request: Any, batch: bytes | None, key: Key) -> tuple[str, int]:
 def _watch_refusal(request: Queries, key: Key) -> str:
     try:
         (watch,) = map(decode_watch, request.queries)
+        for start, end in watch.ranges:
+            confinement.check_range(confinement.Bounds(key, (key.prefix,)), start, end)
+    except AccessDenied as refusal:
+        return str(refusal)
     except (msgspec.MsgspecError, ValueError, RecursionError):
         return "not a watch"
-    return next((confinement.outside(key, *each) for each in watch.ranges if not lies_under(key.prefix, *each)), "")
+    return ""

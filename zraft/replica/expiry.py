@@ -24,7 +24,7 @@ from zraft.errors import AccessDenied
 from zraft.machines.failures import refusal_answer
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv import confinement
-from zraft.machines.kv.commands import CHANGES_MAX, MACHINE, Revoke, decode_command, decode_keep_alive
+from zraft.machines.kv.commands import CHANGES_MAX, MACHINE, Revoke, decode_command, decode_keep_alive, without_user
 from zraft.machines.kv.sortedkeys import SortedKeys
 from zraft.machines.machine import Lease
 from zraft.machines.state import OWN_SESSION, Machines, Result, answer_all
@@ -107,12 +107,12 @@ class Expiry:
 
         def answering(query: bytes) -> Work[bytes]:
             yield
+            user, query = _decoded(without_user, query) or (None, query)
             asked = _decoded(decode_keep_alive, query)
             if asked is None:
                 return bytes([Answer.INVALID]) + b"not a question about leases"
             try:
-                if key is not None:
-                    confinement.check_keep_alive(asked, key, self._machines.leases)
+                confinement.check_keep_alive(asked, key, user, self._machines.leases)
             except AccessDenied as refusal:
                 return refusal_answer(refusal)
             return bytes([Answer.DONE]) + _encode([self._left_ms(number, now, asked.renews) for number in asked.leases])

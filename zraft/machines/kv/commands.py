@@ -23,6 +23,8 @@ These need feature level 1 (`zraft.machines.featurelevel`); their results carry 
 
 `SetQuota` needs feature level 3. Its result is nil, and only the leader may send it.
 
+From feature level 6 on, a command or query may name the `User` of a gateway for whom it is sent.
+
 Every node keeps the results of commands with the session, so they must stay small. The first four hold no values, and
 `zraft.machines.kv.rehearsal` limits what a transaction reads.
 
@@ -156,6 +158,8 @@ STORE_BYTES_MAX = 1 << 30
 """The quota that a leader proposes by default."""
 HISTORY_BYTES_MAX = 64 << 20
 """Default limit of the history, until the log has a `SetHistoryLimit`."""
+USER_NAME_MAX, USER_PREFIXES_MAX = 256, 64
+"""The length of the name of a `User`, and the number of its prefixes."""
 LEASE_S_MIN, LEASE_S_MAX = 2, 9_000_000_000
 """Shorter leases are granted for the minimum; longer ones are refused."""
 _U63 = msgspec.Meta(ge=0, le=(1 << 63) - 1)
@@ -449,6 +453,21 @@ class Leases(msgspec.Struct, frozen=True, array_like=True, gc=False):
     term: int
 
 
+class User(msgspec.Struct, frozen=True, array_like=True, gc=False, forbid_unknown_fields=True):
+    """A user of a gateway. Its leases record its name."""
+
+    name: Annotated[str, msgspec.Meta(min_length=1, max_length=USER_NAME_MAX)]
+    prefixes: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=USER_PREFIXES_MAX)] = ()
+    """If there are any, the user is confined to them, as a key is to its prefix."""
+
+
+class _ForUser(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=13, forbid_unknown_fields=True):
+    """A command, query or `KeepAlive` that a gateway sends for a user."""
+
+    user: User
+    asked: msgspec.Raw
+
+
 Command = (
     Put
     | Delete
@@ -481,12 +500,28 @@ decode_watch = msgspec.msgpack.Decoder(WatchRest).decode
 decode_news = msgspec.msgpack.Decoder(News).decode
 decode_times = msgspec.msgpack.Decoder(list[int]).decode
 decode_leases = msgspec.msgpack.Decoder(Leases).decode
+_decode_for_user = msgspec.msgpack.Decoder(_ForUser).decode
+_FOR_USER = b"\x93\x0d"
+"""How a `_ForUser` begins: an array of three, and its tag."""
 
 UNKNOWN_COMMAND, UNKNOWN_QUERY = "not a command of kv", "not a query of kv"
 """The answers to everything that a version does not know; they must stay."""
 EMPTY_CONDITION = "neither a value nor what is expected: that would change nothing; give one of them"
 EMPTY_KEY = "the key is empty; give it at least one byte"
 _KEY_SHOWN_MAX = 64
+
+
+def for_user(user: User, asked: bytes) -> bytes:
+    """Return an encoded command, query or `KeepAlive` with the user for whom it is sent."""
+    return encode(_ForUser(user, msgspec.Raw(asked)))
+
+
+def without_user(data: bytes) -> tuple[User | None, bytes]:
+    """Return the arguments of `for_user`; None and `data` if it names no user. Raises as the decoders do."""
+    if data[:2] != _FOR_USER:
+        return None, data
+    whole = _decode_for_user(data)
+    return whole.user, bytes(whole.asked)
 
 
 def end_of_prefix(prefix: bytes) -> bytes:
@@ -524,7 +559,7 @@ def check_entry(key: bytes, value: bytes, key_bytes_max: int, value_bytes_max: i
 def describe(command: bytes) -> str:
     """Describe a command on one line, like ``put a=..(256 B)``; never raises, even for invalid bytes."""
     try:
-        decoded = decode_command(command)
+        decoded = decode_command(without_user(command)[1])
     except (msgspec.MsgspecError, ValueError, RecursionError):
         return f"not a command of kv ({len(command)} B)"
     if isinstance(decoded, Put):

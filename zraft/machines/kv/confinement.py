@@ -1,12 +1,15 @@
-"""Holds a command or query of the store against the key of its client: the role, the prefix, and the owners of leases.
+"""Holds a command or query of the store against its sender: the role of its key, prefixes, and the owners of leases.
+
+A key may have a prefix, and the user of a gateway several. The rules are the same, and both must be met.
 
 A command is checked when it is applied. Only then is it known whose lease a number stands for, and a refusal leaves the other
 commands of its batch alone. All branches of a transaction are checked, whichever would run.
 
-A key without a prefix may use every lease: it could remove the entries of each anyway.
+A sender without a prefix may use every lease: it could remove the entries of each anyway.
 """
 
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from zraft.errors import AccessDenied
 from zraft.machines.keys import rights
@@ -25,6 +28,7 @@ from zraft.machines.kv.commands import (
     Range,
     Revoke,
     Transaction,
+    User,
     Write,
     printable,
 )
@@ -34,82 +38,108 @@ from zraft.machines.work import Work, sliced
 _SHOWN_MAX = 64
 
 
-def check(asked: Command | Query, key: Key, leases: Mapping[int, Lease]) -> Work[None]:
-    """Raise `AccessDenied` unless a key may send this. `ListLeases` passes: its answer has only what the key may see."""
-    if refusal := rights.STORE[type(asked)].refusal(key):
+class Bounds(NamedTuple):
+    """What confines one sender."""
+
+    sender: Key | User
+    prefixes: tuple[bytes, ...]
+
+    def __str__(self) -> str:
+        return f"the {'user' if isinstance(self.sender, User) else 'key'} {self.sender.name}"
+
+    def owns(self, lease: Lease) -> bool:
+        """Return whether a lease was granted to this sender."""
+        return lease.user == self.sender.name if isinstance(self.sender, User) else lease.owner == self.sender.public
+
+
+def bounds_of(key: Key | None, user: User | None) -> list[Bounds]:
+    """Return the bounds of those that have a prefix."""
+    found = [Bounds(key, (key.prefix,))] if key is not None and key.prefix else []
+    return [*found, Bounds(user, user.prefixes)] if user is not None and user.prefixes else found
+
+
+def check(asked: Command | Query, key: Key | None, user: User | None, leases: Mapping[int, Lease]) -> Work[None]:
+    """Raise `AccessDenied` unless key and user may send this. `ListLeases` passes: its answer has only what they may see."""
+    rule = rights.STORE[type(asked)]
+    if key is not None and (refusal := rule.refusal(key)):
         raise AccessDenied(refusal)
-    if not key.prefix or asked == commands.REVISION:
-        return
+    for bounds in bounds_of(key, user) if asked != commands.REVISION else ():
+        if not rule.with_prefix:
+            raise AccessDenied(f"{bounds} has a prefix, and may not {rule.what}")
+        yield from _check_within(asked, bounds, leases)
+
+
+def _check_within(asked: Command | Query, bounds: Bounds, leases: Mapping[int, Lease]) -> Work[None]:
     match asked:
         case Put() | Delete() | CompareAndSet() | Get():
-            _check_range(key, asked.key)
+            check_range(bounds, asked.key)
         case List():
-            _check_range(key, asked.prefix, commands.end_of_prefix(asked.prefix))
+            check_range(bounds, asked.prefix, commands.end_of_prefix(asked.prefix))
         case Range():
-            _check_range(key, asked.key, asked.end)
+            check_range(bounds, asked.key, asked.end)
         case Transaction():
-            yield from _check_transaction(asked, key, leases)
+            yield from _check_transaction(asked, bounds, leases)
         case Revoke() if asked.lease in leases:
-            _check_lease(key, asked.lease, leases)
+            _check_lease(bounds, asked.lease, leases)
             for part in sliced(leases[asked.lease].keys):
-                if not all(each.startswith(key.prefix) for each in part):  # Another client has attached it.
-                    raise AccessDenied(f"lease {asked.lease:x} has keys outside the prefix of the key {key.name}")
+                if not all(each.startswith(bounds.prefixes) for each in part):  # Another client has attached it.
+                    raise AccessDenied(f"lease {asked.lease:x} has keys outside the prefix of {bounds}")
                 yield
 
 
-def check_keep_alive(asked: KeepAlive, key: Key, leases: Mapping[int, Lease]) -> None:
-    """Raise `AccessDenied` unless a key may send this. Whoever knows the number of a lease may ask how long it lasts."""
-    if asked.renews and (refusal := rights.RENEWING.refusal(key)):
+def check_keep_alive(asked: KeepAlive, key: Key | None, user: User | None, leases: Mapping[int, Lease]) -> None:
+    """Raise `AccessDenied` unless key and user may send this. Whoever knows the number of a lease may ask how long it lasts."""
+    if not asked.renews:
+        return
+    if key is not None and (refusal := rights.RENEWING.refusal(key)):
         raise AccessDenied(refusal)
-    for number in asked.leases if asked.renews and key.prefix else ():
-        _check_lease(key, number, leases)
+    for bounds in bounds_of(key, user):
+        for number in asked.leases:
+            _check_lease(bounds, number, leases)
 
 
-def visible_leases(key: Key, leases: Mapping[int, Lease]) -> Work[list[int]]:
-    """Return the numbers of the leases that a key with a prefix may see: its own, and those with a key under the prefix."""
-    found = []
+def visible_leases(bounds: Bounds, leases: Mapping[int, Lease]) -> Work[dict[int, Lease]]:
+    """Return the leases that a sender with a prefix may see: its own, and those with a key under the prefix."""
+    found = {}
     for some in sliced(leases.items()):
         for number, lease in some:
-            if lease.owner == key.public or (yield from _has_under(lease, key.prefix)):
-                found.append(number)
+            if bounds.owns(lease) or (yield from _has_under(lease, bounds.prefixes)):
+                found[number] = lease
         yield
     return found
 
 
-def _has_under(lease: Lease, prefix: bytes) -> Work[bool]:
+def _has_under(lease: Lease, prefixes: tuple[bytes, ...]) -> Work[bool]:
     for number, part in enumerate(sliced(lease.keys)):
         if number:
             yield
-        if any(each.startswith(prefix) for each in part):
+        if any(each.startswith(prefixes) for each in part):
             return True
     return False
 
 
-def _check_transaction(transaction: Transaction, key: Key, leases: Mapping[int, Lease]) -> Work[None]:
+def _check_transaction(transaction: Transaction, bounds: Bounds, leases: Mapping[int, Lease]) -> Work[None]:
     waiting: list[Operation] = [transaction]
     while waiting:
         step = waiting.pop()
         if isinstance(step, Transaction):
             for part in sliced(step.conditions):
                 for condition in part:
-                    _check_range(key, condition.key, condition.end)
+                    check_range(bounds, condition.key, condition.end)
                 yield
             waiting += step.then + step.otherwise
         elif isinstance(step, Write):
-            _check_range(key, step.key)
-            _check_lease(key, step.lease, leases)
+            check_range(bounds, step.key)
+            _check_lease(bounds, step.lease, leases)
         else:
-            _check_range(key, step.key, step.end)
+            check_range(bounds, step.key, step.end)
         yield
 
 
-def _check_range(key: Key, start: bytes, end: bytes | None = None) -> None:
-    if not commands.lies_under(key.prefix, start, end):
-        raise AccessDenied(outside(key, start, end))
-
-
-def outside(key: Key, start: bytes, end: bytes | None) -> str:
-    """Return the refusal of a range that does not lie under the prefix of a key."""
+def check_range(bounds: Bounds, start: bytes, end: bytes | None = None) -> None:
+    """Raise `AccessDenied` unless a range lies under one of the prefixes."""
+    if any(commands.lies_under(prefix, start, end) for prefix in bounds.prefixes):
+        return
     shown = printable(start[:_SHOWN_MAX])
     asked = (
         shown
@@ -118,11 +148,10 @@ def outside(key: Key, start: bytes, end: bytes | None) -> str:
         if start.strip(b"\0")
         else "the whole store"
     )
-    return f"the key {key.name} may use only what begins with {printable(key.prefix)}; {asked} goes beyond that"
+    allowed = " or ".join(map(printable, bounds.prefixes))
+    raise AccessDenied(f"{bounds} may use only what begins with {allowed}; {asked} goes beyond that")
 
 
-def _check_lease(key: Key, number: int, leases: Mapping[int, Lease]) -> None:
-    if number in leases and leases[number].owner != key.public:
-        raise AccessDenied(
-            f"lease {number:x} is another client's; the key {key.name} has a prefix, and may use only its own"
-        )
+def _check_lease(bounds: Bounds, number: int, leases: Mapping[int, Lease]) -> None:
+    if number in leases and not bounds.owns(leases[number]):
+        raise AccessDenied(f"lease {number:x} is another client's; {bounds} has a prefix, and may use only its own")

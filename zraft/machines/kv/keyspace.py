@@ -122,9 +122,9 @@ class KeySpace:
         if self.history is not None:
             self.history.finish()
 
-    def grant(self, number: int, seconds: int, owner: str = "") -> None:
+    def grant(self, number: int, seconds: int, owner: str = "", user: str = "") -> None:
         """Add a lease."""
-        self.leases[number] = Lease(seconds, set(), owner)
+        self.leases[number] = Lease(seconds, set(), owner, user)
         self.used_bytes += LEASE_BYTES
         self.on_lease(number)
 

@@ -20,7 +20,7 @@ from random import Random
 import msgspec
 
 from zraft.errors import InvalidRequest, LeaseExists, TooLarge
-from zraft.machines.featurelevel import QUOTA
+from zraft.machines.featurelevel import QUOTA, USERS
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv import commands, confinement, ranges, transactions
 from zraft.machines.kv.commands import (
@@ -40,6 +40,7 @@ from zraft.machines.kv.commands import (
     SetQuota,
     Sweep,
     Transaction,
+    User,
 )
 from zraft.machines.kv.history import HistoryPart
 from zraft.machines.kv.keyspace import KEY_BYTES, LEASE_BYTES, KeySpace, size_of_entry
@@ -92,6 +93,8 @@ class _LeasePart(msgspec.Struct, frozen=True, omit_defaults=True):
     leases: list[tuple[int, int]]
     owners: dict[int, str] = {}
     """Of those that have one; from feature level 4 on."""
+    users: dict[int, str] = {}
+    """The same; from feature level 6 on."""
 
 
 class _Rest(HistoryPart, frozen=True, omit_defaults=True):
@@ -99,6 +102,7 @@ class _Rest(HistoryPart, frozen=True, omit_defaults=True):
 
     leases: list[tuple[int, int]] = msgspec.field(default_factory=list)
     owners: dict[int, str] = msgspec.field(default_factory=dict)
+    users: dict[int, str] = msgspec.field(default_factory=dict)
 
 
 class _Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -192,11 +196,12 @@ class KeyValueStore:
     def applying(self, command: bytes, at: Applied) -> Work[bytes]:
         """Carry out a `commands.Command`. Until that is done, the store must not be used otherwise."""
         try:
+            user, command = commands.without_user(command) if at.feature_level >= USERS else (None, command)
             decoded = _decode_command(command)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             raise InvalidRequest(commands.UNKNOWN_COMMAND) from error
-        if at.key is not None:
-            yield from confinement.check(decoded, at.key, self.space.leases)
+        if at.key is not None or user is not None:
+            yield from confinement.check(decoded, at.key, user, self.space.leases)
         if type(decoded) is Put:
             return self._put(decoded.key, decoded.value)
         if type(decoded) is Delete:
@@ -208,7 +213,7 @@ class KeyValueStore:
             raise InvalidRequest(commands.UNKNOWN_COMMAND)  # As in older versions: other nodes may still be of these.
         if isinstance(decoded, SetLimits | SetHistoryLimit | SetQuota | Sweep):
             return self._apply_own(decoded, at)
-        return (yield from self._apply_newer(decoded, at))
+        return (yield from self._apply_newer(decoded, at, user))
 
     def apply_puts(self, batch: list[bytes], prefix: bytes = b"") -> Iterable[bytes] | None:
         """Carry out commands in one pass if all are puts that certainly succeed; otherwise do nothing, and return None."""
@@ -244,7 +249,7 @@ class KeyValueStore:
             history.sweep()
         return _NOTHING
 
-    def _apply_newer(self, command: Command, at: Applied) -> Work[bytes]:
+    def _apply_newer(self, command: Command, at: Applied, user: User | None) -> Work[bytes]:
         """Carry out a command of a client that needs feature level 1."""
         if isinstance(command, Transaction):
             run = transactions.Run(self.space, self.limits, self.quota, at)
@@ -254,7 +259,7 @@ class KeyValueStore:
                 self.effort += run.effort
         seconds = 0
         if isinstance(command, Grant):
-            seconds = self._grant(command, "" if at.key is None else at.key.public)
+            seconds = self._grant(command, "" if at.key is None else at.key.public, "" if user is None else user.name)
         elif isinstance(command, commands.Revoke):
             yield from self._revoke(command.lease)
         else:
@@ -289,14 +294,14 @@ class KeyValueStore:
         self._delete(key)
         return _encode(self.space.revision)
 
-    def _grant(self, command: Grant, owner: str) -> int:
+    def _grant(self, command: Grant, owner: str, user: str) -> int:
         if command.lease in self.space.leases:
             raise LeaseExists(f"there is a lease {command.lease:x} already; choose another number")
         if command.seconds > commands.LEASE_S_MAX:
             raise TooLarge(f"a lease lasts up to {commands.LEASE_S_MAX:,} s, not {command.seconds:,}")
         self.quota.check(LEASE_BYTES)
         seconds = max(command.seconds, commands.LEASE_S_MIN)
-        self.space.grant(command.lease, seconds, owner)
+        self.space.grant(command.lease, seconds, owner, user)
         return seconds
 
     def _revoke(self, number: int) -> Work[None]:
@@ -329,11 +334,12 @@ class KeyValueStore:
     def answering(self, query: bytes, key: Key | None = None) -> Work[bytes]:
         """Answer a `commands.Query` of a key. Until that is done, the store must not be changed."""
         try:
+            user, query = commands.without_user(query)
             decoded = commands.decode_query(query)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             raise InvalidRequest(commands.UNKNOWN_QUERY) from error
-        if key is not None:
-            yield from confinement.check(decoded, key, self.space.leases)
+        if key is not None or user is not None:
+            yield from confinement.check(decoded, key, user, self.space.leases)
         if type(decoded) is Get:
             return self.space.entries.get(decoded.key) or _NOTHING
         if type(decoded) is List:
@@ -344,7 +350,7 @@ class KeyValueStore:
             yield from ranges.check(self.space, decoded, commands.EXAMINED_MAX)
             return _encode((yield from ranges.read(self.space, decoded, self._term)))
         assert type(decoded) is ListLeases, "a query that the decoder knows and the store does not"
-        return _encode((yield from self._leases(decoded.lease, key)))
+        return _encode((yield from self._leases(decoded.lease, confinement.bounds_of(key, user))))
 
     def _page(self, query: List) -> Work[_Page]:
         prefix, after, limit = query.prefix, query.after, query.limit
@@ -361,16 +367,17 @@ class KeyValueStore:
             yield
         return _Page(entries, self.space.revision, False)
 
-    def _leases(self, number: int, key: Key | None) -> Work[commands.Leases]:
-        leases, prefix = self.space.leases, b"" if key is None else key.prefix
+    def _leases(self, number: int, all_bounds: list[confinement.Bounds]) -> Work[commands.Leases]:
+        leases = self.space.leases
         if number:
             leases = {number: leases[number]} if number in leases else {}
-        numbers = (yield from confinement.visible_leases(key, leases)) if key is not None and prefix else [*leases]
-        if not number or not numbers:
-            return commands.Leases(numbers, 0, [], self.revision, self._term)
+        for bounds in all_bounds:
+            leases = yield from confinement.visible_leases(bounds, leases)
+        if not number or not leases:
+            return commands.Leases([*leases], 0, [], self.revision, self._term)
         keys: list[bytes] = []
         for part in sliced((yield from in_order(leases[number].keys))):
-            keys += [each for each in part if each.startswith(prefix)]
+            keys += [each for each in part if all(each.startswith(bounds.prefixes) for bounds in all_bounds)]
             yield
         return commands.Leases([number], leases[number].seconds, keys, self.revision, self._term)
 
@@ -408,7 +415,7 @@ class KeyValueStore:
         fields = (space.revision, self.limits, history.compacted, level, self._term, history.first, history.bytes_max)
         quota = self.quota.bytes_max, self.quota.inherited_bytes
         head = _QuotaHead(*fields, *quota) if self._has_quota else _LongHead(*fields)
-        leases = iter([(number, lease.seconds, lease.owner) for number, lease in space.leases.items()])
+        leases = iter([(number, lease.seconds, lease.owner, lease.user) for number, lease in space.leases.items()])
         parts = iter(lambda: list(islice(leases, _LEASES_PER_PART)), [])
         return _chunks(head, entries, chain(map(_lease_part, parts), history.parts()))
 
@@ -445,13 +452,16 @@ class KeyValueStore:
         """Add the leases that come first, and yield the history after them."""
         for part in parts:
             for number, seconds in part.leases:
-                self.space.leases[number] = Lease(seconds, set(), part.owners.get(number, ""))
+                self.space.leases[number] = Lease(
+                    seconds, set(), part.owners.get(number, ""), part.users.get(number, "")
+                )
             yield part
 
 
-def _lease_part(leases: list[tuple[int, int, str]]) -> _LeasePart:
-    owners = {number: owner for number, _, owner in leases if owner}
-    return _LeasePart([(number, seconds) for number, seconds, _ in leases], owners)
+def _lease_part(leases: list[tuple[int, int, str, str]]) -> _LeasePart:
+    owners = {number: owner for number, _, owner, _ in leases if owner}
+    users = {number: user for number, _, _, user in leases if user}
+    return _LeasePart([(number, seconds) for number, seconds, _, _ in leases], owners, users)
 
 
 def _is_as_expected(kept: bytes | None, expected: bytes | int | None) -> bool:
