@@ -12,7 +12,7 @@ from zraft.linux import boot_ms
 from zraft.machines.kv import changes, commands
 from zraft.machines.machine import Applied
 from zraft.machines.work import finish
-from zraft.wire.requests import Answer, Outcome, Queries, Reply
+from zraft.wire.requests import Answer, Header, Outcome, Queries, Reply
 
 FAILS = Reply(0, Outcome.INVALID, None, None, "not now")
 """An answer that makes a call fail at once."""
@@ -33,6 +33,8 @@ class FakeStore(FakeCluster):
         """Whether watches are answered."""
         self.is_telling_rest = True
         """Whether they are answered after the first part of a revision, too."""
+        self.held_before = 0
+        """Queries that begin before this revision get no answer."""
         self.kept_alive: list[tuple[float, list[int]]] = []
         """When each keep-alive was answered, and its leases."""
         self.start()
@@ -87,12 +89,13 @@ class WatchedNode(FakeNode):
 
     def _tell(self, router: zmq.Socket, client: bytes, *, always: bool) -> None:
         (id, query), space = self.waiting[client], self.cluster.store.space
-        if query.known and not self.cluster.is_telling_rest:
+        if (query.known and not self.cluster.is_telling_rest) or query.first < self.cluster.held_before:
             return
         news = finish(changes.read(space, query, 1))
         if always or news.changes or news.compacted or news.next <= space.revision:
             del self.waiting[client]
-            router.send_multipart([client, *self.codec.encode(msgspec.structs.replace(done([news]), id=id))])
+            reply = msgspec.structs.replace(done([news]), id=id, header=Header(space.revision, 1))
+            router.send_multipart([client, *self.codec.encode(reply)])
 
 
 def fake_store() -> Iterator[FakeStore]:

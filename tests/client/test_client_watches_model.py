@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from tests.awaiting import PATIENCE_S, eventually
 from tests.client.fake_store import FakeStore, fake_store
 from zraft import Client
-from zraft.client import watches
+from zraft.client import watcher, watches, watchlanes
 from zraft.client.transactions import Delete, Put
 from zraft.client.watches import Watch, widened
 from zraft.errors import Compacted, Unavailable
@@ -120,6 +120,8 @@ LIMITS = {
     "slow readers": [(watches, "BEHIND_MAX", 3), (changes, "PAGE_BYTES_MAX", 30)],
     "long values": [(watches, "BEHIND_BYTES_MAX", 12), (changes, "NEWS_BYTES_MAX", 70)],
     "short queries": [(watches, "QUERY_BYTES_MAX", 8)],
+    "sweeps": [(watchlanes, "NEAR", 1), (changes, "REVISIONS_MAX", 2)],
+    "failed trials": [(watchlanes, "NEAR", 5), (changes, "REVISIONS_MAX", 1), (watches, "BEHIND_MAX", 3)],
 }
 
 
@@ -183,6 +185,29 @@ def test_compaction_ends_only_the_watches_behind_it(cluster: FakeStore, connect)
         assert ended.value.revision == revisions[1]
 
 
+def test_watches_from_far_back_do_not_hold_up_a_current_one(
+    cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The nodes give no answer to a query that begins in the past, while `held_before` is set."""
+    monkeypatch.setattr(watchlanes, "NEAR", 3)
+    kv = connect().kv
+    with kv.watch("now") as current:
+        first, *_ = [kv.put("old", b"%d" % number) for number in range(10)]
+        kv.put("now", b"0")
+        assert values(current, 1) == [b"0"]
+        cluster.held_before = first + 10
+        behind = []
+        for number in range(1, 4):
+            behind.append(kv.watch("old", start_revision=first + number))
+            cluster.wait_for(lambda: any(query.first < cluster.held_before for query in cluster.watched()))
+            kv.put("now", b"%d" % number)
+            assert values(current, 1) == [b"%d" % number]
+        cluster.held_before = 0
+        kv.put("old", b"10")
+        for number, watch in enumerate(behind, 1):
+            assert values(watch, 11 - number) == [b"%d" % each for each in range(number, 11)]
+
+
 def test_idle_watch_goes_on_from_a_replaced_query(cluster: FakeStore, connect) -> None:
     """The answer to that query says that nothing has happened, so the next query need not look there again."""
     kv = connect().kv
@@ -217,7 +242,7 @@ def test_full_watch_is_left_out_until_half_is_read(
 
 
 def test_watch_goes_on_at_another_node(cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watches, "first_node", lambda: 0)
+    monkeypatch.setattr(watcher, "first_node", lambda: 0)
     kv = connect().kv
     cluster.leader = "n2"
     with kv.watch("a") as watch:
@@ -276,7 +301,7 @@ def test_revision_in_parts_outlasts_an_answer_without_news() -> None:
 
 
 def test_watch_leaves_a_silent_node(cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watches, "SILENCE_S", 0.1)
+    monkeypatch.setattr(watcher, "SILENCE_S", 0.1)
     kv = connect().kv
     with kv.watch("a"):
         cluster.wait_for(lambda: all(node.waiting for node in cluster.nodes.values()))
@@ -314,8 +339,8 @@ def test_closed_client_leaves_no_descriptor_of_a_watch(cluster: FakeStore) -> No
 def test_watch_leaves_a_node_that_tells_no_progress(
     cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(watches, "SILENCE_S", 600)
-    monkeypatch.setattr(watches, "ANSWER_S", 0.05)
+    monkeypatch.setattr(watcher, "SILENCE_S", 600)
+    monkeypatch.setattr(watcher, "ANSWER_S", 0.05)
     with cluster.untold(), connect().kv.watch("a") as watch:
         cluster.wait_for(cluster.watched)
         watch.ask_again()

@@ -11,7 +11,7 @@ import pytest
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Clusters, lent
 from zraft import AsyncClient, Client, StoreFull, config, errors
-from zraft.client import watches
+from zraft.client import watcher
 from zraft.client.transactions import Delete, Get, Nested, Put
 from zraft.gateway import metrics
 from zraft.gateway.backend import Backend
@@ -123,8 +123,8 @@ def test_waiter_gets_its_turn_while_its_watched_node_hangs(
     app: Clusters, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     follower = next(name for name in app.status() if name != app.leader())
-    monkeypatch.setattr(watches, "SILENCE_S", 600)
-    monkeypatch.setattr(watches, "first_node", lambda: int(follower[1:]) - 1)
+    monkeypatch.setattr(watcher, "SILENCE_S", 600)
+    monkeypatch.setattr(watcher, "first_node", lambda: int(follower[1:]) - 1)
     with ThreadPoolExecutor(1) as pool, Client(app.directory / "cluster.yaml") as other, other.kv.watch("any") as watch:
         with client.lock("job"):
             waiting = pool.submit(other.lock("job", 5).acquire, PATIENCE_S)

@@ -9,17 +9,19 @@ import functools
 import threading
 import weakref
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Generator, Iterable
-from contextlib import aclosing, suppress
+from contextlib import aclosing, nullcontext, suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Concatenate, Self, cast
 
+from zraft.client import onbehalf
 from zraft.client.arguments import checked
 from zraft.client.caller import Caller
 from zraft.client.client import Client, Machine
 from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end
 from zraft.client.locks import Election, Lock, Turn
+from zraft.client.mailbox import Mailbox
 from zraft.client.operations import Parameters, Result, Wait, Work, described
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
 from zraft.client.querywatch import Following
@@ -32,10 +34,16 @@ from zraft.raft.types import NodeId
 from zraft.wire.requests import Header, Status
 
 
+def _submitted(caller: Caller, call: Call[Result]) -> "asyncio.Future[Result]":
+    if (user := onbehalf.USER.get()) is not None:
+        onbehalf.name_user(call, user)
+    return Mailbox.here().awaitable(caller.submit(call))
+
+
 async def _perform(caller: Caller, work: Work[Result] | Wait) -> Any:
     """Do what `Caller.perform` does, in a task. A call that is cancelled before it is sent is not sent."""
     if isinstance(work, Call):
-        return await asyncio.wrap_future(caller.submit(work))
+        return await _submitted(caller, work)
     if isinstance(work, Wait):
         with suppress(TimeoutError):
             async with asyncio.timeout(work.seconds):
@@ -63,10 +71,12 @@ def _awaited(
     blocking: Callable[Concatenate[Any, Parameters], Result],
 ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]:
     """Return the twin of an `operation`, for a class whose `_part` has that."""
+    build = vars(blocking)["build"]
 
     @functools.wraps(blocking)
     async def method(self: Any, /, *arguments: Any, **options: Any) -> Any:
-        return await _call(blocking.__get__(self._part), *arguments, **options)
+        caller, work = self._part._caller, build(self._part, *arguments, **options)
+        return await (_submitted(caller, work) if isinstance(work, Call) else _perform(caller, work))
 
     return method
 
@@ -213,6 +223,7 @@ class AsyncKeyValueClient:
         puts: bool = True,
         deletes: bool = True,
         backlog: Backlog | None = None,
+        stale: bool = False,
     ) -> "AsyncWatch":
         """Return an iterator for ``async for`` over the changes of `key`, or of all keys that begin with `prefix`.
 
@@ -220,38 +231,59 @@ class AsyncKeyValueClient:
         """
         watch = functools.partial(_call, self._part.watch, key, prefix=prefix, end=end, puts=puts, deletes=deletes)
         return AsyncWatch(
-            lambda: watch(initial=initial, start_revision=start_revision, previous=previous, backlog=backlog)
+            lambda: watch(
+                initial=initial, start_revision=start_revision, previous=previous, backlog=backlog, stale=stale
+            )
         )
 
 
 class AsyncWatch:
-    """The changes of some keys, for ``async for``; close it when it is done, or use it in an ``async with`` statement."""
+    """The changes of some keys, for ``async for``; close it when it is done, or use it in an ``async with`` statement.
+
+    Attributes
+    ----------
+    on_news : callable or None
+        Called in the event loop when `has_news` may have become true, once the watch has begun; it must be short.
+    """
 
     def __init__(self, start: Callable[[], Coroutine[Any, Any, Watch]]) -> None:
         self._start = start
+        self.on_news: Callable[[], object] | None = None
         self._starting: asyncio.Task[Watch] | None = None
         """Goes on if the task that has begun it is cancelled, so that the next one misses no change."""
-        self._loop: asyncio.AbstractEventLoop | None = None
-        """The loop that has read last."""
+        self._watch: Watch | None = None
+        """What it has returned."""
+        self._mailbox: Mailbox | None = None
+        """That of the loop that has read last."""
         self._news = asyncio.Event()
         self._is_closed = False
 
     async def _begun(self) -> Watch:
-        loop = asyncio.get_running_loop()
-        if self._loop is not loop:
-            self._loop, self._news = loop, asyncio.Event()
+        if self._mailbox is not (mailbox := Mailbox.here()):
+            self._mailbox, self._news = mailbox, asyncio.Event()
+        if self._watch is not None:
+            return self._watch
         if self._starting is None or _has_failed(self._starting):
-            self._starting = loop.create_task(self._start())
-        watch = await asyncio.shield(self._starting)
+            self._starting = asyncio.create_task(self._start())
+        watch = self._watch = await asyncio.shield(self._starting)
         myself = weakref.ref(self)  # A watch that is forgotten, as in a cancelled `async for`, must not last for ever.
         watch.on_change = lambda: None if (own := myself()) is None else own.tell()
         return watch
 
     def tell(self) -> None:
         """Wake the tasks that wait; called by the thread of the client."""
-        if self._loop is not None:
-            with suppress(RuntimeError):  # The program has ended its loop without closing the watch.
-                self._loop.call_soon_threadsafe(self._news.set)
+        if self._mailbox is not None:
+            self._mailbox.post(self._told)
+
+    def _told(self) -> None:
+        self._news.set()
+        if self.on_news is not None:
+            self.on_news()
+
+    @property
+    def has_news(self) -> bool:
+        """Whether changes wait to be read, or the watch has ended."""
+        return self._watch is not None and self._watch.has_news
 
     def __aiter__(self) -> AsyncIterator[Change]:
         return self
@@ -273,7 +305,7 @@ class AsyncWatch:
         """Wait until there is a change to take, or the watch has ended; return False if the time is over first."""
         watch = await self._begun()
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
+            async with nullcontext() if timeout_s is None else asyncio.timeout(timeout_s):
                 self._news.clear()
                 while not watch.has_news:
                     await self._news.wait()

@@ -18,7 +18,7 @@ from zraft.client.keeper import LeaseKeeper
 from zraft.client.operations import Result, Wait, Work
 from zraft.client.session import Call
 from zraft.client.topology import Topology
-from zraft.client.watches import Watcher
+from zraft.client.watcher import Watcher
 from zraft.config import Limits
 from zraft.errors import Unavailable
 from zraft.keys import Keyring

@@ -26,7 +26,7 @@ from zraft.client.operations import Program, operation, submitting
 from zraft.client.session import Call
 from zraft.client.status import ask, read_status
 from zraft.client.topology import Topology
-from zraft.client.watches import Watcher
+from zraft.client.watcher import Watcher
 from zraft.config import Config, Limits
 from zraft.config.secret import keyring_of_variable
 from zraft.errors import ConfigError, InvalidRequest

@@ -130,7 +130,8 @@ class Connection:
             raise closed_error()
         if len(call.payload) > requests.BATCH_BYTES_MAX - _BATCH_OVERHEAD_BYTES:
             raise TooLarge(f"the request has {len(call.payload):,} bytes; the limit is {requests.BATCH_BYTES_MAX:,}")
-        call.deadline, call.process = time.monotonic() + self.timeout_s + call.extra_s, self.process
+        call.page_s = self.timeout_s + call.extra_s
+        call.deadline, call.process = time.monotonic() + call.page_s, self.process
         return self._session.writes if call.source is None else self._session.queue_of(call.machine, call.source)
 
     def check_open(self) -> None:

@@ -4,16 +4,15 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from functools import partial
 
-import msgspec
-
 from zraft.client.caller import Caller
 from zraft.client.operations import Program, described, operation, read_nothing, steps, submitting
+from zraft.client.pages import Pages
 from zraft.client.session import Call, NextQuery
 from zraft.client.transactions import Compare, Numbered, Put, Step, checked, encoded, end_of_prefix, number, raw
 from zraft.client.watches import Backlog, Watch, revision_call
 from zraft.errors import EmptyKey, InvalidRequest, TooLarge
 from zraft.machines.kv import commands
-from zraft.machines.kv.commands import Field, Found, KeyValue, Range, TransactionResult
+from zraft.machines.kv.commands import Found, KeyValue, Range, TransactionResult
 from zraft.wire.requests import From
 
 Entries = list[KeyValue]
@@ -168,7 +167,7 @@ class KeyValueClient:
         It also says how many keys the range has, and which revision that was. The options are those of `get`.
         """
         query = checked(query)
-        return Call(_MACHINE, _encode(query), _in_order(query), _source(from_follower, stale))
+        return Call(_MACHINE, _encode(query), _all_pages(query), _source(from_follower, stale))
 
     submit_read = submitting(read)
 
@@ -192,6 +191,7 @@ class KeyValueClient:
         puts: bool = True,
         deletes: bool = True,
         backlog: Backlog | None = None,
+        stale: bool = False,
     ) -> Program[Watch]:
         """Return an iterator over the changes of `key`, or of all keys that begin with `prefix`; close it when done.
 
@@ -211,6 +211,8 @@ class KeyValueClient:
             False leaves out the changes of that kind.
         backlog
             Give the watches of one reader the same, so that they pause together.
+        stale
+            Begin without asking the leader, so also without a quorum. "Now" is then as far as any node has come.
         """
         start, end = _watched(key, prefix, end)
         if number(start_revision, "start_revision") and initial:
@@ -231,7 +233,7 @@ class KeyValueClient:
         if start_revision and watcher.is_in_use:
             return begin(start_revision)
         # This raises an error if the store cannot be watched.
-        found = yield from steps(self.read)(Range(start, end, count_only=not initial))
+        found = yield from steps(self.read)(Range(start, end, count_only=not initial), stale=stale)
         watch = begin(start_revision or found.revision + 1)
         watch.begin_with(found.entries)
         return watch
@@ -331,71 +333,15 @@ class _Listing:
 
 
 def _all_pages(query: Range) -> Callable[[bytes], Found | NextQuery]:
-    """Return a function that collects the pages of one range, all as of the revision of the first."""
-    first: Found | None = None
-    entries: list[KeyValue] = []
-    has_bounds = query.changed != (0, 0) or query.created != (0, 0)
-    following: bytes | None = None
-    """Where the entries go on after the limit, if there are more."""
+    """Return a function that collects the pages of one range."""
+    pages = Pages(query)
+    entries: Entries = []
 
     def read(result: bytes) -> Found | NextQuery:
-        nonlocal first, following
-        page = commands.decode_found(result)
-        first = first or page
-        if query.limit and len(entries) == query.limit:  # This page was read only to see whether there are more.
-            if page.entries or page.next is None:
-                return _found(first, entries, bool(page.entries), following if page.entries else None)
-        else:
-            entries.extend(page.entries)
-            following = page.next
-        missing = query.limit - len(entries)
-        if page.next is None or (query.limit and missing <= 0 and not has_bounds):
-            return _found(first, entries, page.more, page.next)
-        place = {"end": page.next} if query.descending else {"key": page.next, "end": end_of(query)}
-        rest = msgspec.structs.replace(query, uncounted=True, limit=max(1, missing) if query.limit else 0, **place)
-        return NextQuery(_encode(msgspec.structs.replace(rest, revision=query.revision or first.revision)))
+        entries.extend(pages.add(commands.decode_found(result)))
+        return pages.found(entries) if pages.next is None else NextQuery(_encode(pages.next))
 
     return read
-
-
-def _in_order(query: Range) -> Callable[[bytes], Found | NextQuery]:
-    """Return a function that collects a range. A node sorts only what fits on one page; more is read by key, and sorted here."""
-    collect, is_by_key = _all_pages(query), False
-
-    def read(result: bytes) -> Found | NextQuery:
-        nonlocal collect, is_by_key
-        found = collect(result)
-        if isinstance(found, NextQuery) or query.order == Field.KEY:
-            return found
-        if is_by_key:
-            return _sorted(found, query)
-        if not found.more or 0 < query.limit <= len(found.entries):
-            return found
-        changes = {"order": Field.KEY, "descending": False, "limit": 0, "keys_only": False}
-        by_key = msgspec.structs.replace(query, revision=query.revision or found.revision, **changes)
-        collect, is_by_key = _all_pages(by_key), True
-        return NextQuery(_encode(by_key))
-
-    return read
-
-
-def _found(first: Found, entries: Entries, more: bool, following: bytes | None) -> Found:
-    """Return all pages as one."""
-    return msgspec.structs.replace(first, entries=entries, more=more, next=following)
-
-
-def _sorted(found: Found, query: Range) -> Found:
-    """Return entries that were read by key as `query` wants them."""
-    entries = sorted(found.entries, key=commands.SORT_KEYS[query.order], reverse=query.descending)
-    shown = entries[: query.limit or None]
-    if query.keys_only:
-        shown = [msgspec.structs.replace(entry, value=b"") for entry in shown]
-    return _found(found, shown, len(shown) < len(entries), None)
-
-
-def end_of(query: Range) -> bytes:
-    """Return the end of a range as a key."""
-    return query.key + b"\0" if query.end is None else query.end
 
 
 def _source(from_follower: bool, stale: bool) -> From:

@@ -111,6 +111,8 @@ class Call(QuickFuture[Result]):
 
     deadline = inf
     """When the call fails if it is not answered; in seconds, on the monotonic clock. Set when it is submitted."""
+    page_s = 0.0
+    """How long each further page of a query may take; 0 if `deadline` holds for all."""
     process: int | None = None
     """The process that has submitted it."""
     header: Header | None = None
@@ -183,6 +185,11 @@ class Call(QuickFuture[Result]):
         else:
             self.set_exception(_refusal_error(kind, value, node))
         return True
+
+    def set_exception(self, exception: BaseException | None) -> None:
+        """Set the error, and free the pages that were read. The traceback would keep them until the collector runs."""
+        self.read, self._instead = bytes, None
+        super().set_exception(exception)
 
     def fail_queued(self, error: ZraftError) -> None:
         """Fail the call while it waits in a queue."""
@@ -507,12 +514,12 @@ class ClientSession:
             self._settle_batch(request, node, reply)
             self._answered = []
         elif request is self._reading.request:
-            self._settle_queries(request, node, reply, self._reading.queue)
+            self._settle_queries(request, node, reply, self._reading.queue, now)
         elif request is self._keep_alives.request:
             self._renewed_by = node
-            self._settle_queries(request, node, reply, self._keep_alives.queue)
+            self._settle_queries(request, node, reply, self._keep_alives.queue, now)
         elif request is self._watching.request:
-            self._settle_queries(request, node, reply, self._watching.queue)
+            self._settle_queries(request, node, reply, self._watching.queue, now)
         elif request is self._opening:
             self._opened(request, reply, now)
         else:
@@ -536,7 +543,7 @@ class ClientSession:
             self._denied(request, reply)
             return
         if reply.outcome != Outcome.REFUSED:
-            self._settle_queries(request, node, reply, self._reading_any.queue)
+            self._settle_queries(request, node, reply, self._reading_any.queue, now)
             return
         self.route.refused_any(node, reply.message)
         if request.current == reply.id:
@@ -593,16 +600,26 @@ class ClientSession:
         self._finish(request)  # Last, so that an interrupt loses no call.
 
     def _settle_queries(
-        self, request: PendingRequest, node: NodeId, reply: requests.Reply, queue: deque[Call[Any]]
+        self, request: PendingRequest, node: NodeId, reply: requests.Reply, queue: deque[Call[Any]], now: float
     ) -> None:
-        """Settle the queries of `request`; put those that need another answer back at the head of `queue`."""
+        """Settle the queries of `request`; put those that need another answer back into `queue`.
+
+        One that has got a page begins its time again, behind the others. One that was deferred keeps its time and its place.
+        """
         waiting = request.waiting()
         if reply.outcome == Outcome.DONE and _is_answer_list(reply.result, len(request.calls)):
             for call in waiting:
                 call.header = reply.header
-            answered = zip(waiting, reply.result[request.expired :], strict=True)
-            unfinished = [call for call, answer in answered if not call.settle(answer, Unavailable, node)]
-            queue.extendleft(reversed(unfinished))
+            deferred = []
+            for call, answer in zip(waiting, reply.result[request.expired :], strict=True):
+                if call.settle(answer, Unavailable, node):
+                    continue
+                if answer == _DEFERRED or not call.page_s:
+                    deferred.append(call)
+                else:
+                    call.deadline = now + call.page_s
+                    queue.append(call)
+            queue.extendleft(reversed(deferred))
         elif reply.outcome == Outcome.INVALID:
             _fail_all(waiting, lambda: InvalidRequest(reply.message))
         else:

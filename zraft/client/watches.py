@@ -5,49 +5,33 @@ vanishes or hears no leader, the query goes to another one, and begins where the
 slowly costs its node nothing: while too much waits to be read, its watch is left out of the query, and gets the rest from
 the history of the store later.
 
+Watches that are behind catch up with a second connection and query (`watchlanes`).
+
 A change costs by the watches that it concerns: an index finds them, and all others only share the progress of their `_Group`.
 
-`WatchQueries` decides, and uses no thread, socket or clock. `Watcher` drives it with a thread and a `watchlink`, and the simulator in
+`WatchQueries` decides, and uses no thread, socket or clock. `watcher` drives it with threads, and the simulator in
 virtual time. Both pass the changes on to a `Watch`, in which only a reader waits.
 """
 
-import logging
 import threading
-import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from functools import partial
-from math import inf
-from random import SystemRandom
 from types import TracebackType
-from typing import Any, NamedTuple, Protocol, Self
+from typing import NamedTuple, Protocol, Self
 
 import msgspec
 
-from zraft.client.connection import Connection, closed_error
-from zraft.client.future import Wakeup
-from zraft.client.operations import Program, Wait, operation
+from zraft.client.operations import Program, operation
 from zraft.client.session import Call
-from zraft.client.watchcheck import ClusterCheck
-from zraft.client.watchlink import WatchLink, hear
-from zraft.errors import AccessDenied, ClusterReplaced, Compacted, ProtocolError, Unavailable
+from zraft.errors import Compacted, ProtocolError, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, MACHINE, Change, KeyValue, News
 from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
-from zraft.system.descriptors import Bell
-from zraft.system.host import halt_unless, this_process, wait_hearing_signals
-from zraft.text import one_line
-from zraft.wire.link import FIRST_ANSWER_MAX_S, Connector
+from zraft.system.host import this_process, wait_hearing_signals
 from zraft.wire.requests import From, Outcome, Queries, Reply, denial
-from zraft.wire.waiting import readable
 
-SILENCE_S = 7.0
-"""A node answers within 5 s, also if there is nothing new. One that is silent for longer is left."""
-ANSWER_S = 1.0
-"""A node answers at once when its query is replaced. One that has not within this time is left."""
-AGAIN_S = 0.1
-"""How long to wait before the next node is asked, after all have failed."""
 QUERY_BYTES_MAX = 1 << 20
 """The keys of a query have so many bytes at most."""
 BEHIND_MAX, BEHIND_BYTES_MAX = 10_000, 16 << 20
@@ -57,7 +41,6 @@ TAKEN_BYTES_MAX = 1 << 20
 REGROUP_SHARE = 8
 """Closed watches stay in the query until they and the changes since are an eighth of its watches: forming it costs by all."""
 _encode = commands.encode
-_log = logging.getLogger("zraft.client")
 
 
 class Driver(Protocol):
@@ -192,6 +175,11 @@ class Watch:
         with self._changed:
             self._next = self.next
             self._group = None if self.is_closed else group
+
+    def leave(self, group: "_Group") -> None:
+        """Share the progress of a group no longer, unless it has joined another."""
+        if self._group is group:
+            self.join(None)
 
     def __iter__(self) -> Iterator[Change]:
         return self
@@ -387,6 +375,19 @@ class WatchQueries:
         self._parts: list[Change] = []
         """What has arrived of a revision that comes in parts."""
 
+    def __len__(self) -> int:
+        """Return for how many watches the next query asks."""
+        return len(self._group)
+
+    @property
+    def next(self) -> int:
+        """The revision from which the next query asks."""
+        return self._group.next
+
+    def watches(self) -> list[Watch]:
+        """Return those of the next query."""
+        return self._group.watches()
+
     @property
     def is_waiting(self) -> bool:
         """Whether the newest query is not answered yet."""
@@ -407,11 +408,11 @@ class WatchQueries:
         closed = self._count - count
         return self.is_outdated or (closed > 0 and REGROUP_SHARE * (closed + self._passed_on) >= self._count)
 
-    def regroup(self, watches: list[Watch]) -> None:
-        """Ask for these watches from now on, except for those that pause. The caller clears `is_outdated` before it lists them."""
-        asked = [watch for watch in watches if not watch.is_full]
+    def regroup(self, watches: list[Watch], apart: Container[Watch] = ()) -> None:
+        """Ask for these watches from now on, unless they pause or are `apart`. The caller clears `is_outdated` before it lists them."""
+        asked = [watch for watch in watches if not (watch.is_full or watch in apart)]
         for watch in self._group.watches():
-            watch.join(None)
+            watch.leave(self._group)
         self._group, self._count, self._passed_on = _Group(asked), len(watches), 0
         for watch in asked:
             watch.join(self._group)
@@ -495,186 +496,10 @@ class WatchQueries:
         )
 
 
-class Watcher:
-    """All watches of one client, and the thread that asks for their changes.
-
-    That thread shares no lock with those who begin and end watches, since a signal handler may interrupt them and wait for it.
-    """
-
-    def __init__(self, connection: Connection) -> None:
-        self._connection = connection
-        self._queries = WatchQueries(self)
-        self._check = ClusterCheck(connection, revision_call, self._end_all)
-        self._is_moving = False
-        """Whether the watches have left a node, and no other has answered yet."""
-        self._catching_up: deque[Wakeup] = deque()
-        """Woken by the next answer."""
-        self._answer_by = inf
-        """When to leave the node, unless it has answered the queries that were replaced."""
-        self._watches: weakref.WeakValueDictionary[int, Watch] = weakref.WeakValueDictionary()
-        """One that the program has forgotten, as in a loop that it has left, vanishes from here."""
-        self._starting = threading.RLock()
-        self._bell: Bell | None = None
-        """Wakes the thread, while there is one."""
-        self._thread: threading.Thread | None = None
-        self._is_closed = False
-
-    @property
-    def is_in_use(self) -> bool:
-        """Whether there have been watches."""
-        return self._thread is not None
-
-    def watch(self, start: bytes, end: bytes, first: int, **options: Any) -> Watch:
-        """Watch a range of keys from revision `first` on; an empty `end` is the end of all keys. The options are those of `Watch`."""
-        made = Watch(self, start, end, first, **options)
-        self._check.watch_begins(is_first=not self._watches)
-        self._watches[id(made)] = made
-        with self._starting:
-            if self._is_closed:  # Only now: `close` ends the watches that it finds.
-                raise closed_error()
-            if self._thread is None:
-                self._bell = Bell()
-                self._thread = threading.Thread(target=self._run, args=(self._bell,), name="zraft-watches", daemon=True)
-                self._thread.start()
-        self.wake()
-        return made
-
-    def remove(self, watch: Watch) -> None:
-        """Forget a watch."""
-        self._watches.pop(id(watch), None)
-
-    def wake(self) -> None:
-        """Have the thread look at the watches again."""
-        self._queries.is_outdated = True
-        self.ask_again()
-
-    def ask_again(self) -> None:
-        """Have the thread replace its query."""
-        if (bell := self._bell) is not None:
-            bell.ring()
-
-    def catch_up(self, watch: Watch) -> Program[int]:
-        """Ask for progress until a watch has come to the store's present revision; see `Watch.progress`."""
-        until = time.monotonic() + self._connection.timeout_s
-        revision: int = yield revision_call()
-        while watch.next <= revision and not (watch.is_closed or watch.is_full):
-            if time.monotonic() >= until:
-                raise Unavailable(
-                    f"the watch has not come to revision {revision} in time; is a node behind? zraft status"
-                )
-            self._catching_up.append(answered := Wakeup())
-            self.ask_again()
-            yield Wait(answered, AGAIN_S)  # Nothing is answered while a connection is being made.
-        return min(revision, watch.next - 1)
-
-    def close(self) -> None:
-        """End all watches, and have the thread end."""
-        self._is_closed = True
-        self.ask_again()
-        for watch in self._present():
-            watch.end_with(None)
-
-    def join(self) -> None:
-        """Wait for the end of the thread, unless that waits for the caller, which a callback or a signal handler may be.
-
-        One that is just being started finds the watcher closed, and ends by itself.
-        """
-        thread = self._thread
-        if thread is not None and thread.is_alive() and thread is not threading.current_thread():
-            thread.join(FIRST_ANSWER_MAX_S)
-
-    def _present(self) -> list[Watch]:
-        return [watch for each in self._watches.valuerefs() if (watch := each()) is not None]
-
-    def _end_all(self, why: ClusterReplaced | AccessDenied) -> None:
-        if watches := self._present():
-            _log.warning("all watches end: %s", why)
-        for watch in watches:
-            self.remove(watch)
-            watch.end_with(type(why)(str(why)))
-        self.wake()
-
-    # -- the thread ------------------------------------------------------------------------------------------------------
-
-    def _run(self, bell: Bell) -> None:
-        halt_unless(self._connection.process)
-        connector = Connector("watch", 0)
-        link: WatchLink | None = None
-        turn = first_turn = first_node()
-        while not self._is_closed:
-            topology = self._connection.topology
-            request = None if topology is None else self._next_request()
-            if request is None or topology is None:
-                _sleep(bell, None if topology is not None else AGAIN_S)
-                continue
-            self._check.advance()
-            if link is None:
-                endpoints = [*topology.endpoints.values()]
-                connector.set_cluster(topology.cluster_id)
-                connector.keyring = topology.keyring
-                link = WatchLink(connector, endpoints[turn % len(endpoints)], bell)
-            if not self._ask(link, request):
-                link.close()
-                self._queries.disconnected()
-                self._check.is_needed = True
-                link, turn, self._answer_by = None, turn + 1, inf
-                if not (turn - first_turn) % len(topology.endpoints):
-                    _sleep(bell, AGAIN_S)
-        connector.close()
-        self._bell = None  # It is closed with its last reference.
-
-    def _next_request(self) -> Queries | None:
-        queries = self._queries
-        if queries.must_regroup(len(self._watches)):
-            queries.is_outdated = False
-            queries.regroup(self._present())
-        return queries.ask()
-
-    def _ask(self, link: WatchLink, request: Queries) -> bool:
-        """Ask for the next changes, and wait for them or for the bell; return False if another node should be asked."""
-        queries = self._queries
-        try:
-            link.ask(request)
-            while queries.is_waiting and (reply := self._receive(link)) is not None:
-                self._check.answered(reply)
-                if (rest := queries.received(reply)) is not None:
-                    link.ask(rest)
-                if self._is_moving:
-                    _log.info("the watches go on at %s", link.endpoint)
-                self._is_moving = False
-                while self._catching_up:
-                    self._catching_up.popleft().ring()
-        except (Unavailable, ProtocolError) as error:
-            if not self._is_moving:
-                _log.info("the watches leave %s (%s); trying other nodes", link.endpoint, one_line(str(error)))
-            self._is_moving = True
-            return False
-        return True
-
-    def _receive(self, link: WatchLink) -> Reply | None:
-        now = time.monotonic()
-        self._answer_by = min(self._answer_by, now + ANSWER_S) if self._queries.awaits_replaced else inf
-        silence_s = max(0.0, min(SILENCE_S, self._answer_by - now))
-        reply = link.answer(silence_s, hears_bell=self._queries.may_be_replaced and silence_s > 0)
-        if reply is not None:
-            self._answer_by = inf
-        return reply
-
-
-def _sleep(bell: Bell, timeout_s: float | None) -> None:
-    if readable([bell.fileno()], timeout_s):
-        hear(bell)
-
-
 def revision_call() -> Call[int]:
     """Return the call that reads the store's present revision."""
     query = _encode(commands.REVISION)
     return Call(MACHINE, query, lambda result: commands.decode_found(result).revision, From.LEADER)
-
-
-def first_node() -> int:
-    """Return at which node a client begins to watch, modulo their number. Any can serve it, so all share that work."""
-    return SystemRandom().getrandbits(16)
 
 
 def _read_news(reply: Reply) -> News:

@@ -34,6 +34,16 @@ class WatchLink(Channel):
     def _may_connect(self, waited_s: float) -> bool:
         return waited_s < ROUND_TRIP_MAX_S or (waited_s < FIRST_ANSWER_MAX_S and self.until_silent_s() > 0)
 
+    def stirs(self, within_s: float) -> bool:
+        """Return whether a reply arrives in time, or is on its way."""
+        until = time.monotonic() + within_s
+        while ready := readable((self.socket, self.monitor), max(0.0, until - time.monotonic())):
+            if self.socket in ready:
+                return True
+            if self.take_reports():
+                raise Unavailable("the node does not answer")
+        return self.is_transferring()
+
     def answer(self, silence_s: float, *, hears_bell: bool) -> Reply | None:
         """Return the next reply, or None if the bell rings first.
 

@@ -1,0 +1,38 @@
+"""Lets a gateway call the store for one of its users. The nodes then hold each call against the prefixes of that user.
+
+It is a variable of the task, so that no route of a gateway can forget to pass it on. `AsyncClient` reads it. Changes reach a watch
+unchecked, so read its range first.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any
+
+from zraft.client.session import Call, NextQuery
+from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, User, for_user
+
+USER: ContextVar[User | None] = ContextVar("user", default=None)
+
+
+@contextmanager
+def on_behalf_of(user: User | None) -> Iterator[None]:
+    """Send the calls of the block for a user, also those of the tasks that it creates."""
+    token = USER.set(user)
+    try:
+        yield
+    finally:
+        USER.reset(token)
+
+
+def name_user(call: Call[Any], user: User) -> None:
+    """Add the user to a call of the store, and to the queries for its further pages."""
+    if call.machine not in (MACHINE, LEASE_TIMES):
+        return
+    read = call.read
+
+    def read_for_user(result: bytes) -> Any:
+        found = read(result)
+        return NextQuery(for_user(user, found.payload)) if isinstance(found, NextQuery) else found
+
+    call.payload, call.read = for_user(user, call.payload), read_for_user

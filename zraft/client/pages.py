@@ -1,0 +1,75 @@
+"""Reads a range of the store page by page, all as of the revision of the first. No I/O."""
+
+import msgspec
+
+from zraft.machines.kv import commands
+from zraft.machines.kv.commands import Field, Found, KeyValue, Range
+
+
+class Pages:
+    """The pages of one range. A node sorts only what fits on one page; more is read by key, and sorted here.
+
+    Attributes
+    ----------
+    next : Range or None
+        The query for the next page; None after the last.
+    is_unsorted : bool
+        Whether `found` needs all entries, to sort them. Otherwise `add` returns them as the result has them.
+    """
+
+    def __init__(self, query: Range) -> None:
+        self._wanted = self._query = query
+        self.next: Range | None = query
+        self.is_unsorted = False
+        self._first: Found | None = None
+        self._count = 0
+        self._more = False
+        self._following: bytes | None = None
+        """Where the entries go on after the limit, if there are more."""
+
+    @property
+    def count_max(self) -> int:
+        """How many entries all pages have at most; 0 before the first."""
+        count = 0 if self._first is None else self._first.count
+        return min(count, self._query.limit or count)
+
+    def add(self, page: Found) -> list[KeyValue]:
+        """Take the answer to `next`; return those of its entries that count."""
+        query = self._query
+        if query.order != Field.KEY and page.more and not 0 < query.limit <= len(page.entries):
+            changes = {"order": Field.KEY, "descending": False, "limit": 0, "keys_only": False}
+            self.next = self._query = msgspec.structs.replace(
+                query, revision=query.revision or page.revision, **changes
+            )
+            self.is_unsorted = True
+            return []
+        first = self._first = self._first or page
+        if query.limit and self._count == query.limit:  # This page was read only to see whether there are more.
+            entries, self._more = [], bool(page.entries)
+            is_last = self._more or page.next is None
+        else:
+            entries, self._more, self._following = page.entries, page.more, page.next
+            self._count += len(entries)
+            has_bounds = query.changed != (0, 0) or query.created != (0, 0)
+            is_last = page.next is None or (0 < query.limit <= self._count and not has_bounds)
+        self.next = None if is_last else self._from(page.next, query.revision or first.revision)
+        return entries
+
+    def _from(self, place: bytes | None, revision: int) -> Range:
+        query = self._query
+        end = query.key + b"\0" if query.end is None else query.end
+        rest = {"end": place} if query.descending else {"key": place, "end": end}
+        limit = max(1, query.limit - self._count) if query.limit else 0
+        return msgspec.structs.replace(query, revision=revision, uncounted=True, limit=limit, **rest)
+
+    def found(self, entries: list[KeyValue]) -> Found:
+        """Return all pages as one, with these entries."""
+        assert self._first is not None, "called before the last page"
+        if not self.is_unsorted:
+            following = self._following if self._more else None
+            return msgspec.structs.replace(self._first, entries=entries, more=self._more, next=following)
+        query = self._wanted
+        shown = sorted(entries, key=commands.SORT_KEYS[query.order], reverse=query.descending)[: query.limit or None]
+        if query.keys_only:
+            shown = [msgspec.structs.replace(entry, value=b"") for entry in shown]
+        return msgspec.structs.replace(self._first, entries=shown, more=len(shown) < len(entries), next=None)

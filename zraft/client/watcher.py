@@ -1,0 +1,252 @@
+"""Drives the watches of a client: a thread and a `watchlink` for each of the two `watchlanes`."""
+
+import logging
+import threading
+import time
+import weakref
+from collections import deque
+from collections.abc import Callable
+from math import inf
+from random import SystemRandom
+from typing import Any
+
+from zraft.client.connection import Connection, closed_error
+from zraft.client.future import Wakeup
+from zraft.client.operations import Program, Wait
+from zraft.client.watchcheck import ClusterCheck
+from zraft.client.watches import Watch, WatchQueries, revision_call
+from zraft.client.watchlanes import Lanes
+from zraft.client.watchlink import WatchLink, hear
+from zraft.errors import AccessDenied, ClusterReplaced, ProtocolError, Unavailable
+from zraft.system.descriptors import Bell
+from zraft.system.host import halt_unless
+from zraft.text import one_line
+from zraft.wire.link import FIRST_ANSWER_MAX_S, Connector
+from zraft.wire.requests import Queries, Reply
+from zraft.wire.waiting import readable
+
+SILENCE_S = 7.0
+"""A node answers within 5 s, also if there is nothing new. One that is silent for longer is left."""
+ANSWER_S = 1.0
+"""A node answers at once when its query is replaced. One that has not within this time is left."""
+AGAIN_S = 0.1
+"""How long to wait before the next node is asked, after all have failed."""
+PROGRESS_S, PROGRESS_MAX_S = 0.05, 0.8
+"""A node keeps a query that has found nothing. So that of a sweep is replaced after this time, which doubles."""
+_log = logging.getLogger("zraft.client")
+
+
+class _Asker:
+    """The state of the thread that asks for one lane."""
+
+    def __init__(self, queries: WatchQueries) -> None:
+        self.queries = queries
+        self.bell: Bell | None = None
+        """Wakes the thread, while there is one."""
+        self.thread: threading.Thread | None = None
+        self.is_moving = False
+        """Whether the watches have left a node, and no other has answered yet."""
+        self.answer_by = inf
+        """When to leave the node, unless it has answered the queries that were replaced."""
+
+    def start(self, run: Callable[["_Asker", Bell], None]) -> None:
+        """Start the thread, unless that was done."""
+        if self.thread is None:
+            self.bell = Bell()
+            self.thread = threading.Thread(target=run, args=(self, self.bell), name="zraft-watches", daemon=True)
+            self.thread.start()
+
+    def ring(self) -> None:
+        """Wake the thread."""
+        if (bell := self.bell) is not None:
+            bell.ring()
+
+
+class Watcher:
+    """All watches of one client, and the threads that ask for their changes: one for each lane.
+
+    They share no lock with those who begin and end watches, since a signal handler may interrupt them and wait for it.
+    """
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._lanes = Lanes(WatchQueries(self), WatchQueries(self))
+        self._current, self._behind = _Asker(self._lanes.current), _Asker(self._lanes.behind)
+        self._deciding = threading.Lock()
+        """Held by the thread that uses the lanes or `_check`."""
+        self._progress_s = PROGRESS_S
+        self._check = ClusterCheck(connection, revision_call, self._end_all)
+        self._catching_up: deque[Wakeup] = deque()
+        """Woken by the next answer."""
+        self._watches: weakref.WeakValueDictionary[int, Watch] = weakref.WeakValueDictionary()
+        """One that the program has forgotten, as in a loop that it has left, vanishes from here."""
+        self._starting = threading.RLock()
+        self._is_closed = False
+
+    @property
+    def is_in_use(self) -> bool:
+        """Whether there have been watches."""
+        return self._current.thread is not None
+
+    def watch(self, start: bytes, end: bytes, first: int, **options: Any) -> Watch:
+        """Watch a range of keys from revision `first` on; an empty `end` is the end of all keys. The options are those of `Watch`."""
+        made = Watch(self, start, end, first, **options)
+        self._check.watch_begins(is_first=not self._watches)
+        self._watches[id(made)] = made
+        with self._starting:
+            if self._is_closed:  # Only now: `close` ends the watches that it finds.
+                raise closed_error()
+            self._current.start(self._run)
+        self.wake()
+        return made
+
+    def remove(self, watch: Watch) -> None:
+        """Forget a watch."""
+        self._watches.pop(id(watch), None)
+
+    def wake(self) -> None:
+        """Have the thread look at the watches again."""
+        self._lanes.current.is_outdated = True
+        self.ask_again()
+
+    def ask_again(self) -> None:
+        """Have the thread replace its query."""
+        self._current.ring()
+
+    def catch_up(self, watch: Watch) -> Program[int]:
+        """Ask for progress until a watch has come to the store's present revision; see `Watch.progress`."""
+        until = time.monotonic() + self._connection.timeout_s
+        revision: int = yield revision_call()
+        while watch.next <= revision and not (watch.is_closed or watch.is_full):
+            if time.monotonic() >= until:
+                raise Unavailable(
+                    f"the watch has not come to revision {revision} in time; is a node behind? zraft status"
+                )
+            self._catching_up.append(answered := Wakeup())
+            self.ask_again()
+            yield Wait(answered, AGAIN_S)  # Nothing is answered while a connection is being made.
+        return min(revision, watch.next - 1)
+
+    def close(self) -> None:
+        """End all watches, and have the threads end."""
+        self._is_closed = True
+        self._current.ring()
+        self._behind.ring()
+        for watch in self._present():
+            watch.end_with(None)
+
+    def join(self) -> None:
+        """Wait for the end of the threads, unless one waits for the caller, which a callback or a signal handler may be.
+
+        One that is just being started finds the watcher closed, and ends by itself.
+        """
+        threads = self._current.thread, self._behind.thread
+        for thread in threads if threading.current_thread() not in threads else ():
+            if thread is not None and thread.is_alive():
+                thread.join(FIRST_ANSWER_MAX_S)
+
+    def _present(self) -> list[Watch]:
+        return [watch for each in self._watches.valuerefs() if (watch := each()) is not None]
+
+    def _end_all(self, why: ClusterReplaced | AccessDenied) -> None:
+        if watches := self._present():
+            _log.warning("all watches end: %s", why)
+        for watch in watches:
+            self.remove(watch)
+            watch.end_with(type(why)(str(why)))
+        self.wake()
+
+    # -- the threads -----------------------------------------------------------------------------------------------------
+
+    def _run(self, own: _Asker, bell: Bell) -> None:
+        halt_unless(self._connection.process)
+        connector = Connector("watch", 0)
+        link: WatchLink | None = None
+        turn = first_turn = first_node()
+        while not self._is_closed:
+            topology = self._connection.topology
+            request = None if topology is None else self._next_request(own)
+            if request is None or topology is None:
+                _sleep(bell, None if topology is not None else AGAIN_S)
+                continue
+            if link is None:
+                endpoints = [*topology.endpoints.values()]
+                connector.set_cluster(topology.cluster_id)
+                connector.keyring = topology.keyring
+                link = WatchLink(connector, endpoints[turn % len(endpoints)], bell)
+            if not self._ask(own, link, request):
+                link.close()
+                own.queries.disconnected()
+                self._check.is_needed = True
+                link, turn, own.answer_by = None, turn + 1, inf
+                if not (turn - first_turn) % len(topology.endpoints):
+                    _sleep(bell, AGAIN_S)
+        connector.close()
+        own.bell = None  # It is closed with its last reference.
+
+    def _next_request(self, own: _Asker) -> Queries | None:
+        lanes = self._lanes
+        with self._deciding:
+            if own is self._behind:
+                self._progress_s = min(2 * self._progress_s, PROGRESS_MAX_S) if own.queries.is_waiting else PROGRESS_S
+                request = lanes.ask_behind()
+            else:
+                if lanes.current.must_regroup(len(self._watches)):
+                    lanes.current.is_outdated = False
+                    lanes.regroup(self._present())
+                    if lanes.has_apart:
+                        self._behind.start(self._run)
+                        self._behind.ring()
+                request = lanes.current.ask()
+            if request is not None:
+                self._check.advance()
+        return request
+
+    def _ask(self, own: _Asker, link: WatchLink, request: Queries) -> bool:
+        """Ask for the next changes, and wait for them or for the bell; return False if another node should be asked."""
+        try:
+            link.ask(request)
+            while own.queries.is_waiting and (reply := self._receive(own, link)) is not None:
+                if (rest := self._pass_on(own, reply)) is not None:
+                    link.ask(rest)
+                if own.is_moving:
+                    _log.info("the watches go on at %s", link.endpoint)
+                own.is_moving = False
+        except (Unavailable, ProtocolError) as error:
+            if not own.is_moving:
+                _log.info("the watches leave %s (%s); trying other nodes", link.endpoint, one_line(str(error)))
+            own.is_moving = True
+            return False
+        return True
+
+    def _pass_on(self, own: _Asker, reply: Reply) -> Queries | None:
+        with self._deciding:
+            self._check.answered(reply)
+            rest = self._lanes.received(own.queries, reply)
+            while self._catching_up:
+                self._catching_up.popleft().ring()
+        if self._lanes.current.is_outdated and (own is self._behind or own.queries.is_waiting):
+            self._current.ring()
+        return rest
+
+    def _receive(self, own: _Asker, link: WatchLink) -> Reply | None:
+        now, queries = time.monotonic(), own.queries
+        own.answer_by = min(own.answer_by, now + ANSWER_S) if queries.awaits_replaced else inf
+        may_ask_again = own is self._behind and queries.may_be_replaced and not queries.awaits_replaced
+        if may_ask_again and not (len(queries) and link.stirs(self._progress_s)):
+            return None
+        silence_s = max(0.0, min(SILENCE_S, own.answer_by - now))
+        reply = link.answer(silence_s, hears_bell=own is self._current and queries.may_be_replaced and silence_s > 0)
+        if reply is not None:
+            own.answer_by = inf
+        return reply
+
+
+def _sleep(bell: Bell, timeout_s: float | None) -> None:
+    if readable([bell.fileno()], timeout_s):
+        hear(bell)
+
+
+def first_node() -> int:
+    """Return at which node a client begins to watch, modulo their number. Any can serve it, so all share that work."""
+    return SystemRandom().getrandbits(16)

@@ -1,0 +1,107 @@
+"""Keeps the watches that are behind from holding up those that are current. No thread, socket or clock.
+
+A query begins at the lowest revision of its watches. So there are two, the *lanes*, and each watch is in one of them:
+
+* A new watch, or one that has paused, joins the current lane *on trial* if it is not far behind. One answer usually brings it up
+  to date. If not, it leaves, and the current lane takes no further trial until it is up to date again.
+* The other lane works in *sweeps*, from the lowest revision to the newest. A watch joins a sweep that has not passed it, or waits for
+  the next. So no newcomer sets a sweep back. At its end, all of its watches go to the current lane.
+
+A watch drops the changes that it has already. So it does no harm if both lanes have an answer for it.
+"""
+
+from weakref import WeakKeyDictionary, WeakSet
+
+from zraft.client.watches import Watch, WatchQueries
+from zraft.wire.requests import Queries, Reply
+
+NEAR = 10_000
+"""A watch that is behind by fewer revisions gets a trial. A node looks at so many for one answer."""
+
+
+class Lanes:
+    """Decides which watches each of two queries asks for."""
+
+    def __init__(self, current: WatchQueries, behind: WatchQueries) -> None:
+        self.current, self.behind = current, behind
+        self._on_trial: WeakKeyDictionary[Watch, int] = WeakKeyDictionary()
+        """With the number of the first query for each."""
+        self._may_try = True
+        self._apart: WeakSet[Watch] = WeakSet()
+        """Those of the sweep, and those that wait for one."""
+        self._returning: WeakSet[Watch] = WeakSet()
+        """Those whose sweep has ended, until the current lane has them."""
+        self._newest = 0
+        """The store's revision in the last answer to the current lane; 0 before."""
+
+    @property
+    def has_apart(self) -> bool:
+        """Whether there is work for a sweep."""
+        return bool(self._apart)
+
+    def regroup(self, watches: list[Watch]) -> None:
+        """Give each of all watches its lane; in place of `WatchQueries.regroup` for the current one."""
+        members = {each for each in (*self.current.watches(), *self._returning) if _goes_on(each)} - {*self._apart}
+        self._returning.clear()
+        settled = [each.next for each in members if each not in self._on_trial]
+        front = min(settled) if settled else max((each.next for each in members), default=0)
+        front = min(front, self._newest + 1) if self._newest else front  # A watch may begin in the future.
+        for watch in watches:
+            if watch.is_full:
+                self._apart.discard(watch)
+            elif watch in members or watch in self._apart:
+                continue
+            elif watch.next >= front or (self._may_try and watch.next + NEAR > front):
+                self._on_trial[watch] = self.current.number + 1
+            else:
+                self._apart.add(watch)
+        self.current.regroup(watches, self._apart)
+
+    def ask_behind(self) -> Queries | None:
+        """Return the next request of the sweep. While one waits, that is the same again: its answer tells the progress."""
+        if not (self.behind.is_waiting and len(self.behind)):
+            self._apart = WeakSet(filter(_goes_on, self._apart))
+            before = self.behind.watches()
+            reached = min((each.next for each in before if each in self._apart), default=0)
+            sweep = [each for each in self._apart if each.next >= reached]
+            if {*sweep} != {*before} or not sweep:
+                self.behind.regroup(sweep)
+        return self.behind.ask()
+
+    def received(self, lane: WatchQueries, reply: Reply) -> Queries | None:
+        """Do what `WatchQueries.received` does, and move watches to the other lane. That sets `is_outdated` of the current one."""
+        rest = lane.received(reply)
+        newest = 0 if reply.header is None else reply.header.revision
+        if rest is None and lane is self.current:
+            self._newest = newest
+            self._judge_trials(reply.id)
+        elif rest is None and len(lane) and lane.next > newest and lane.next + NEAR > self._newest:
+            self._end_sweep()  # Not before: the node of the sweep may lag too.
+        return rest
+
+    def _judge_trials(self, answered: int) -> None:
+        reached = self.current.next
+        self._may_try |= reached > self._newest
+        if not self._on_trial:
+            return
+        self._on_trial = WeakKeyDictionary(
+            (each, first) for each, first in self._on_trial.items() if each.next <= self._newest and _goes_on(each)
+        )
+        failed = [each for each, first in self._on_trial.items() if first <= answered and each.next <= reached]
+        if failed and any(each.next > reached and _goes_on(each) for each in self.current.watches()):
+            for each in failed:
+                del self._on_trial[each]
+            self._apart.update(failed)
+            self._may_try, self.current.is_outdated = False, True
+
+    def _end_sweep(self) -> None:
+        for watch in self.behind.watches():
+            if watch in self._apart:
+                self._apart.remove(watch)
+                self._returning.add(watch)
+        self.behind.regroup([])
+        self.current.is_outdated = True
+
+
+def _goes_on(watch: Watch) -> bool:
+    return not (watch.is_closed or watch.is_full)
