@@ -42,7 +42,7 @@ cluster:
 #                name that means a loopback address there. The ports are those above; "0.0.0.0:9000" means 9000 (peer),
 #                9001 (client) and 9002 (events).
 #   http: "http://HOST:PORT"  Where others reach the node's gateway: a page, an API and metrics (`zraft help gateway`).
-#                `zraft cluster up` runs that gateway beside the node.
+#                `zraft cluster up` runs that gateway if HOST is on loopback; run any other yourself.
 # `zraft cluster add` and `remove` change this list and set `join: true` for every node. From then on the cluster keeps
 # its own list of members, and a node that lost its data must not start another cluster.
 #

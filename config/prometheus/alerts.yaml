@@ -88,6 +88,13 @@ groups:
         annotations:
           summary: "The node of {{ $labels.instance }} could not write a snapshot. Its log says why."
 
+      - alert: ZraftCertificateExpires
+        expr: min without (option) (zraft_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of the gateway {{ $labels.instance }} expires within 14 days. Its log says which."
+
       # A node keeps the outcome of its last run, also when another one leads.
       - alert: ZraftLeaderScriptFails
         expr: zraft_leader_script_failed == 1 and etcd_server_is_leader == 1

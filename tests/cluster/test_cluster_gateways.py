@@ -102,7 +102,9 @@ def test_gateway_with_tls_is_left_to_the_user(clusters: Clusters) -> None:
     assert not gateways(clusters)
     file.write_text(file.read_text().replace("https://127.0.0.1", "http://192.0.2.1"))
     clusters.run("cluster", "down")
-    assert "this machine, which runs n1 and its gateway" in clusters.run("cluster", "up", "--detach", code=2).stderr
+    done = clusters.run("cluster", "up", "--detach")
+    assert "runs no gateway for n1" in done.stdout + done.stderr and "192.0.2.1" not in done.stdout
+    assert not gateways(clusters)
 
 
 def test_added_node_gets_a_gateway(clusters: Clusters) -> None:

@@ -179,10 +179,11 @@ def _checked(document: Any) -> Any:
 
 
 class Grpc(Caller):
-    def __init__(self, address: str, **metadata: str) -> None:
+    def __init__(self, address: str, tls: Any = None, **metadata: str) -> None:
         super().__init__(address, **metadata)
         options = [("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1)]
-        self.channel = grpc.insecure_channel(address, [*options, ("grpc.enable_http_proxy", 0)])
+        options.append(("grpc.enable_http_proxy", 0))
+        self.channel = grpc.secure_channel(address, tls, options) if tls else grpc.insecure_channel(address, options)
 
     def close(self) -> None:
         self.channel.close()

@@ -24,7 +24,6 @@ from zraft import config
 from zraft.client.status import Elected, ask_statuses, elected
 
 UNAVAILABLE, EXHAUSTED = 14, 8
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _WITH_LIMITS = """
 import gc, pkgutil, resource, runpy, signal, sys, msgspec
 from zraft.gateway import server
@@ -87,9 +86,11 @@ class Yard:
         self.config = config.load(clusters.directory / "cluster.yaml", env={})
         self.nodes = [node.id for node in self.config.nodes]
 
-    def gateway(self, node: str = "n1", *, port: int = 0, limits: Any = None, timeout_s: float = PATIENCE_S) -> Gateway:
-        place = f"127.0.0.1:{port or free_port()}"
-        made = Gateway(self.clusters, "--node", node, "--listen", place, limits=limits or {}, timeout_s=timeout_s)
+    def gateway(
+        self, node: str = "n1", *words: str, port: int = 0, limits: Any = None, timeout_s: float = PATIENCE_S
+    ) -> Gateway:
+        words = ("--node", node, "--listen", f"127.0.0.1:{port or free_port()}", *words)
+        made = Gateway(self.clusters, *words, limits=limits or {}, timeout_s=timeout_s)
         self.ending.callback(made.end, signal.SIGKILL)
         return made
 

@@ -1,9 +1,7 @@
 """Users, tokens and certificates: every method with every right, in both encodings, and with etcdctl."""
 
 import http.client
-import re
 import ssl
-import sys
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -11,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import PATIENCE_S
-from tests.etcd.etcd_rig import BY_PATH, Caller, Grpc, Json, Refused, Served, b64, etcdctl, needs_etcdctl
+from tests.etcd.etcd_rig import BY_PATH, Caller, Json, Refused, Served, b64, etcdctl, needs_etcdctl
 from tests.gateway.access_rig import basic
 from tests.gateway.certificates import authority
 from tests.gateway.gateway_rig import Gateway
@@ -108,14 +106,6 @@ def test_curl_may_send_its_password_with_each_request(guarded: Gateway) -> None:
     assert guarded.post("/v3/kv/put", {"key": b64("by-curl")}, **basic("rita", "rita-pw")).code == 403
     assert guarded.post("/v3/kv/put", {"key": b64("by-curl")}, **basic("walter", "wrong")).code == 401
     assert guarded.get("/v3/../nodes").code == 404
-
-
-@pytest.mark.skipif(sys.platform != "linux", reason="finds the socket in /proc")
-def test_inner_socket_lets_nobody_in(guarded: Gateway) -> None:
-    inodes = {link.readlink().name for link in Path(f"/proc/{guarded.process.pid}/fd").iterdir() if link.exists()}
-    listening = re.findall(r" 00010000 \w+ \w+ +(\d+) @(\S+)", Path("/proc/net/unix").read_text())
-    (name,) = [name for inode, name in listening if f"socket:[{inode}]" in inodes]
-    assert {*refusals(Grpc(f"unix-abstract:{name}", token=token_of(guarded, "ada"))).values()} == {DENIED}
 
 
 @needs_etcdctl

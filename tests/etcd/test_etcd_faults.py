@@ -7,13 +7,13 @@ import struct
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
+import grpc
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.etcd.etcd_rig import Grpc, Json, b64, text_of, under
 from tests.etcd.faults_history import KEYS, Client, Follower, History
 from tests.etcd.faults_rig import (
-    PREFACE,
     UNAVAILABLE,
     changes_of,
     connect,
@@ -25,6 +25,7 @@ from tests.etcd.faults_rig import (
     unread,
     yard_of,
 )
+from tests.etcd.frames import PREFACE
 from tests.promises.promises_memory import MIB
 from tests.promises.promises_rig import Worker, figures, size
 from zraft import Client as Zraft
@@ -36,6 +37,8 @@ ROUNDS = size(1, 8)
 STOPPED = (UNAVAILABLE, "etcdserver: server stopped")
 NO_LEADER = (UNAVAILABLE, "etcdserver: no leader")
 ENCODINGS = (Grpc, Json)
+SERVING, NOT_SERVING = b"\x08\x01", b"\x08\x02"
+"""The answers of grpc.health.v1, encoded."""
 HALF_A_BODY = b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n{"
 
 
@@ -197,6 +200,48 @@ def test_without_quorum_only_what_needs_a_leader_fails(yard):
     assert [changes_of(each.next()) for each in plain] == [[(revision, "/quorum")]] * 5
     assert [caller.get("/quorum") for caller in callers] == ["after"] * 2
     gateway.end_quietly()
+
+
+def test_without_quorum_a_fresh_gateway_refuses_hasleader_at_once_and_serves_watches(yard, prefix):
+    """Its time limit is longer than that of the calls."""
+    own = yard.whole().leader
+    with Zraft(yard.config, timeout_s=PATIENCE_S) as client:
+        before = client.kv.put(prefix, b"")
+    with ExitStack() as mending:
+        for node in {*yard.nodes} - {own}:
+            yard.clusters.say("stop", node)
+            mending.callback(yard.clusters.say, "start", node)
+        gateway = yard.gateway(own, timeout_s=2 * PATIENCE_S)
+        for strict in (yard.caller(each, gateway, hasleader="true") for each in ENCODINGS):
+            for path, body in [("kv/put", {"key": b64(prefix)}), ("kv/range", under(prefix)), ("watch", create())]:
+                assert strict.refusal(path, body) == NO_LEADER
+        streams = [
+            yard.keep(yard.caller(each, gateway).watch(key=b64(prefix), start_revision=before)) for each in ENCODINGS
+        ]
+        assert [changes_of(each.next()) for each in streams] == [[(before, prefix)]] * 2
+    yard.wait_for(gateway)
+    revision = yard.caller(Grpc, gateway, hasleader="true").put(prefix)
+    assert [changes_of(each.next()) for each in streams] == [[(revision, prefix)]] * 2
+
+
+def test_health_of_grpc_follows_the_node_and_the_quorum(yard):
+    own = yard.whole().leader
+    channel = yard.caller(Grpc, yard.gateway(own, timeout_s=2)).channel
+    check, watch = (
+        channel.unary_unary("/grpc.health.v1.Health/Check"),
+        channel.unary_stream("/grpc.health.v1.Health/Watch"),
+    )
+    alive, ready = (watch(request, timeout=4 * PATIENCE_S) for request in (b"", b"\n\x06readyz"))
+    assert next(alive) == next(ready) == SERVING
+    with pytest.raises(grpc.RpcError, match="unknown service"):
+        check(b"\n\x05other")
+    with ExitStack() as mending:
+        for node in sorted(yard.nodes, key=own.__eq__):
+            assert check(b"") == SERVING
+            yard.clusters.say("stop", node)
+            mending.callback(yard.clusters.say, "start", node)
+        assert next(alive) == next(ready) == NOT_SERVING
+    assert next(alive) == next(ready) == SERVING
 
 
 def test_keep_alive_watch_and_waiting_lock_outlast_the_leader(yard):

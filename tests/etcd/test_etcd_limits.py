@@ -3,8 +3,7 @@
 import asyncio
 import os
 import signal
-import socket
-from contextlib import asynccontextmanager, closing, contextmanager
+from contextlib import closing, contextmanager
 
 import grpc
 import pytest
@@ -13,7 +12,6 @@ from tests.awaiting import PATIENCE_S, eventually
 from tests.etcd.etcd_rig import BY_PATH, Grpc, Json, Refused, b64
 from tests.etcd.faults_rig import (
     EXHAUSTED,
-    PREFACE,
     UNAVAILABLE,
     changes_of,
     connect,
@@ -23,13 +21,14 @@ from tests.etcd.faults_rig import (
     unread,
     yard_of,
 )
+from tests.etcd.frames import PREFACE
 from zraft import Client
 from zraft.client import watches
 from zraft.client.status import ask_statuses
 from zraft.gateway.etcd import messages_pb2 as pb
-from zraft.gateway.etcd import tunnel
 from zraft.gateway.etcd.api import REQUEST_BYTES_MAX
-from zraft.gateway.etcd.overgrpc import MESSAGE_BYTES_MAX, STREAMS_PER_CONNECTION_MAX
+from zraft.gateway.etcd.http2 import STREAMS_PER_CONNECTION_MAX
+from zraft.gateway.etcd.overgrpc import MESSAGE_BYTES_MAX
 
 pytestmark = pytest.mark.processes
 
@@ -111,7 +110,7 @@ def test_request_has_the_size_limit_of_etcd(yard, small, encoding):
     assert caller.refusal("kv/put", put_of(REQUEST_BYTES_MAX + 1)) == (3, "etcdserver: request is too large")
 
 
-def test_longer_message_is_refused_by_grpcio(yard, small):
+def test_longer_message_is_refused_unread(yard, small):
     caller = yard.caller(Grpc, small)
     assert caller.refusal("kv/put", put_of(MESSAGE_BYTES_MAX)) == (3, "etcdserver: request is too large")
     code, message = caller.refusal("kv/put", put_of(MESSAGE_BYTES_MAX + 1))
@@ -190,7 +189,7 @@ def greeted(address):
 def test_connections_of_both_kinds_share_a_limit(yard):
     """So many need more descriptors than the gateway is started with."""
     most = 400
-    gateway = yard.gateway(limits={"connection.CONNECTIONS_MAX": most, "connection.HEADERS_S": 600})
+    gateway = yard.gateway(limits={"accepted.CONNECTIONS_MAX": most, "connection.HEADERS_S": 600})
     ends = [yard.keep(connect(gateway.address))]
     for _ in range(most - 1):
         end, first = greeted(gateway.address)
@@ -229,69 +228,6 @@ def test_call_beyond_the_streams_of_a_connection_waits_for_its_turn(yard):
 
     asyncio.run(asyncio.wait_for(run(), 4 * PATIENCE_S))
     gateway.end_quietly()
-
-
-@asynccontextmanager
-async def tunnelled():
-    """Give the socket in the place of grpcio, the client's, and the transport to that. Then the tunnel must end."""
-    loop = asyncio.get_running_loop()
-    with closing(tunnel.Tunnels()) as tunnels, socket.socket(socket.AF_UNIX) as inner:
-        inner.bind(tunnels.target.replace("unix-abstract:", "\0").removeprefix("unix:"))
-        inner.listen()
-        inner.setblocking(False)
-        with socket.create_server(("127.0.0.1", 0)) as door, socket.create_connection(door.getsockname()) as client:
-            client.setblocking(False)
-            outer, _ = await loop.connect_accepted_socket(asyncio.Protocol, door.accept()[0])
-            tunnels.take_over(outer, b"first")
-            async with asyncio.timeout(PATIENCE_S):
-                with (await loop.sock_accept(inner))[0] as far:
-                    assert await loop.sock_recv(far, 100) == b"first"
-                    yield far, client, outer
-                await tunnels.wait_closed()
-            assert tunnels.peers == {}
-
-
-def test_tunnel_holds_back_grpcio_and_cuts_off_a_client_that_takes_nothing(monkeypatch):
-    monkeypatch.setattr(tunnel, "UNREAD_S", 0.2)
-
-    async def run():
-        async with tunnelled() as (far, _, _):
-            with pytest.raises(ConnectionError):
-                await asyncio.get_running_loop().sock_sendall(far, bytes(32 << 20))
-
-    asyncio.run(run())
-
-
-def test_tunnel_ends_although_its_client_does_not_take_the_last_bytes(monkeypatch):
-    monkeypatch.setattr(tunnel, "UNREAD_S", 0.2)
-
-    async def run():
-        async with tunnelled() as (far, _, outer):
-            while not outer.get_write_buffer_size():
-                await asyncio.get_running_loop().sock_sendall(far, bytes(4_096))
-                await asyncio.sleep(0)
-
-    asyncio.run(run())
-
-
-def test_tunnel_keeps_a_client_that_has_read_again(monkeypatch):
-    monkeypatch.setattr(tunnel, "UNREAD_S", PATIENCE_S / 4)
-
-    async def run():
-        loop, left = asyncio.get_running_loop(), 32 << 20
-        async with tunnelled() as (far, client, outer):
-            sending = asyncio.create_task(loop.sock_sendall(far, bytes(left)))
-            while outer.get_write_buffer_size() <= outer.get_write_buffer_limits()[1]:
-                await asyncio.sleep(0)
-            while left:
-                left -= len(await loop.sock_recv(client, 1 << 20))
-            await sending
-            clock = loop.time
-            monkeypatch.setattr(loop, "time", lambda: clock() + 2 * tunnel.UNREAD_S)
-            await loop.sock_sendall(far, b"later")
-            assert await loop.sock_recv(client, 100) == b"later" and not outer.is_closing()
-
-    asyncio.run(run())
 
 
 def test_watches_that_share_a_backlog_go_on_when_the_one_that_fills_it_is_closed(yard, monkeypatch):

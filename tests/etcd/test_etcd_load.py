@@ -19,7 +19,7 @@ from zraft.gateway.etcd import messages_pb2 as pb
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(size(300, 1_200))]
 
-CLIENTS, WATCHES_EACH, SECONDS = size(20, 200), 5, size(2, 60)
+CLIENTS, WATCHES_EACH, SECONDS = size(20, 200), 5, size(2, 600)
 EVERY_S = 0.5
 """Each client writes and reads twice a second."""
 OPTIONS = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)]
@@ -144,13 +144,13 @@ def test_many_watches_and_clients_cause_no_election_and_memory_stays_flat():
     )
     assert (after.leader, after.term) == (before.leader, before.term)
     assert kept < max(1_000, len(took) / 2)
-    assert max(sizes) - sizes[0] < 20, "it varies by the garbage between two collections"
+    assert max(sizes[2:]) - sizes[2] < size(20, 5), "in the second half; a short run varies by its garbage"
 
 
 @pytest.mark.thorough
 def test_streams_watches_and_connections_that_come_and_go_leak_nothing(yard):
     """The limits are far below the numbers, so that what is still counted makes the gateway refuse."""
-    limits = {"etcd.watch.WATCHES_MAX": 400, "etcd.api.STREAMS_MAX": 200, "connection.CONNECTIONS_MAX": 200}
+    limits = {"etcd.watch.WATCHES_MAX": 400, "etcd.api.STREAMS_MAX": 200, "accepted.CONNECTIONS_MAX": 200}
     gateway, turns, numbers = yard.gateway(limits=limits), size(20, 500), count()
 
     async def visit(encoding):
@@ -189,7 +189,7 @@ def test_readers_that_stop_or_lag_cost_bounded_memory_and_lose_nothing(yard, wri
 
     One more stream of a hundred is read at a tenth of the rate. The history of the store has 64 MiB.
     """
-    gateway, prefix = yard.gateway(limits={"connection.UNREAD_S": 600}), f"/slow/{written}/"
+    gateway, prefix = yard.gateway(limits={"accepted.UNREAD_S": 600}), f"/slow/{written}/"
     keys, writer = [f"{prefix}{number}" for number in range(100)], yard.caller(Grpc, gateway)
     one, many = [create(**under(prefix))], [create(key=b64(key)) for key in keys]
     kinds = [(Grpc, one), (Grpc, many), (Json, one), (Json, many), (Grpc, many)]

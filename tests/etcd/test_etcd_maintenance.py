@@ -71,13 +71,24 @@ def test_hash_is_that_of_verify(three: Served) -> None:
     callers = [Json(address) for address in three.addresses.values()]
     before = callers[0].call("maintenance/hash")["hash"]
     revision = callers[0].put("/hashed")
-    found = [caller.call("maintenance/hashkv", {"revision": revision}) for caller in callers]
+    found = [caller.call("maintenance/hash") for caller in callers]
     digests = json.loads(three.clusters.run("verify", "--json").stdout)["digests"]["kv"]
     assert [f"{each['hash']:08x}" for each in found] == [digests[node][:8] for node in three.addresses]
     assert found[0]["hash"] != before and int(found[0]["header"]["revision"]) == revision
-    callers[0].put("/hashed")
-    code, message = callers[0].refusal("maintenance/hashkv", {"revision": revision})
-    assert code == 12 and "zraft verify" in message
+
+
+def test_hash_of_a_revision_is_the_same_at_each_node_and_in_each_term(three: Served) -> None:
+    callers = [Json(address) for address in three.addresses.values()]
+
+    def hashes(revision: int) -> set[int]:
+        return {caller.call("maintenance/hashkv", {"revision": revision})["hash"] for caller in callers}
+
+    revision = callers[0].put("/hashed", "1")
+    first = hashes(0)
+    three.clusters.run("leader", "--transfer", min(three.addresses.keys() - {three.clusters.leader()}))
+    assert len(first) == 1 and hashes(0) == first
+    assert hashes(callers[0].put("/hashed", "2")) != first == hashes(revision)
+    assert callers[0].refusal("maintenance/hashkv", {"revision": revision + 1_000})[0] == 11
 
 
 def test_what_is_unimplemented_names_the_command(caller: Caller) -> None:
@@ -148,6 +159,7 @@ def test_full_store_and_a_differing_node_raise_alarms() -> None:
 
         healthy.put("quiet", "1")
         assert faulty.call("maintenance/hashkv")["hash"] != healthy.call("maintenance/hashkv")["hash"]
+        assert faulty.call("maintenance/hash")["hash"] != healthy.call("maintenance/hash")["hash"]
         (alarm,) = eventually("the alarm", lambda: healthy.call("maintenance/alarm").get("alarms"))
         assert alarm == {"memberID": known["n1"], "alarm": "CORRUPT"}
         eventually("its status has it", lambda: "alarm:CORRUPT" in str(faulty.call("maintenance/status").get("errors")))

@@ -8,7 +8,8 @@ import pytest
 from tests.etcd.etcd_rig import OF_ETCDCTL, Served, needs_etcdctl
 from tests.manual import ROOT, blocks
 from zraft.client import watches
-from zraft.gateway.etcd import api, maintenance, overgrpc, watch
+from zraft.gateway import budget
+from zraft.gateway.etcd import api, http2, maintenance, overgrpc, watch
 
 PAGE = (ROOT / "zraft" / "docs" / "etcd.md").read_text()
 
@@ -33,7 +34,15 @@ def test_limits_of_the_page_are_those_of_the_code() -> None:
         f"| a request | {api.REQUEST_BYTES_MAX / (1 << 20):g} MiB",
         f"| {api.CALLS_MAX:,}, with {api.CALLS_BYTES_MAX >> 20} MiB",
         f"an election | {api.STREAMS_MAX:,} |",
-        f"one connection | {overgrpc.STREAMS_PER_CONNECTION_MAX:,};",
+        f"one connection | {http2.STREAMS_PER_CONNECTION_MAX:,};",
+        f"a message over {overgrpc.MESSAGE_BYTES_MAX >> 20} MiB",
+        f"| {budget.ANSWERS_BYTES_MAX >> 20} MiB together",
+        f"or {budget.WAIT_S:g} s without one",
+        f"nothing for {budget.STALLED_S:g} s",
+        f"| {http2.RESETS[0]:,} at once, and {http2.RESETS[1]} a second",
+        f"{http2.UNREAD_S:g} s with gRPC",
+        f"after {http2.IDLE_S:g} s without",
+        f"after {http2.QUIET_S:g} s of silence gets no answer in {http2.PING_S:g} s",
         f"| watches | {watch.WATCHES_MAX:,} |",
         f"| snapshots at a time | {api.SNAPSHOTS_MAX} |",
         f"keeps {watches.BEHIND_BYTES_MAX >> 20} MiB or {watches.BEHIND_MAX:,} changes",

@@ -13,7 +13,7 @@ from zraft.gateway.settings import Settings
 
 
 async def show_right(scope: Any, receive: Any, send: Any) -> None:
-    await PlainTextResponse(scope["state"]["right"].name)(scope, receive, send)
+    await PlainTextResponse(scope["state"]["user"].right.name)(scope, receive, send)
 
 
 def control(users: Path | None = None) -> AccessControl:

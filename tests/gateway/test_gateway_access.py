@@ -186,10 +186,10 @@ def test_many_clients_of_one_user_share_a_check(users: Path) -> None:
 
     async def run() -> list[Right]:
         passwords = Passwords(read_users(users))
-        first, *others = [asyncio.create_task(passwords.right_of("ada", "x")) for _ in range(CHECKS_MAX * 3)]
+        first, *others = [asyncio.create_task(passwords.user_of("ada", "x")) for _ in range(CHECKS_MAX * 3)]
         await asyncio.sleep(0)
         first.cancel()
-        return await asyncio.gather(*others)
+        return [each.right for each in await asyncio.gather(*others)]
 
     assert set(asyncio.run(run())) == {Right.ADMINISTER}
 

@@ -16,7 +16,7 @@ from zraft.errors import ConfigError
 from zraft.gateway import users
 from zraft.gateway.access import AccessControl, check_protection, needs, own_names, own_url
 from zraft.gateway.settings import Settings
-from zraft.gateway.users import Right, hash_password, read_users
+from zraft.gateway.users import Right, User, hash_password, read_users
 
 NAMES = ["a", "A", "ab", "b", "ü"]
 PASSWORDS = ["c", "C", "bc", "c ", " c", "b:c", "ü", "x" * 1_023 + "y", "x" * 1_023 + "z"]
@@ -96,7 +96,7 @@ def test_only_a_password_that_was_right_is_not_hashed(tmp_path: Path, monkeypatc
 def test_each_right_includes_the_lower_ones(needed: Right) -> None:
     app = FastAPI()
     app.get("/", dependencies=[needs(needed)])(lambda: None)
-    assert [ask(app, right=right).code for right in Right] == [403] * needed + [200] * (4 - needed)
+    assert [ask(app, user=User(right)).code for right in Right] == [403] * needed + [200] * (4 - needed)
 
 
 def test_password_has_a_limit_in_bytes() -> None:
@@ -107,7 +107,7 @@ def test_password_has_a_limit_in_bytes() -> None:
 
 def test_each_wrong_line_of_the_users_is_named(tmp_path: Path) -> None:
     good = hash_password("x")
-    wrong = [f"a:b read {good}", f"b read {good}0", f"c read {good[:-1]}", f"d read {good} x", f"e none {good}"]
+    wrong = [f"a:b read {good}", f"b read {good}0", f"c read {good[:-1]}", f"d read {good} #x", f"e none {good}"]
     (tmp_path / "users").write_text("\n".join([f"a read {good}", f"  #f read {good}", *wrong, f"a read {good}"]))
     with pytest.raises(ConfigError) as refused:
         read_users(tmp_path / "users")

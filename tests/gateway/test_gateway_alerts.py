@@ -16,6 +16,8 @@ FILE = ROOT / "config" / "prometheus" / "alerts.yaml"
 RULES = {rule["alert"]: rule for rule in yaml.safe_load(FILE.read_text())["groups"][0]["rules"]}
 NODES = ("n1", "n2", "n3")
 DISK = "etcd_disk_wal_fsync_duration_seconds_bucket"
+EXPIRY = "zraft_certificate_expiry_timestamp_seconds"
+"""Only a gateway with TLS has it."""
 WELL = {
     **dict.fromkeys(["up", "zraft_up", "zraft_healthy", "etcd_server_has_leader", "zraft_term"], "1x20"),
     **{f'zraft_voter_up voter="{node}"': "1x20" for node in NODES},
@@ -37,6 +39,11 @@ FAILED = {"zraft_leader_script_failed": "1x20"}
 
 def down(*nodes: str, values: str = "0x20") -> dict[str, str]:
     return {f'zraft_voter_up voter="{node}"': values for node in nodes}
+
+
+def certificate(days: int) -> dict[str, str]:
+    """Return the series of a certificate with so many days left. The time of promtool begins at 0."""
+    return {f'{EXPIRY} option="cert"': f"{days * 86_400}x20", f'{EXPIRY} option="client-ca"': f"{900 * 86_400}x20"}
 
 
 SITUATIONS = {
@@ -84,6 +91,8 @@ SITUATIONS = {
         {"n2": {'zraft_snapshots_total outcome="failed"': "0x15 1x4"}},
         {"ZraftSnapshotsFail": ['instance="n2"']},
     ),
+    "a certificate has 13 days left": ({"n2": certificate(13)}, {"ZraftCertificateExpires": ['instance="n2"']}),
+    "a certificate has 15 days left": ({"all": certificate(15)}, {}),
     "the script fails": (
         {"all": FAILED, "n1": {"etcd_server_is_leader": "1x20"}},
         {"ZraftLeaderScriptFails": ['instance="n1"']},
@@ -131,4 +140,4 @@ def test_each_alert_has_a_situation_and_is_in_the_manual() -> None:
 @pytest.mark.processes
 def test_alerts_use_existing_metrics(gateway: Gateway) -> None:
     used = {*re.findall(r"\b(?:zraft|etcd)_\w+", " ".join(rule["expr"] for rule in RULES.values()))}
-    assert len(used) >= 10 and used <= scrape(gateway).keys()
+    assert len(used) >= 10 and used - {EXPIRY} <= scrape(gateway).keys()

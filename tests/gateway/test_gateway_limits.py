@@ -19,7 +19,7 @@ from tests.gateway.access_rig import basic
 from tests.gateway.asgi import ask
 from tests.gateway.gateway_rig import Gateway
 from zraft.gateway import connection, limits
-from zraft.gateway.connection import CONNECTIONS_MAX, HEADERS_BYTES_MAX, Connection
+from zraft.gateway.connection import HEADERS_BYTES_MAX, Connection
 from zraft.gateway.users import hash_password
 
 
@@ -219,12 +219,11 @@ class FakeTransport(asyncio.Transport):
     def resume_reading(self) -> None: ...
 
 
-def connect(others: int = 0) -> tuple[Connection, FakeTransport]:
+def connect() -> tuple[Connection, FakeTransport]:
     import uvicorn  # noqa: PLC0415 - here for its settings alone
     from uvicorn.server import ServerState  # noqa: PLC0415
 
     state = ServerState()
-    state.connections.update(object() for _ in range(others))  # type: ignore[misc]
     options = uvicorn.Config(APP, log_config=None, access_log=False, lifespan="off")
     options.load()
     made, transport = Connection(config=options, server_state=state, app_state={}), FakeTransport()
@@ -270,21 +269,6 @@ def test_slow_second_request_is_refused_too(monkeypatch: pytest.MonkeyPatch) -> 
     assert second.startswith(b"HTTP/1.1 408 ")
 
 
-@pytest.mark.parametrize("reads", [False, True])
-def test_client_that_does_not_read_is_given_up(monkeypatch: pytest.MonkeyPatch, reads: bool) -> None:
-    monkeypatch.setattr(connection, "UNREAD_S", 0.05)
-
-    async def run() -> bool:
-        made, transport = connect()
-        made.pause_writing()
-        if reads:
-            made.resume_writing()
-        await asyncio.sleep(0.2)
-        return transport.closed
-
-    assert asyncio.run(run()) is not reads
-
-
 @pytest.mark.parametrize(
     "start", [CHUNKED + b"X: ", CHUNKED.removesuffix(b"\r\n") + b";", b"POST / HTTP/1.1\r\n\r\nPOST / HTTP/1.1\r\nX: "]
 )
@@ -312,10 +296,3 @@ def test_offer_of_http2_may_arrive_in_any_pieces(size: int) -> None:
 
     written = asyncio.run(run())
     assert (written.count(b"HTTP/1.1 "), written[-5:]) == (1, b"\r\n\r\n5")
-
-
-def test_connection_beyond_the_limit_is_refused() -> None:
-    async def run() -> list[bytes]:
-        return [connect(others)[1].written for others in (CONNECTIONS_MAX - 1, CONNECTIONS_MAX)]
-
-    assert [written[:13] for written in asyncio.run(run())] == [b"", b"HTTP/1.1 503 "]

@@ -17,10 +17,12 @@ def token_of(gateway: Logins) -> str:
 
 def test_token_needs_the_same_secret_and_password() -> None:
     token = token_of(Logins(USERS, b"secret"))
-    assert token.isascii() and Logins(USERS, b"secret").right_of(None, token) is Right.WRITE
-    assert Logins(USERS, b"other").right_of(None, token) is Right.NONE
-    assert Logins({"zoë.b": User(Right.WRITE, hash_password("new"))}, b"secret").right_of(None, token) is Right.NONE
-    assert Logins({"other": USERS["zoë.b"]}, b"secret").right_of(None, token) is Right.NONE
+    assert token.isascii() and Logins(USERS, b"secret").user_of(None, token).right is Right.WRITE
+    assert Logins(USERS, b"other").user_of(None, token).right is Right.NONE
+    assert (
+        Logins({"zoë.b": User(Right.WRITE, hash_password("new"))}, b"secret").user_of(None, token).right is Right.NONE
+    )
+    assert Logins({"other": USERS["zoë.b"]}, b"secret").user_of(None, token).right is Right.NONE
 
 
 def test_changed_token_is_refused() -> None:
@@ -28,7 +30,7 @@ def test_changed_token_is_refused() -> None:
     name, made_at, signature = token_of(gateway).split(".")
     later = f"{name}.{int(made_at) + 1}.{signature}"
     for token in (later, f"{name}.{made_at}.", f"{name}.{made_at}.é", f"ff.{made_at}.{signature}", "..", "x"):
-        assert gateway.right_of(None, token) is Right.NONE
+        assert gateway.user_of(None, token).right is Right.NONE
 
 
 def test_token_lasts_while_it_is_used(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -38,7 +40,7 @@ def test_token_lasts_while_it_is_used(monkeypatch: pytest.MonkeyPatch) -> None:
     token = token_of(gateway)
     for _ in range(3):
         now[0] += TOKEN_S
-        assert gateway.right_of(None, token) is Right.WRITE
-    assert Logins(USERS).right_of(None, token) is Right.NONE
+        assert gateway.user_of(None, token).right is Right.WRITE
+    assert Logins(USERS).user_of(None, token).right is Right.NONE
     now[0] += TOKEN_S + 1
-    assert [gateway.right_of(None, token) for _ in range(2)] == [Right.NONE] * 2
+    assert [gateway.user_of(None, token).right for _ in range(2)] == [Right.NONE] * 2

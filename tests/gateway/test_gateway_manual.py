@@ -26,10 +26,10 @@ def test_requests_of_the_page_are_answered(gateway: Gateway) -> None:
 
 
 def test_limits_of_the_page_are_those_of_the_code() -> None:
-    from zraft.gateway import connection, limits, live, users  # noqa: PLC0415
+    from zraft.gateway import accepted, connection, limits, live, users  # noqa: PLC0415
 
     text = PAGE.read_text()
-    assert f"| {connection.CONNECTIONS_MAX:,}, of which {live.PAGES_MAX:,} may be pages |" in text
+    assert f"| {accepted.CONNECTIONS_MAX:,}, of which {live.PAGES_MAX:,} may be pages |" in text
     assert f"| passwords that wait for their check | {users.CHECKS_MAX};" in text
     headers = f"{connection.HEADERS_BYTES_MAX >> 10} KiB within {connection.HEADERS_S:g} s"
     assert f"| {headers}, {limits.BODY_BYTES_MAX >> 20} MiB within {limits.BODY_S:g} s |" in text

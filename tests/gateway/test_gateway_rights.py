@@ -9,7 +9,7 @@ from fastapi import FastAPI
 
 from tests.gateway.asgi import ask
 from zraft.gateway import catalogapi, escortapi
-from zraft.gateway.access import Right
+from zraft.gateway.access import Right, User
 
 READING_POSTS = {"/get_producer/", "/metadata_fetch/"}
 ROUTES = [
@@ -28,7 +28,7 @@ def test_change_needs_right_to_write(method: str, path: str) -> None:
     app.include_router(catalogapi.router)
     app.include_router(escortapi.router)
     app.state.settings, app.state.backend = SimpleNamespace(timeout_s=5.0), None
-    answer = ask(app, method, path, {"Content-Type": "application/json"}, [b"{}"], right=Right.READ)
+    answer = ask(app, method, path, {"Content-Type": "application/json"}, [b"{}"], user=User(Right.READ))
     assert (answer.code, json.loads(answer.body)["message"]) == (403, "this needs the right to write")
 
 

@@ -57,7 +57,7 @@ async def fail(self, headers, certificate):
     given = headers["authorization"]
     raise RuntimeError("planted" if given else "")
 
-AccessControl._right = fail
+AccessControl._user = fail
 """
 
 

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
+from tests.etcd.etcd_rig import Json
 from tests.keys.keyed_cluster import NODES, KeyedCluster
 from tests.ports import free_port
 from zraft import AccessDenied, AsyncClient, Client, DistDict
@@ -176,10 +177,15 @@ def test_gateway_goes_as_far_as_its_key(cluster: KeyedCluster) -> None:
     with urllib.request.urlopen(f"http://{place}/live", timeout=PATIENCE_S) as live:
         assert any(line.startswith(b"data:") and b'"leader"' in line for line in live)
     assert code("/get_topic/") == code("/nodes/position") == 403
+    etcd = Json(place)
+    assert etcd.call("maintenance/status")["leader"] and "alarms" not in etcd.call("maintenance/alarm")
+    assert etcd.refusal("kv/range", {"key": "YQ=="})[0] == 7
     cluster.admin.keys.revoke(file.stem)
     eventually("it is not ready", lambda: (code("/readyz"), code("/status"), code("/api/v1/raft/")) == (503, 403, 403))
     assert code("/metrics") == 200, cluster.output("gateway")
     eventually("it says why", lambda: "the live page stands still" in cluster.output("gateway"))
+    with urllib.request.urlopen(f"http://{place}/live", timeout=PATIENCE_S) as live:
+        assert b"KEY REFUSED" in next(line for line in live if b'"verdict"' in line)
     gateway.terminate()
     gateway.wait(PATIENCE_S)
     assert "Traceback" not in cluster.output("gateway")

@@ -121,6 +121,14 @@ CHECKS = {
         _pytest("tests/simulation/test_simulation_moves.py", "tests/simulation/test_simulation_copies.py"), _failed_test
     ),
     "files": Check(_pytest("tests/test_logwriter.py", "tests/cli/test_cli_snapshot.py"), _failed_test),
+    "gateway": Check(
+        _pytest(
+            "tests/etcd/test_etcd_http2.py",
+            *(f"tests/gateway/test_gateway_{each}.py" for each in ("budget", "accepted")),
+            "tests/machines/test_machines_kv_users.py",
+        ),
+        _failed_test,
+    ),
     "export": Check(_pytest("tests/node/test_node_exportchild.py"), _failed_test),
     "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
     "disk": Check(

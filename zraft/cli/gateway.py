@@ -24,31 +24,37 @@ app = typer.Typer(add_completion=False)
 
 _PLACE = re.compile(r"(?:(?P<host>\[[^\]]+\]|[^:\[\]]*):)?(?P<port>[0-9]{1,5})")
 _PORT_MAX = 65_535
+Advertise = Annotated[
+    str | None, typer.Option(metavar="URL", help="By what URL others reach it; default: http of its node.")
+]
+Certificate = Annotated[Path | None, typer.Option(metavar="FILE", help="Certificate, for TLS.")]
+PrivateKey = Annotated[Path | None, typer.Option(metavar="FILE", help="Private key of the certificate.")]
+ClientAuthority = Annotated[
+    Path | None, typer.Option("--client-ca", metavar="FILE", help="Who signs the certificates that clients need.")
+]
+Users = Annotated[
+    Path | None, typer.Option(metavar="FILE", help="Lines of NAME, read|write|administer, a hash, and any prefixes.")
+]
+Insecure = Annotated[bool, typer.Option("--insecure", help="Let other machines in without TLS and names.")]
 
 
 @app.command()
 def gateway(
     *,
     listen: Annotated[str | None, typer.Option(metavar="HOST:PORT", help="Default: 127.0.0.1:2379.")] = None,
-    advertise: Annotated[
-        str | None, typer.Option(metavar="URL", help="By what URL others reach it; default: http of its node.")
-    ] = None,
+    advertise: Advertise = None,
     node: Annotated[
         str | None, typer.Option(metavar="NODE", help="Whose status, health and metrics; default: the leader.")
     ] = None,
     config_file: ConfigFile = None,
-    cert: Annotated[Path | None, typer.Option(metavar="FILE", help="Certificate, for TLS.")] = None,
-    key: Annotated[Path | None, typer.Option(metavar="FILE", help="Private key of the certificate.")] = None,
-    client_ca: Annotated[
-        Path | None, typer.Option("--client-ca", metavar="FILE", help="Who signs the certificates that clients need.")
-    ] = None,
-    users: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Lines of NAME, read|write|administer, and a hash.")
-    ] = None,
+    cert: Certificate = None,
+    key: PrivateKey = None,
+    client_ca: ClientAuthority = None,
+    users: Users = None,
     hash_password: Annotated[
         bool, typer.Option("--hash-password", help="Read a password, print its hash for --users, and exit.")
     ] = False,
-    insecure: Annotated[bool, typer.Option("--insecure", help="Let other machines in without TLS and names.")] = False,
+    insecure: Insecure = False,
     supervised: Annotated[int | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Speak HTTP for a cluster: a page, etcd's API, metrics.
@@ -58,7 +64,7 @@ def gateway(
     """
     if supervised is not None:
         die_with_parent(supervised)
-    place = None if listen is None else _place(listen)
+    place = None if listen is None else place_of(listen)
     try:
         from zraft.gateway import access, server, variables  # noqa: PLC0415 - an extra
         from zraft.gateway.settings import PORT, Settings  # noqa: PLC0415
@@ -74,7 +80,7 @@ def gateway(
     settings = Settings(
         host,
         port,
-        None if advertise is None else _url(advertise),
+        None if advertise is None else url_of(advertise),
         node or others.node,
         cert,
         key,
@@ -99,14 +105,15 @@ def _unknown_url(config: Config, node: str | None, url: str | None) -> str:
     return f"others do not learn {url}: make it the http endpoint of {node} in {config.path}"
 
 
-def _url(text: str) -> str:
+def url_of(text: str) -> str:
+    """Return the URL of ``--advertise``."""
     try:
         return endpoints.url(text)
     except ValueError as error:
         raise ConfigError(f"--advertise: {error}") from None
 
 
-def _place(text: str) -> tuple[str, int]:
+def place_of(text: str) -> tuple[str, int]:
     """Return host and port of ``--listen``; a port alone means this machine only."""
     match = _PLACE.fullmatch(text)
     if match is None or int(match["port"]) > _PORT_MAX:

@@ -1,4 +1,4 @@
-"""The gateways that the supervisor runs: one beside each node that has an `http` endpoint, started again when it ends."""
+"""The gateways that the supervisor runs: one beside each node whose `http` endpoint is on loopback, started again when it ends."""
 
 import os
 import signal
@@ -12,6 +12,7 @@ from random import Random
 from zraft.cluster.nodestate import Backoff, describe_exit
 from zraft.cluster.process import NodeProcess
 from zraft.config import Config, Node
+from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.nodelist import is_free
 from zraft.errors import ConfigError
 from zraft.raft.types import NodeId
@@ -19,11 +20,23 @@ from zraft.raft.types import NodeId
 BACKOFF_MS = 200.0, 10_000.0
 REFUSED_MS = 60_000.0
 """Delay after an error that only the user can mend. Each start takes a second of processor time."""
-PACKAGES = ("fastapi", "httptools", "prometheus_client", "uvicorn", "uvloop", "grpc", "google", "google.protobuf")
+PACKAGES = (
+    "fastapi",
+    "httptools",
+    "prometheus_client",
+    "uvicorn",
+    "uvloop",
+    "ngh2",
+    "hpack",
+    "google",
+    "google.protobuf",
+)
 """What the extra ``gateway`` installs."""
 HOW_TO_INSTALL = "in the clone of zraft, run: pip install '.[gateway]' (other ways: zraft help systems)"
 OPEN_EVERY_S = 0.1
 """How often to try whether a gateway accepts connections."""
+OPEN_MS = 30_000
+"""How long the supervisor waits for that before it says where the gateways are."""
 STEADY_MS = 10_000
 """After this long, a gateway that ends is started again without a longer delay."""
 
@@ -121,26 +134,43 @@ class Gateways:
 
 
 def supervised(nodes: Iterable[Node]) -> list[Node]:
-    """Return the nodes whose gateways the supervisor runs. It has no certificates, so the user runs those with TLS."""
-    return [node for node in nodes if node.http is not None and node.http.startswith("http:")]
+    """Return the nodes whose gateways the supervisor runs. It has no certificates or users, so the operator runs all others."""
+    return [node for node in nodes if node.http and node.http.startswith("http:") and is_loopback(host_of(node.http))]
+
+
+def describe_unsupervised(config: Config) -> tuple[str, ...]:
+    """Return a note if gateways in plain HTTP are left to the operator; one with TLS obviously is."""
+    own = supervised(config.nodes)
+    left = [node.id for node in config.nodes if node.http and node.http.startswith("http:") and node not in own]
+    advice = "run zraft gateway yourself, or its unit: zraft service unit --gateway"
+    return (f"the supervisor runs no gateway for {' '.join(left)}, since other hosts could reach it; {advice}",) * bool(
+        left
+    )
 
 
 def wait_until_open(config: Config, timeout_s: float) -> None:
     """Wait until all gateways of the supervisor accept connections, or the time is over."""
     until = time.monotonic() + timeout_s
-    for node in supervised(config.nodes):
-        while time.monotonic() < until:
-            try:
-                socket.create_connection(_place(node), timeout=OPEN_EVERY_S).close()
-                break
-            except OSError:
-                time.sleep(OPEN_EVERY_S)  # Nothing tells when another process begins to listen.
+    while not are_open(config) and time.monotonic() < until:
+        time.sleep(OPEN_EVERY_S)  # Nothing tells when another process begins to listen.
+
+
+def are_open(config: Config) -> bool:
+    """Return whether all gateways of the supervisor accept connections."""
+    return all(map(_is_open, supervised(config.nodes)))
+
+
+def _is_open(node: Node) -> bool:
+    try:
+        socket.create_connection(_place(node), timeout=OPEN_EVERY_S).close()
+    except OSError:
+        return False
+    return True
 
 
 def _place(node: Node) -> tuple[str, int]:
     assert node.http is not None, f"{node.id} has no gateway"
-    host, _, port = node.http.partition("://")[2].rpartition(":")
-    return host.strip("[]"), int(port)
+    return host_of(node.http), int(node.http.rpartition(":")[2])
 
 
 def gateway_command(config: Config, node: NodeId) -> list[str]:
@@ -153,10 +183,13 @@ def gateway_command(config: Config, node: NodeId) -> list[str]:
     ]
 
 
-def addresses(config: Config) -> str:
-    """Return a line below another that says where the gateways are; empty if there is none."""
-    found = [f"{node.http} ({node.id})" for node in supervised(config.nodes)]
-    return f"\nhttp: {'  '.join(found)}" if found else ""
+def addresses(config: Config) -> list[str]:
+    """Return a line that says where gateways of the supervisor listen, and one for those that do not; each only if there are any."""
+    nodes = {node: _is_open(node) for node in supervised(config.nodes)}
+    found = "  ".join(f"{node.http} ({node.id})" for node, is_open in nodes.items() if is_open)
+    closed = " ".join(node.id for node, is_open in nodes.items() if not is_open)
+    lines = found and f"http: {found}", closed and f"no gateway listens for {closed}; the supervisor's log says why"
+    return [*filter(None, lines)]
 
 
 def check_gateways(config: Config) -> None:

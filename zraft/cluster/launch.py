@@ -18,7 +18,7 @@ import msgspec
 from zraft import config
 from zraft.client.status import Elected
 from zraft.cluster.control import ControlClient, Reply, error_of, listens
-from zraft.cluster.gateways import addresses, check_gateways, supervised, wait_until_open
+from zraft.cluster.gateways import addresses, check_gateways, describe_unsupervised, supervised, wait_until_open
 from zraft.cluster.nodestate import NOT_RESTARTED
 from zraft.cluster.output import LOG_BYTES_MAX, OWN_NAME, BriefPrinter, Prefixer, Printer
 from zraft.cluster.ownmachines import check_machines, describe_forgotten, keep, pass_on
@@ -125,7 +125,11 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
         check_gateways(settings)
         _check_machines(settings, options, environment)
         _enable_faults(environment, settings)
-        notes = (*_warnings(settings), *_describe_overridden_scripts(options.file, others, options.scripts))
+        notes = (
+            *_warnings(settings),
+            *describe_unsupervised(settings),
+            *_describe_overridden_scripts(options.file, others, options.scripts),
+        )
         notes += pass_on(options.file, options.machines, environment)
         return Launch(settings, environment, lock_data(settings), ("--config", settings.path), notes)
     assert options.directory is not None, "the options name neither a run directory nor a file"
@@ -155,7 +159,13 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
         raise
     _set_script_variables(environment, defaults)
     _enable_faults(environment, settings)
-    notes = (*_warnings(settings), *unsaved, *forgotten, *([_reuse_note(directory, settings)] if reused else []))
+    notes = (
+        *_warnings(settings),
+        *describe_unsupervised(settings),
+        *unsaved,
+        *forgotten,
+        *([_reuse_note(directory, settings)] if reused else []),
+    )
     return Launch(settings, environment, lock, ("--dir", str(directory.path)), notes)
 
 
@@ -251,7 +261,7 @@ def detach(launch: Launch, *, timeout_s: float, process_start_ms: float) -> str:
         wait_until_open(settings, max(0.0, deadline - time.monotonic()))
         found = _leader_now(settings) or found  # This has taken seconds, and the leader may have changed.
     seconds = (boot_ms() - process_start_ms) / 1_000
-    return (reply.message if found is None else ready_text(settings, found, seconds)) + addresses(settings)
+    return "\n".join([reply.message if found is None else ready_text(settings, found, seconds), *addresses(settings)])
 
 
 def _elected(reply: Reply) -> Elected | None:

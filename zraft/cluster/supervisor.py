@@ -17,7 +17,7 @@ from zraft.client.verdict import Process, Verdict, judge
 from zraft.cluster import status
 from zraft.cluster.commands import Task, steps
 from zraft.cluster.control import ControlServer, ReceivedRequest
-from zraft.cluster.gateways import Gateways, addresses, gateway_command
+from zraft.cluster.gateways import OPEN_EVERY_S, OPEN_MS, Gateways, addresses, are_open, gateway_command, supervised
 from zraft.cluster.nodestate import Backoff, ManagedNode, State
 from zraft.cluster.output import OWN_NAME, Printer
 from zraft.cluster.process import NodeProcess, Stream, changed_children, node_command, with_own_code
@@ -120,6 +120,8 @@ class Supervisor:
         self._random = random or Random()  # noqa: S311 - jitter
         self.nodes: dict[NodeId, ManagedNode] = {}
         self._gateways = Gateways(self._spawn_gateway, self._log, self._random)
+        self._announce_by_ms: float | None = None
+        """When to say where the gateways are, unless all listen before; None if that is not due."""
         self.set_config(config)
 
     def run(self) -> int:
@@ -238,6 +240,8 @@ class Supervisor:
             due.append(self._shutdown.deadline_ms)
         if self._runs_gateways:
             due.append(self._gateways.deadline_ms)
+        if self._announce_by_ms is not None:
+            due.append(self._now_ms + OPEN_EVERY_S * 1_000)
         return max(0.0, min(due) - self._now_ms)
 
     def _read_output(self, events: Mapping[object, int]) -> None:
@@ -324,8 +328,15 @@ class Supervisor:
             self._shutdown.tick(self._now_ms, has_children=self._has_children)
         elif self._runs_gateways:
             self._gateways.tick(self._now_ms)
+            self._announce_gateways()
         for node in self._polled_nodes():
             self._status_poller.ask(node.id, self._now_ms, self._interval_ms(node))
+
+    def _announce_gateways(self) -> None:
+        if self._announce_by_ms is not None and (self._now_ms >= self._announce_by_ms or are_open(self.config)):
+            self._announce_by_ms = None
+            for line in addresses(self.config):
+                self._printer.plain(line)
 
     @property
     def _runs_gateways(self) -> bool:
@@ -346,7 +357,8 @@ class Supervisor:
         elif found is not None:
             self._ready = True
             seconds = (self._now_ms - self._born_ms) / 1_000
-            self._printer.ready(ready_text(self.config, found, seconds) + addresses(self.config))
+            self._printer.ready(ready_text(self.config, found, seconds))
+            self._announce_by_ms = self._now_ms + OPEN_MS if supervised(self.config.nodes) else None
         elif all(node.state is State.FAILED for node in self.nodes.values()):
             self._exit_code = next(iter(self.nodes.values())).exit_code or 1
             self._log("all nodes have failed; stopping")

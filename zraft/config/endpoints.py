@@ -123,6 +123,25 @@ def is_host_name(text: str) -> bool:
     return len(text) <= _HOST_NAME_MAX and _HOST_NAME.fullmatch(text) is not None
 
 
+def is_loopback(host: str) -> bool:
+    """Return whether a host name or address means the machine on which it is used."""
+    try:
+        return host == "localhost" or ip_address(host.strip("[]")).is_loopback
+    except ValueError:
+        return False
+
+
+def host_of(url: str) -> str:
+    """Return the host of a TCP endpoint, or of a URL that `url` has returned."""
+    return url.partition("://")[2].rpartition(":")[0].strip("[]")
+
+
+def url_for_others(http: str | None, peer: str) -> str | None:
+    """Return the URL of a node's gateway, unless that is on loopback and the node's peers may be on other hosts."""
+    is_local = is_private(peer) or is_loopback(host_of(peer))
+    return http if http is None or is_local or not is_loopback(host_of(http)) else None
+
+
 def is_private(text: str) -> bool:
     """Return whether only this machine can reach the endpoint."""
     match = _TCP.fullmatch(text)

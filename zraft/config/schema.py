@@ -45,7 +45,7 @@ class Node(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     listen: str | None = None
     """Where the node listens, if that differs from the host in its endpoints: an address, or the first of three ports of one."""
     http: str | None = None
-    """``http://host:port`` at which its gateway can be reached; ``zraft cluster up`` runs that gateway too."""
+    """``http://host:port`` at which its gateway can be reached; ``zraft cluster up`` runs one that is on loopback."""
 
 
 class Security(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

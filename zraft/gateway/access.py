@@ -15,17 +15,21 @@ from starlette.datastructures import Headers
 from starlette.responses import JSONResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from zraft.client.onbehalf import on_behalf_of
 from zraft.config import Config
+from zraft.config.endpoints import is_loopback
 from zraft.errors import ConfigError, Unavailable
 from zraft.gateway import page, raftapi
 from zraft.gateway.logins import Logins
 from zraft.gateway.settings import Settings
+from zraft.gateway.users import NOBODY, User
 from zraft.gateway.users import Right as Right  # noqa: PLC0414 - routes take it from here, with `needs`
 
 OPEN_PATHS = frozenset(("/livez", "/readyz", "/health", "/version"))
 """Paths that need no right and no known host name, because probes have neither. They tell nothing but whether it works."""
 ETCD_PREFIXES = ("/v3/", "/v3beta/", "/v3alpha/")
 """The paths of etcd's API. It refuses a request without a right by itself, in the words that its clients know."""
+_WITHOUT_DATA = (*OPEN_PATHS, "/metrics", "/status")
 _PARTS_OF_PAGE = frozenset(page.FILES) - {"/"}
 """Paths that are the same in every gateway, and that every origin may ask for.
 
@@ -39,7 +43,7 @@ def needs(right: Right) -> Any:
     """Return what a route has in its ``dependencies`` if it needs more than the right to read."""
 
     async def check(request: Request) -> None:  # A plain function would run in a thread.
-        if request.state.right < right:
+        if request.state.user.right < right:
             raise HTTPException(403, f"this needs the right to {right.name.lower()}")
 
     return Depends(check)
@@ -88,18 +92,29 @@ class AccessControl:
             await self._refusal(scope, 403, refusal)(scope, receive, send)
             return
         try:
-            right = await self._right(headers, scope["state"].get("certificate"))
+            user = await self._user(headers, scope["state"].get("certificate"))
         except Unavailable as error:
             if path not in OPEN_PATHS:
                 await self._refusal(scope, 503, str(error), {"Retry-After": "1"})(scope, receive, send)
                 return
-            right = Right.NONE
-        scope["state"]["right"] = right
-        if right is Right.NONE and path not in OPEN_PATHS and not path.startswith(ETCD_PREFIXES):
+            user = NOBODY
+        scope["state"]["user"] = user
+        if user.right is Right.NONE and path not in OPEN_PATHS and not path.startswith(ETCD_PREFIXES):
             asks = {"WWW-Authenticate": 'Basic realm="zraft", charset="UTF-8"'}
             await self._refusal(scope, 401, "name and password are missing or wrong", asks)(scope, receive, send)
             return
-        await self._app(scope, receive, send)
+        if user.prefixes and not self._is_within_prefixes(path):
+            reason = f"the user {user.name} has prefixes, so it gets only its keys, the status and the metrics"
+            await self._refusal(scope, 403, reason)(scope, receive, send)
+            return
+        with on_behalf_of(user.in_store if user.prefixes else None):
+            await self._app(scope, receive, send)
+
+    def _is_within_prefixes(self, path: str) -> bool:
+        """Return whether a path tells nothing that a key with a prefix could not learn. The nodes check each use of the store."""
+        variables = self._settings.variables
+        others = (f"{variables.prefix}/v1/raft", variables.documentation_path, variables.schema_path)
+        return path.startswith((*ETCD_PREFIXES, "/kv/")) or path.removesuffix("/") in (*_WITHOUT_DATA, *others)
 
     def _refusal(self, scope: Scope, code: int, reason: str, headers: Mapping[str, str] | None = None) -> JSONResponse:
         is_enveloped = f"{path_of(scope)}/".startswith(f"{self._settings.variables.prefix}/v1/raft/")
@@ -134,16 +149,16 @@ class AccessControl:
             return False
         return True
 
-    async def _right(self, headers: Headers, certificate: Any) -> Right:
+    async def _user(self, headers: Headers, certificate: Any) -> User:
         kind, blank, encoded = headers.get("authorization", "").partition(" ")
-        right = self._logins.right_of(certificate, token="" if blank else kind)
-        if right is not Right.NONE or kind.lower() != "basic":
-            return right
+        user = self._logins.user_of(certificate, token="" if blank else kind)
+        if user is not NOBODY or kind.lower() != "basic":
+            return user
         try:
             name, _, password = base64.b64decode(encoded, validate=True).decode().partition(":")
         except ValueError:  # Not ASCII, not base64, or not UTF-8.
-            return Right.NONE
-        return await self._logins.passwords.right_of(name, password)
+            return NOBODY
+        return await self._logins.passwords.user_of(name, password)
 
 
 def path_of(scope: Scope) -> str:
@@ -175,17 +190,10 @@ def check_protection(settings: Settings) -> None:
         raise ConfigError("--cert and --key belong together; give both")
     if settings.client_ca is not None and settings.certificate is None:
         raise ConfigError("--client-ca needs TLS; give --cert and --key too")
-    if settings.insecure or _is_loopback(settings.host):
+    if settings.insecure or is_loopback(settings.host):
         return
     if settings.certificate is None or (settings.client_ca is None and settings.users is None):
         raise ConfigError(
             f"--listen {settings.host}: other machines could read and change everything; add --cert, --key and"
             " --client-ca or --users, or --insecure if only machines that you trust can reach it"
         )
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return host == "localhost" or ip_address(host).is_loopback
-    except ValueError:
-        return False

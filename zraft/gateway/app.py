@@ -19,13 +19,14 @@ from zraft.gateway import (
     raftapi,
 )
 from zraft.gateway.backend import Backend
+from zraft.gateway.credentials import Credentials
 from zraft.gateway.limits import require_body_within_limits
 from zraft.gateway.problems import http_code
 from zraft.gateway.settings import Settings
 
 
-def create_app(settings: Settings, backend: Backend) -> FastAPI:
-    """Return the application. Its ``state`` has the `Backend` and the `Settings`."""
+def create_app(settings: Settings, backend: Backend, credentials: Credentials) -> FastAPI:
+    """Return the application. Its ``state`` has the `Backend`, the `Settings` and the `Logins`."""
     variables = settings.variables
     app = FastAPI(
         title=variables.title,
@@ -38,7 +39,7 @@ def create_app(settings: Settings, backend: Backend) -> FastAPI:
         root_path=variables.root_path,
         dependencies=[Depends(require_body_within_limits)],
     )
-    app.state.backend, app.state.settings = backend, settings
+    app.state.backend, app.state.settings, app.state.logins = backend, settings, credentials.logins
     app.add_exception_handler(ZraftError, answer_error)
     app.include_router(page.router)
     app.include_router(live.router)
@@ -46,7 +47,7 @@ def create_app(settings: Settings, backend: Backend) -> FastAPI:
     app.include_router(kvapi.router)
     app.include_router(faults.router)
     app.include_router(probes.routes(backend, settings.timeout_s))
-    app.include_router(metrics.routes(backend))
+    app.include_router(metrics.routes(backend, credentials.tls))
     app.include_router(documentation.create_router(variables.documentation_path, variables.schema_path))
     app.include_router(raftapi.router, prefix=f"{variables.prefix}/v1/raft")
     app.include_router(escortapi.router)

@@ -5,38 +5,33 @@ offers another protocol. A connection that begins as HTTP/2 does is one of gRPC,
 """
 
 import asyncio
-from typing import Any
+from typing import Any, cast
 
 import httptools
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
-from zraft.gateway.etcd.tunnel import Tunnels
+from zraft.gateway.accepted import Accepted
+from zraft.gateway.etcd.http2 import PREFACE, Http2Server
 
-CONNECTIONS_MAX = 2_000
-"""How many connections the gateway has at most."""
 HEADERS_BYTES_MAX = 64 << 10
 """Size of the first line, the headers and the trailers of a request, together."""
 HEADERS_S = 10.0
 """How long they may take."""
-UNREAD_S = 30.0
-"""How long a client may leave an answer unread before its connection is closed."""
-_HTTP2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _TOO_LONG = f"the headers have over {HEADERS_BYTES_MAX:,} bytes"
 _INVALID = "this is no valid request of HTTP/1.1"
 _ANSWERS = {
     400: b"400 Bad Request",
     408: b"408 Request Timeout",
     431: b"431 Request Header Fields Too Large",
-    503: b"503 Service Unavailable",
 }
 
 
 class Connection(HttpToolsProtocol):
-    """Refuses a connection beyond the limit, and one whose headers are too large or too slow."""
+    """Refuses headers that are too large or too slow."""
 
-    def __init__(self, *arguments: Any, tunnels: Tunnels | None = None, **named: Any) -> None:
+    def __init__(self, *arguments: Any, http2: Http2Server | None = None, **named: Any) -> None:
         super().__init__(*arguments, **named)
-        self._tunnels = tunnels
+        self._http2 = http2
         """None once it is clear that the connection speaks HTTP/1.1."""
         self._first = b""
         """What has arrived until then."""
@@ -48,8 +43,6 @@ class Connection(HttpToolsProtocol):
         """How much has arrived since the parser last had something for the application; it keeps a header until that is complete."""
         self._is_in_body = False
         """Whether a request has been passed on, and its end has not arrived."""
-        self._unread: asyncio.TimerHandle | None = None
-        """Runs while the client does not read what was sent."""
 
     @property
     def waits_for_client(self) -> bool:
@@ -59,46 +52,28 @@ class Connection(HttpToolsProtocol):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         """Begin to wait for the first request."""
         super().connection_made(transport)
-        self.app_state = {**self.app_state, "certificate": transport.get_extra_info("peercert")}
-        if len(self.connections) + (0 if self._tunnels is None else len(self._tunnels.peers)) > CONNECTIONS_MAX:
-            self._refuse(503, "too many connections; try again later")
-            return
+        certificate = transport.get_extra_info("peercert")
+        self.app_state = {**self.app_state, "certificate": certificate, "connection": transport}
         self._wait_for_headers()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Stop waiting."""
         self._stop_waiting()
-        self._forget_unread()
         super().connection_lost(exc)
-
-    def pause_writing(self) -> None:
-        """Begin to wait for a client that does not read."""
-        super().pause_writing()
-        self._unread = self._unread or self.loop.call_later(UNREAD_S, self.transport.abort)
-
-    def resume_writing(self) -> None:
-        """Stop waiting: it has read."""
-        self._forget_unread()
-        super().resume_writing()
-
-    def _forget_unread(self) -> None:
-        if self._unread is not None:
-            self._unread.cancel()
-            self._unread = None
 
     def data_received(self, data: bytes) -> None:
         """Take in what has arrived, within the limits."""
         if self.transport.is_closing():
             return
-        if self._tunnels is not None:
+        if self._http2 is not None:
             data = self._first = self._first + data
-            if data.startswith(_HTTP2):
+            if data.startswith(PREFACE):
                 self._stop_waiting()
                 self.connections.discard(self)
-                self._tunnels.take_over(self.transport, data)
-            if _HTTP2.startswith(data[: len(_HTTP2)]):
+                self._http2.take_over(cast(Accepted, self.transport), data)
+            if PREFACE.startswith(data[: len(PREFACE)]):
                 return
-            self._tunnels, self._first = None, b""
+            self._http2, self._first = None, b""
         is_between = self.cycle is None or self.cycle.response_complete
         if is_between and self._timer is None:
             self._wait_for_headers()

@@ -7,7 +7,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from zraft.gateway.users import Right
+from zraft.gateway.users import NOBODY
 
 BODY_BYTES_MAX = 3 << 20
 """A request of etcd's API has up to 1.5 MiB, which are 2 MiB in base64, and JSON around them."""
@@ -37,7 +37,7 @@ class Limits:
             await self._app(scope, receive, send)
             return
         whole: Message | HTTPException | None
-        is_stranger = scope["state"].get("right") is Right.NONE
+        is_stranger = scope["state"].get("user") is NOBODY
         try:
             async with asyncio.timeout(BODY_S):
                 whole = await _whole(receive, STRANGER_BODY_BYTES_MAX if is_stranger else BODY_BYTES_MAX)

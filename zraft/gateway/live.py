@@ -22,8 +22,9 @@ from zraft.client.status import refreshed
 from zraft.config import Config
 from zraft.errors import AccessDenied
 from zraft.gateway.access import Right
-from zraft.gateway.picture import Picture
+from zraft.gateway.picture import Picture, refused_parts
 from zraft.gateway.streaming import STREAM_HEADERS
+from zraft.gateway.users import ANYBODY, User
 from zraft.monitor.feed import LiveFeed
 
 PAGES_MAX = 1_000
@@ -59,9 +60,10 @@ def message(kind: str, data: bytes) -> bytes:
 
 
 class Page:
-    """The messages that wait for one page."""
+    """The messages that wait for one page of a user."""
 
-    def __init__(self) -> None:
+    def __init__(self, user: User = ANYBODY) -> None:
+        self.user = user
         self._waiting: asyncio.Queue[bytes | None] = asyncio.Queue(BEHIND_MAX)
 
     def put(self, news: bytes) -> bool:
@@ -122,9 +124,9 @@ class Pages:
         self._pages = {page for page in self._pages if page.put(news)}
         self._forget_if_empty()
 
-    async def follow(self, greeting: Mapping[str, Any]) -> AsyncIterator[bytes]:
+    async def follow(self, greeting: Mapping[str, Any], user: User = ANYBODY) -> AsyncIterator[bytes]:
         """Yield what one page gets, beginning with `greeting`."""
-        page = Page()
+        page = Page(user)
         self._pages.add(page)
         self._open += 1
         try:
@@ -142,10 +144,11 @@ class Pages:
         if self.is_empty:
             self._parts.clear()
 
-    def end(self) -> None:
-        """End all streams."""
+    def end(self, is_kept: Callable[[User], bool] = lambda user: False) -> None:
+        """End all streams, or those of some users."""
         for page in self._pages:
-            page.end()
+            if not is_kept(page.user):
+                page.end()
 
 
 def scene_message(parts: Mapping[str, bytes]) -> bytes:
@@ -174,6 +177,8 @@ class Watcher:
         self._config = config
         self._has_audience = has_audience
         self._send = send
+        self._is_refused = False
+        """Whether the cluster has refused the gateway's key, and no node was heard since."""
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._run, name="live page", daemon=True)
 
@@ -189,16 +194,16 @@ class Watcher:
             self._thread.join()
 
     def _run(self) -> None:
-        has_warned = False
         while not self._ended.is_set():
             try:
                 self._follow()
                 if not self._ended.is_set():
                     self._config = refreshed(configuration.load(self._config.path or None))
             except AccessDenied as error:  # Its file may get a new key.
-                if not has_warned:
+                if not self._is_refused:
                     _warn(f"the live page stands still: {error}")
-                has_warned = True
+                self._is_refused = True
+                self._send(refused_parts(self._config, str(error)), [])
                 self._ended.wait(_AGAIN_S)
             except Exception:  # noqa: BLE001 - the pages are to go on once this is repaired
                 traceback.print_exc()
@@ -221,7 +226,8 @@ class Watcher:
                     continue
                 due_ms, sent_ms = now_ms + REFRESH_MS, now_ms
                 moves = picture.take_moves()
-                if not (picture.is_complete or now_ms >= settled_ms):
+                self._is_refused = self._is_refused and not picture.has_status
+                if self._is_refused or not (picture.is_complete or now_ms >= settled_ms):
                     due_ms = now_ms + URGENT_MS
                 elif self._has_audience():
                     self._send(picture.parts(now_ms, wall_ms), moves)
@@ -251,6 +257,8 @@ class Live:
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     """Provide the pages while the application runs."""
     live = app.state.live = Live(app.state.backend.config)
+    logins = app.state.logins
+    logins.on_change.append(lambda: live.pages.end(lambda user: logins.present(user) == user))
     yield
     live.pages.end()
     await asyncio.to_thread(live.watcher.end)
@@ -266,5 +274,7 @@ async def follow(request: Request) -> StreamingResponse:
     if live.pages.is_full:
         raise HTTPException(503, f"{PAGES_MAX} pages are open already", {"Retry-After": "10"})
     live.watcher.start()
-    greeting = {"administers": request.state.right >= Right.ADMINISTER}
-    return StreamingResponse(live.pages.follow(greeting), media_type="text/event-stream", headers=STREAM_HEADERS)
+    greeting = {"administers": request.state.user.right >= Right.ADMINISTER}
+    return StreamingResponse(
+        live.pages.follow(greeting, request.state.user), media_type="text/event-stream", headers=STREAM_HEADERS
+    )

@@ -8,13 +8,13 @@ could ask the nodes without any gateway, too.
 
 import hmac
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.gateway.settings import Settings
-from zraft.gateway.users import Passwords, Right, User, read_users
+from zraft.gateway.users import ANYBODY, NOBODY, Passwords, User, read_users
 
 TOKEN_S = 3_600
 """A token lasts this long from its making, and at each gateway from its last use there."""
@@ -23,7 +23,7 @@ _USED_MAX = 10_000
 
 
 class Logins:
-    """Finds the right of whoever sends a request. Without users, all who can connect have every right.
+    """Finds the user who sends a request. Without users, all who can connect have every right.
 
     Parameters
     ----------
@@ -36,6 +36,8 @@ class Logins:
     def __init__(self, users: Mapping[str, User], secret: bytes = b"") -> None:
         self._users, self._secret = users, secret
         self.passwords = Passwords(users)
+        self.on_change: list[Callable[[], None]] = []
+        """Called after the users have been replaced."""
         self._used: dict[str, float] = {}
         """By token: when it was used last; the oldest first."""
 
@@ -53,16 +55,26 @@ class Logins:
         """The names of all users."""
         return self._users.keys()
 
-    def right_of(self, certificate: Any, token: str = "") -> Right:
-        """Return the right of a token if there is one, or else of a certificate as the `ssl` module gives it."""
+    def replace(self, users: Mapping[str, User]) -> None:
+        """Go on with other users; there must be some."""
+        assert users, "without users, everybody could do everything"
+        self._users = self.passwords.users = users
+        for listener in self.on_change:
+            listener()
+
+    def present(self, user: User) -> User | None:
+        """Return what has become of a user; None if it was removed."""
+        return self._users.get(user.name) if user.name else user
+
+    def user_of(self, certificate: Any, token: str = "") -> User:
+        """Return the user of a token if there is one, or else of a certificate as the `ssl` module gives it."""
         if not self._users:
-            return Right.ADMINISTER  # Loopback, client certificates, or --insecure: see `access.check_protection`.
-        user = self._owner(token) if token else self._users.get(common_name(certificate))
-        return Right.NONE if user is None else user.right
+            return ANYBODY  # Loopback, client certificates, or --insecure: see `access.check_protection`.
+        return (self._owner(token) if token else self._users.get(common_name(certificate))) or NOBODY
 
     async def log_in(self, name: str, password: str) -> str | None:
-        """Return a token; None if name or password are wrong. Raises like `Passwords.right_of`."""
-        if await self.passwords.right_of(name, password) is Right.NONE:
+        """Return a token; None if name or password are wrong. Raises like `Passwords.user_of`."""
+        if await self.passwords.user_of(name, password) is NOBODY:
             return None
         return self._token(name, int(time.time()))
 

@@ -25,6 +25,7 @@ from zraft.client.status import differences as known_differences
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import FRESH_S, Backend, Statuses
 from zraft.gateway.shared import Shared
+from zraft.gateway.tls import Tls
 from zraft.raft.types import Role
 from zraft.wire.comparison import Difference
 from zraft.wire.counters import WATCH, Counters, Histogram
@@ -55,6 +56,8 @@ class Reading(NamedTuple):
     """Those of the whole cluster, since a gateway may speak for the leader alone; None if no node answers."""
     voters: Headcount | None = None
     """Which voters of the cluster are up; None if they cannot be asked."""
+    certificates: Mapping[str, float] | None = None
+    """As `Tls.ends`; None without TLS."""
 
 
 Key = TypeVar("Key", bound=tuple[str, ...])
@@ -138,7 +141,7 @@ class _Collected(Collector):
         self._reading = reading
 
     def collect(self) -> Iterator[Metric]:
-        status, counters, differences, voters = self._reading
+        status, counters, differences, voters, certificates = self._reading
         yield GaugeMetricFamily("zraft_up", "Whether the node answers.", status is not None)
         has_leader = status is not None and status.leader is not None
         yield GaugeMetricFamily("etcd_server_has_leader", "Whether this node knows a leader.", has_leader)
@@ -151,6 +154,12 @@ class _Collected(Collector):
             yield from _from_differences(differences)
         if voters is not None:
             yield from _from_voters(voters)
+        if certificates is not None:
+            text = "When the certificate in an option of the gateway expires, in seconds since 1970."
+            ends = GaugeMetricFamily("zraft_certificate_expiry_timestamp_seconds", text, labels=["option"])
+            for option, end in certificates.items():
+                ends.add_metric([option], end)
+            yield ends
 
 
 def _from_voters(count: Headcount) -> Iterator[Metric]:
@@ -320,8 +329,8 @@ async def _read_own(backend: Backend) -> Reading:
     return Reading(status, _decode(replies[status.node]))
 
 
-async def _text(backend: Backend) -> bytes:
-    return text_of(await read(backend))
+async def _text(backend: Backend, tls: Tls | None) -> bytes:
+    return text_of((await read(backend))._replace(certificates=None if tls is None else tls.ends))
 
 
 def _decode(reply: Reply | None) -> Counters | None:
@@ -334,10 +343,10 @@ def _decode(reply: Reply | None) -> Counters | None:
         return None
 
 
-def routes(backend: Backend) -> APIRouter:
+def routes(backend: Backend, tls: Tls | None) -> APIRouter:
     """Return the route of this module."""
     router = APIRouter(tags=["probes"])
-    reading = Shared(lambda: _text(backend), FRESH_S)
+    reading = Shared(lambda: _text(backend, tls), FRESH_S)
 
     @router.get(
         "/metrics",

@@ -63,6 +63,12 @@ class PictureModel(MonitorModel):
         return leader_periods([], self._events.all())
 
 
+def refused_parts(config: Config, why: str) -> dict[str, bytes]:
+    """Return the scene of a gateway that the cluster does not let in. It shows no nodes, since nothing is known of them."""
+    verdict = {"level": "KEY REFUSED", "text": "The cluster refuses the key of this gateway.", "advice": why}
+    return Picture(config).parts(0.0, 0) | {"verdict": _encode(verdict), "nodes": _encode([])}
+
+
 class Picture:
     """Collects events, and returns what the page shows of them.
 
@@ -77,6 +83,8 @@ class Picture:
         self._model = PictureModel([node.id for node in config.nodes])
         self._heard: set[NodeId] = set()
         """The nodes of which anything present is known."""
+        self.has_status = False
+        """Whether any node has told its status."""
         self._has_supervisor = False
         self._output: deque[str] = deque(maxlen=OUTPUT_MAX)
         """The last lines of the leader script, on any node."""
@@ -108,6 +116,7 @@ class Picture:
             self._add_output(event)
         if arrival.is_past:
             return
+        self.has_status |= event.kind == "status"
         if event.kind in ("status", "gone") or event.data.get("what") in _ENDED:
             self._heard.add(event.node)
         is_news = arrival.wall_ms - event.wall_ms < NEWS_MS

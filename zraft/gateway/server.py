@@ -6,9 +6,9 @@ import functools
 import logging
 import signal
 import socket
-import ssl
 import sys
 from collections.abc import Callable, Iterator
+from typing import Any
 
 import uvicorn
 import uvloop  # noqa: F401 - uvicorn would miss it only later, and with a traceback
@@ -17,27 +17,34 @@ from loguru import logger
 from zraft.client.status import ask_all
 from zraft.config import Config
 from zraft.errors import ConfigError
+from zraft.gateway.accepted import Accepted, Connections
 from zraft.gateway.access import AccessControl, check_protection, own_names, own_url
+from zraft.gateway.answers import Budgeted
 from zraft.gateway.app import create_app
 from zraft.gateway.backend import Backend
+from zraft.gateway.budget import Budget
 from zraft.gateway.connection import Connection
+from zraft.gateway.credentials import Credentials
 from zraft.gateway.etcd.api import Api
+from zraft.gateway.etcd.http2 import Http2Server
 from zraft.gateway.etcd.overgrpc import GrpcServer
 from zraft.gateway.etcd.overjson import EtcdJson
-from zraft.gateway.etcd.tunnel import Tunnels
 from zraft.gateway.limits import Limits, Lingering
-from zraft.gateway.logins import Logins
 from zraft.gateway.settings import Settings
-from zraft.namedfiles import by_name
+from zraft.gateway.tls import Tls
+from zraft.gateway.tlsconnection import TlsConnection
 from zraft.raft.types import NodeId
 from zraft.system.resources import raise_file_limit
 
+UNSENT_BYTES_MAX = 128 << 10
+"""How much the kernel may hold that it cannot send yet. With megabytes there, a slow client would seem to take nothing."""
 KEEP_ALIVE_S = 75
 """How long an idle connection stays open."""
 ENDING_S = 2
 """How long requests under way may take after the signal that ends the gateway."""
 CALLS_SHARE, STUCK_SHARE = 0.5, 0.75
 """After such parts of that time, the calls of etcd's API get an error, and the clients that hold up the end are cut off."""
+_LOG_LINE = "{time:YYYY-MM-DDTHH:mm:ss.SSS!UTC}Z {level:<7} {message}"
 
 
 class _Server(uvicorn.Server):
@@ -47,8 +54,8 @@ class _Server(uvicorn.Server):
     ----------
     config
         The options of uvicorn.
-    api, tunnels
-        What grpcio serves, and the way to it. It runs as long as uvicorn does.
+    api, http2, connections, credentials
+        The parts of the gateway that run as long as uvicorn does.
     ready
         Called once connections are accepted.
     end_pages
@@ -58,30 +65,36 @@ class _Server(uvicorn.Server):
     def __init__(
         self,
         config: uvicorn.Config,
+        *,
         api: Api,
-        tunnels: Tunnels,
+        http2: Http2Server,
+        connections: Connections,
+        credentials: Credentials,
         ready: Callable[[], None],
         end_pages: Callable[[], None],
     ) -> None:
         super().__init__(config)
-        self._api, self._tunnels, self._grpc = api, tunnels, GrpcServer(api, tunnels)
+        self._api, self._http2, self._connections, self._credentials = api, http2, connections, credentials
         self._ready, self._end_pages = ready, end_pages
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        await self._grpc.start()
         await super().startup(sockets)
+        self._credentials.follow()
         self._ready()
 
     async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
         self._end_pages()
         self._api.end_streams()
+        self._http2.go_away()
+        for connection in [*self._connections.in_handshake]:
+            connection.abort()
         loop = asyncio.get_running_loop()
         loop.call_later(CALLS_SHARE * ENDING_S, self._api.end_calls)
         loop.call_later(STUCK_SHARE * ENDING_S, self._cut_off)
-        await asyncio.gather(super().shutdown(sockets), self._grpc.stop(ENDING_S), self._tunnels.wait_closed())
+        await asyncio.gather(super().shutdown(sockets), self._http2.wait_ended())
 
     def _cut_off(self) -> None:
-        self._tunnels.abort()
+        self._http2.abort()
         for connection in [*self.server_state.connections]:
             if isinstance(connection, Connection) and connection.waits_for_client:
                 connection.transport.abort()
@@ -91,7 +104,14 @@ class _Server(uvicorn.Server):
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self.handle_exit, number, None)
+        if self._credentials.has_files:  # Otherwise SIGHUP ends it with its terminal, as any program.
+            loop.add_signal_handler(signal.SIGHUP, self._credentials.read_again)
         yield
+
+
+def _accept(connections: Connections, http2: Http2Server, tls: Tls | None, **of_uvicorn: Any) -> Accepted:
+    speak = functools.partial(Connection, http2=http2, **of_uvicorn)
+    return Accepted(connections, speak) if tls is None else TlsConnection(connections, speak, tls)
 
 
 class _Forward(logging.Handler):
@@ -107,7 +127,7 @@ def _set_up_log() -> None:
     A traceback must not show the values of variables, as it does by default: they hold the passwords and the data of requests.
     """
     logger.remove()
-    logger.add(sys.stderr, level="INFO", diagnose=False, backtrace=False)
+    logger.add(sys.stderr, level="INFO", format=_LOG_LINE, diagnose=False, backtrace=False)
     logging.getLogger("uvicorn").handlers = [_Forward(logging.ERROR)]
 
 
@@ -130,17 +150,18 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None]) -> int
     """
     check_protection(settings)
     config = _with_node(config, settings.node)
-    tls, logins = _tls(settings), Logins.of(settings, config)
+    credentials = Credentials(settings, config)
     listener = listen(settings)
     _set_up_log()
-    raise_file_limit()  # A connection of gRPC needs three descriptors.
-    backend = Backend(config, settings.node, settings.timeout_s)
-    app, api, tunnels = create_app(settings, backend), Api(backend, settings, logins), Tunnels()
+    raise_file_limit()
+    backend, logins, budget = Backend(config, settings.node, settings.timeout_s), credentials.logins, Budget()
+    app, api = create_app(settings, backend, credentials), Api(backend, settings, logins, budget)
+    connections, http2 = Connections(), GrpcServer(api).http2
     names, own = own_names(config, settings), own_url(config, settings)
     options = uvicorn.Config(
-        Lingering(AccessControl(Limits(EtcdJson(app, api)), settings, names, own, logins)),
+        Lingering(AccessControl(Limits(Budgeted(EtcdJson(app, api), budget)), settings, names, own, logins)),
         loop="uvloop",
-        http=functools.partial(Connection, tunnels=tunnels),  # type: ignore[arg-type]
+        http=functools.partial(_accept, connections, http2, credentials.tls),  # type: ignore[arg-type]
         ws="none",
         log_config=None,
         access_log=False,
@@ -149,17 +170,22 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None]) -> int
         timeout_keep_alive=KEEP_ALIVE_S,
         timeout_graceful_shutdown=ENDING_S,
     )
-    options.load()
-    options.ssl = tls
 
     def end_pages() -> None:
         app.state.live.pages.end()
 
     try:
         url = f"{settings.scheme}://{_name(*listener.getsockname()[:2])}"
-        _Server(options, api, tunnels, lambda: ready(url), end_pages).run([listener])
+        _Server(
+            options,
+            api=api,
+            http2=http2,
+            connections=connections,
+            credentials=credentials,
+            ready=lambda: ready(url),
+            end_pages=end_pages,
+        ).run([listener])
     finally:
-        tunnels.close()
         asyncio.run(api.common.member.close())
         backend.close()
     return 0
@@ -185,40 +211,14 @@ def listen(settings: Settings) -> socket.socket:
         )[0]
         listener = socket.socket(family, kind, protocol)
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if hasattr(socket, "TCP_NOTSENT_LOWAT"):  # Accepted sockets inherit it.
+            with contextlib.suppress(OSError):  # Some sandboxes lack it.
+                listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
         listener.bind(address)
         listener.listen(1_024)
     except OSError as error:
         raise ConfigError(f"--listen {_name(settings.host, settings.port)}: {error.strerror or error}") from error
     return listener
-
-
-def _tls(settings: Settings) -> ssl.SSLContext | None:
-    """Return the TLS settings; None for plain HTTP."""
-    if settings.certificate is None:
-        return None
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    context.set_alpn_protocols(["http/1.1", "h2"])  # So only clients of gRPC, which offer nothing else, get HTTP/2.
-    try:
-        context.load_cert_chain(
-            by_name(settings.certificate), settings.key and by_name(settings.key), _refuse_passphrase
-        )
-    except ssl.SSLError as error:
-        reason = "--cert needs a certificate in PEM form, and --key the private key that belongs to it"
-        raise ConfigError(f"--cert {settings.certificate}, --key {settings.key}: {reason} ({error})") from error
-    except OSError as error:
-        raise ConfigError(f"--cert {settings.certificate}, --key {settings.key}: cannot be used: {error}") from error
-    if settings.client_ca is not None:
-        try:
-            context.load_verify_locations(by_name(settings.client_ca))
-        except (OSError, ssl.SSLError) as error:
-            raise ConfigError(f"--client-ca {settings.client_ca}: cannot be used: {error}") from error
-        context.verify_mode = ssl.CERT_REQUIRED
-    return context
-
-
-def _refuse_passphrase() -> str:
-    """Refuse a key that would make OpenSSL ask for a passphrase at the terminal."""
-    raise ConfigError("--key: the private key has a passphrase; store it without one: openssl pkey -in KEY -out NEW")
 
 
 def _name(host: str, port: int) -> str:

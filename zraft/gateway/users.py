@@ -2,9 +2,10 @@
 
 The file has a line for each user:
 
-    NAME RIGHT HASH
+    NAME RIGHT HASH [PREFIX ...]
 
-RIGHT is ``read``, ``write`` or ``administer``; ``zraft gateway --hash-password`` prints a HASH.
+RIGHT is ``read``, ``write`` or ``administer``; ``zraft gateway --hash-password`` prints a HASH. With prefixes, the user gets only
+the keys that begin with one of them.
 """
 
 import asyncio
@@ -19,6 +20,9 @@ from typing import NamedTuple
 
 from zraft.config.environment import read_text
 from zraft.errors import ConfigError, Unavailable
+from zraft.gateway.keylist import typed
+from zraft.machines.keys.commands import PREFIX_BYTES_MAX
+from zraft.machines.kv import commands
 
 PASSWORD_BYTES_MAX = 1_024
 CHECKS_MAX = 20
@@ -27,7 +31,7 @@ _COST, _BLOCK, _PARALLEL = 1 << 14, 8, 1
 """Parameters of scrypt: 16 MiB, and some 50 ms."""
 _KNOWN_MAX = 1_000
 """How many passwords that were right are kept, as hashes with a key of this process, so that not every request takes these 50 ms."""
-_LINE = re.compile(r"(?P<name>[^\s:#]+)\s+(?P<right>read|write|administer)\s+(?P<hash>scrypt\$\S+)")
+_LINE = re.compile(r"(?P<name>[^\s:#]+)\s+(?P<right>read|write|administer)\s+(?P<hash>scrypt\$\S+)(?P<prefixes>\s.*)?")
 
 
 class Right(IntEnum):
@@ -46,7 +50,19 @@ class User(NamedTuple):
     """One line of the file of users."""
 
     right: Right
-    hash: str
+    hash: str = ""
+    name: str = ""
+    prefixes: tuple[bytes, ...] = ()
+    """If there are any, it gets only the keys that begin with one of them."""
+
+    @property
+    def in_store(self) -> commands.User | None:
+        """How the nodes know it; None without a name that they can keep."""
+        return commands.User(self.name, self.prefixes) if 0 < len(self.name) <= commands.USER_NAME_MAX else None
+
+
+NOBODY, ANYBODY = User(Right.NONE), User(Right.ADMINISTER)
+"""Who has not proved a name: at a gateway with users, and at one without."""
 
 
 def hash_password(password: str) -> str:
@@ -74,12 +90,32 @@ def read_users(path: Path) -> dict[str, User]:
         elif match["name"] in users:
             mistakes.append(f"{path}:{number}: {match['name']} has a line already; remove one of them")
         else:
-            users[match["name"]] = User(Right[match["right"].upper()], match["hash"])
+            words = (match["prefixes"] or "").split()
+            user = User(Right[match["right"].upper()], match["hash"], match["name"], tuple(map(typed, words)))
+            users[user.name] = user
+            if mistake := _about_prefixes(user, words):
+                mistakes.append(f"{path}:{number}: {mistake}")
     if not users and not mistakes:
         mistakes.append(f"{path}: has no user; add a line with NAME, RIGHT and HASH")
     if mistakes:
         raise ConfigError(*mistakes)
     return users
+
+
+def _about_prefixes(user: User, words: list[str]) -> str:
+    """Return what is wrong with the prefixes of a user; empty if nothing is."""
+    if not words:
+        return ""
+    if user.right is Right.ADMINISTER:
+        return "a user with prefixes has the right read or write; administer reaches all keys"
+    if odd := [word for word in words if word[0] in "#'\"" or word[-1] in ",*" or _is_hash(word)]:
+        return (
+            f"{odd[0][:40]} is no plain prefix; separate prefixes by blanks, without quotes, commas, stars or a comment, and"
+            " write such a character in a prefix as \\xNN"
+        )
+    if len(words) > commands.USER_PREFIXES_MAX or max(map(len, user.prefixes)) > PREFIX_BYTES_MAX:
+        return f"a user has at most {commands.USER_PREFIXES_MAX} prefixes, of at most {PREFIX_BYTES_MAX} bytes"
+    return "" if user.in_store else f"a user with prefixes has a name of at most {commands.USER_NAME_MAX} characters"
 
 
 def _is_hash(text: str) -> bool:
@@ -94,33 +130,35 @@ class Passwords:
     """Checks passwords, one at a time, in a thread."""
 
     def __init__(self, users: Mapping[str, User]) -> None:
-        self._users = users
+        self.users = users
         self._key = secrets.token_bytes(32)
         self._known: dict[bytes, None] = {}
         """Names and passwords that were right, as hashes."""
-        self._checks: dict[bytes, asyncio.Task[Right]] = {}
+        self._checks: dict[bytes, asyncio.Task[User]] = {}
         """The checks that run or wait, by the same hashes. All who give the same name and password share one."""
         self._turn = asyncio.Lock()
 
-    async def right_of(self, name: str, password: str) -> Right:
-        """Return the right of a user; NONE if name or password are wrong, which takes as long.
+    async def user_of(self, name: str, password: str) -> User:
+        """Return a user; `NOBODY` if name or password are wrong, which takes as long.
 
         Raises
         ------
         Unavailable
             Too many other passwords wait for their check. One that was right before never waits.
         """
-        user = self._users.get(name)
-        seen = hmac.digest(self._key, f"{name}\0{password}".encode(), "sha256")
+        user = self.users.get(name)
+        seen = hmac.digest(self._key, f"{user and user.hash} {name}\0{password}".encode(), "sha256")
         if user is not None and seen in self._known:
-            return user.right
+            return user
         if seen not in self._checks:
             if len(self._checks) >= CHECKS_MAX:
                 raise Unavailable(f"{CHECKS_MAX} passwords wait for their check already; try again")
             self._checks[seen] = asyncio.create_task(self._check(user, password, seen))
-        return await asyncio.shield(self._checks[seen])
+        found = await asyncio.shield(self._checks[seen])
+        present = self.users.get(name, NOBODY)  # The file may have changed meanwhile.
+        return present if found.hash == present.hash else NOBODY
 
-    async def _check(self, user: User | None, password: str, seen: bytes) -> Right:
+    async def _check(self, user: User | None, password: str, seen: bytes) -> User:
         known = user or User(Right.NONE, f"scrypt${'0' * 32}${'0' * 64}")
         _, salt, expected = known.hash.split("$")
         try:
@@ -129,8 +167,8 @@ class Passwords:
         finally:
             del self._checks[seen]
         if user is None or not hmac.compare_digest(found.hex(), expected):
-            return Right.NONE
+            return NOBODY
         if len(self._known) >= _KNOWN_MAX:
             self._known.clear()
         self._known[seen] = None
-        return user.right
+        return user

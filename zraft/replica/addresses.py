@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection, Mapping
 
 import msgspec
 
+from zraft.config.endpoints import url_for_others
 from zraft.raft.moves import move_of
 from zraft.raft.types import Endpoints, Membership, NodeId, Order
 
@@ -67,9 +68,10 @@ class Addresses:
         return {node: move.former for node, move in (membership.moves or {}).items() if move.to is None}
 
     def http_of(self, node: NodeId, membership: Membership) -> str | None:
-        """Return where the gateway of a node can be reached, if that is known."""
-        listed = self._http.get(node)
-        return listed if node in self._joined else (membership.http or {}).get(node, listed)
+        """Return where the gateway of a node can be reached, if that is known, and holds for other hosts too."""
+        listed, at = self._http.get(node), self.one(node, membership)
+        url = listed if node in self._joined else (membership.http or {}).get(node, listed)
+        return url if at is None else url_for_others(url, at.peer)
 
     def ordered(self, node: NodeId, membership: Membership) -> Endpoints | None:
         """Return where the operator has moved a member, until the log has a move of that member."""

@@ -6,11 +6,13 @@ Reading order:
     The messages. ``messages_pb2`` is generated from it.
 `service`, `member`, `failures`, `fields`
     How a method is declared, the node for which it answers, etcd's errors, and its forms of keys and entries.
-`kv`, `watch`, `lease`, `lock`, `election`, `cluster`, `maintenance`, `auth`
-    One module for each service, as functions from message to message. `line` is what locks and elections share, and
-    `alarms` what `maintenance` reports.
-`api`
-    What holds for every call: rights, limits, and errors.
-`overjson`, `overgrpc`, `tunnel`, `gathering`
-    The two encodings. grpcio has a socket of its own, to which a tunnel leads each connection that speaks HTTP/2.
+`kv`, `watch`, `lease`, `lock`, `election`, `cluster`, `maintenance`, `auth`, `health`
+    One module for each service, as functions from message to message. `line` is what locks and elections share, `grants`
+    creates leases, `ranges` reads page by page, `backlogs` bounds what waits for watches, and `alarms` is what `maintenance` reports.
+`api`, `leadership`
+    What holds for every call: rights, limits, deadlines, and errors.
+`overjson`, `jsontext`
+    The API as JSON.
+`overgrpc`, `framing`, `http2`, `authority`
+    The API over gRPC: calls, their messages and status, and the streams of HTTP/2.
 """

@@ -2,10 +2,8 @@
 
 from collections.abc import Collection
 
-from grpc import StatusCode as Code
-
 from zraft.gateway.etcd import messages_pb2 as pb
-from zraft.gateway.etcd.failures import Failure
+from zraft.gateway.etcd.failures import Code, Failure
 from zraft.gateway.etcd.member import Member
 from zraft.wire.requests import Status
 

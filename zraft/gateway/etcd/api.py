@@ -1,25 +1,31 @@
 """What holds for every call, in both encodings: the right of its caller, the limits, and how errors become etcd's."""
 
 import asyncio
-from typing import Any
+from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
+from typing import Any, TypeVar
 
 from google.protobuf.message import Message
-from grpc import StatusCode as Code
 
+from zraft.client.onbehalf import on_behalf_of
 from zraft.errors import ZraftError
 from zraft.gateway.backend import Backend
-from zraft.gateway.etcd import auth, cluster, election, kv, lease, lock, maintenance, watch
-from zraft.gateway.etcd.failures import Failure, denied, failure_of, refusal, too_many
+from zraft.gateway.budget import Budget, NoRoom
+from zraft.gateway.etcd import auth, cluster, election, health, kv, lease, lock, maintenance, watch
+from zraft.gateway.etcd.backlogs import Backlogs
+from zraft.gateway.etcd.failures import Code, Failure, denied, failure_of, no_leader, refusal, too_many
+from zraft.gateway.etcd.leadership import Leadership
 from zraft.gateway.etcd.line import Lines
 from zraft.gateway.etcd.member import Member
 from zraft.gateway.etcd.service import Call, Common, Kind, Method, Requests, Send
 from zraft.gateway.logins import Logins
+from zraft.gateway.probes import Health
 from zraft.gateway.settings import Settings
 from zraft.gateway.users import Right
 
 METHODS = [
     method
-    for module in (kv, watch, lease, lock, election, cluster, maintenance, auth)
+    for module in (kv, watch, lease, lock, election, cluster, maintenance, auth, health)
     for method in module.service.methods
 ]
 REQUEST_BYTES_MAX = 1_572_864
@@ -30,16 +36,21 @@ STREAMS_MAX = 10_000
 """How many streams may be open, including the calls that wait for a lock or an election."""
 SNAPSHOTS_MAX = 2
 """How many snapshots may be under way."""
+Result = TypeVar("Result")
 
 
 class Api:
-    """The API of one gateway."""
+    """The API of one gateway; `budget` is that of its answers."""
 
-    def __init__(self, backend: Backend, settings: Settings, logins: Logins) -> None:
+    def __init__(self, backend: Backend, settings: Settings, logins: Logins, budget: Budget) -> None:
         member, snapshots = Member(backend, settings), asyncio.Semaphore(SNAPSHOTS_MAX)
-        self.common = Common(member, logins, Lines(backend.store), set(), snapshots)
+        probes = Health(backend, settings.timeout_s)
+        self.common = Common(member, logins, Lines(backend.store), set(), Backlogs(), snapshots, probes)
+        self.budget = budget
         self._calls, self._streams = _UnderWay(CALLS_MAX), _UnderWay(STREAMS_MAX)
         self._calls_bytes = 0
+        self._leadership = Leadership(backend, self._end_leaderless)
+        logins.on_change.append(self._end_outdated)
 
     def check_right(self, method: Method, right: Right, *, has_token: bool) -> None:
         """Raise a `Failure` unless a caller may use a method; do that before its request is read."""
@@ -51,28 +62,65 @@ class Api:
             raise refusal(Code.UNAUTHENTICATED, "invalid auth token")
         raise refusal(Code.INVALID_ARGUMENT, "user name is empty")
 
-    async def answer(self, method: Method, call: Call, request: Message, size: int) -> Message:
-        """Carry out a call with one answer, whose request has this size; raise a `Failure` if it fails."""
+    async def answer(self, call: Call, request: Message, size: int) -> type[Message]:
+        """Carry out a call with one answer, whose request has this size; raise a `Failure` if it fails.
+
+        Return the kind of the answer. `Call.parts` then has the answer, and `Call.room` the room for it.
+        """
         if size > REQUEST_BYTES_MAX:
             raise refusal(Code.INVALID_ARGUMENT, "request is too large")
         if self._calls_bytes + size > CALLS_BYTES_MAX:
             raise too_many()
         self._calls_bytes += size
         try:
-            under_way = self._calls if method.kind is Kind.UNARY else self._streams
-            answer: Message = await under_way.run(method, call, request)
-        except ZraftError as error:
-            raise failure_of(error) from error
+            under_way = self._calls if call.method.kind is Kind.UNARY else self._streams
+            return await self._run(under_way, call, _answer, request)
         finally:
             self._calls_bytes -= size
-        return answer
 
-    async def stream(self, method: Method, call: Call, requests: Message | Requests, send: Send) -> None:
+    async def stream(self, call: Call, requests: Message | Requests, send: Send) -> None:
         """Carry out a call with many answers; raise a `Failure` if it fails."""
+        with self._leadership.needed() if call.needs_leader else nullcontext():
+            await self._run(self._streams, call, call.method.handle, requests, send)
+
+    async def _run(
+        self, under_way: "_UnderWay", call: Call, work: Callable[..., Awaitable[Result]], *arguments: Any
+    ) -> Result:
+        task = under_way.add(call)
         try:
-            await self._streams.run(method, call, requests, send)
+            if (outdated := self._why_outdated(call)) is not None:  # While its request was on its way.
+                raise outdated
+            if call.needs_leader and await self._leadership.is_missing():
+                raise no_leader()
+            if not call.user.prefixes:
+                return await work(call, *arguments)
+            with on_behalf_of(call.user.in_store):
+                return await work(call, *arguments)
         except ZraftError as error:
             raise failure_of(error) from error
+        except NoRoom:
+            raise too_many() from None
+        except asyncio.CancelledError:
+            if (failure := under_way.failure_of(task)) is None:  # Its client has gone.
+                raise
+            raise failure from None
+        finally:
+            under_way.remove(task)
+
+    def _why_outdated(self, call: Call) -> Failure | None:
+        """Return the error for a user whose line has changed. On "unavailable", clients begin again by themselves."""
+        present = self.common.logins.present(call.user)
+        if present == call.user:
+            return None
+        return denied() if present is None else Failure(Code.UNAVAILABLE, "zraft: the user has changed; try again")
+
+    def _end_outdated(self) -> None:
+        self._streams.interrupt(self._why_outdated)
+
+    def _end_leaderless(self) -> None:
+        self._streams.interrupt(
+            lambda call: no_leader() if call.needs_leader and call.method.kind is not Kind.WAITING else None
+        )
 
     def end_streams(self) -> None:
         """End all that could last for ever, with the error on which clients go on at another gateway."""
@@ -84,40 +132,85 @@ class Api:
         self._streams.end()
 
 
+async def _answer(call: Call, request: Message) -> type[Message]:
+    """Make the answer of a call. One that changes nothing is made again if it has found no room."""
+    room, method = call.room, call.method
+    room.is_final = method.right > Right.READ
+    while True:
+        try:
+            answer: Message = await method.handle(call, request)
+            call.parts.insert(0, answer.SerializeToString())
+            room.need(size := sum(map(len, call.parts)))
+        except NoRoom as lack:
+            size = lack.size
+        else:
+            room.release(kept=size)
+            return type(answer)
+        answer = None  # type: ignore[assignment]
+        call.parts.clear()
+        if room.is_final:
+            raise Failure(Code.UNKNOWN, "zraft: the call was carried out, but the gateway has no room for its answer")
+        await room.wait_for(size, has_deadline=call.timeout_s is not None)
+
+
+def within_deadline(call: Call, work: Awaitable[Result]) -> Awaitable[Result]:
+    """Return work that raises a `Failure` at the deadline of its call."""
+    return work if call.timeout_s is None else _limited(work, call.timeout_s)
+
+
+async def _limited(work: Awaitable[Result], timeout_s: float) -> Result:
+    try:
+        async with asyncio.timeout(timeout_s) as limit:
+            return await work
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise Failure(Code.DEADLINE_EXCEEDED, "context deadline exceeded") from None
+
+
 class _UnderWay:
-    """The calls of one kind that are being carried out; at most `most`."""
+    """The calls of one kind that are being carried out, by their tasks; at most `most`."""
 
     def __init__(self, most: int) -> None:
         self._most = most
-        self._interrupted: dict[asyncio.Task[Any], int] = {}
-        """The task of each, and how often `end` has cancelled it."""
+        self._calls: dict[asyncio.Task[Any], Call] = {}
+        self._interrupted: dict[asyncio.Task[Any], list[Failure]] = {}
+        """Why each was cancelled by `interrupt`, once for each time."""
         self._has_ended = False
 
-    async def run(self, method: Method, *arguments: Any) -> Any:
-        """Return the result of a handler; raise a `Failure` beyond the limit, or if `end` is called first."""
+    def add(self, call: Call) -> asyncio.Task[Any]:
+        """Count the call of this task, and return the task; raise a `Failure` beyond the limit, or after `end`."""
         if self._has_ended:
-            raise _stopped()
-        if len(self._interrupted) >= self._most:
+            raise _stopped(call)
+        if len(self._calls) >= self._most:
             raise too_many()
         task = asyncio.current_task()
         assert task is not None, "a server runs each call in a task"
-        self._interrupted[task] = 0
-        try:
-            return await method.handle(*arguments)
-        except asyncio.CancelledError:
-            if not 0 < self._interrupted[task] >= task.cancelling():  # Its client has gone.
-                raise
-            raise _stopped() from None
-        finally:
-            for _ in range(self._interrupted.pop(task)):
-                task.uncancel()
+        self._calls[task] = call
+        return task
+
+    def failure_of(self, task: asyncio.Task[Any]) -> Failure | None:
+        """Return why a task was interrupted; None if something else has cancelled it."""
+        failures = self._interrupted.get(task, ())
+        return failures[0] if 0 < len(failures) >= task.cancelling() else None
+
+    def remove(self, task: asyncio.Task[Any]) -> None:
+        """Count its call no longer."""
+        del self._calls[task]
+        for _ in self._interrupted.pop(task, ()):
+            task.uncancel()
+
+    def interrupt(self, why: Callable[[Call], Failure | None]) -> None:
+        """End each call for which there is a failure."""
+        for task, call in self._calls.items():
+            if (failure := why(call)) is not None and task.cancel():
+                self._interrupted.setdefault(task, []).append(failure)
 
     def end(self) -> None:
         """Interrupt all, and refuse later ones."""
         self._has_ended = True
-        for task in self._interrupted:
-            self._interrupted[task] += task.cancel()
+        self.interrupt(_stopped)
 
 
-def _stopped() -> Failure:
+def _stopped(call: Call) -> Failure:
     return refusal(Code.UNAVAILABLE, "server stopped")

@@ -1,9 +1,7 @@
 """The service Auth: lets the users of the gateway log in. Its file of users is the only way to change them."""
 
-from grpc import StatusCode as Code
-
 from zraft.gateway.etcd import messages_pb2 as pb
-from zraft.gateway.etcd.failures import refusal
+from zraft.gateway.etcd.failures import Code, refusal
 from zraft.gateway.etcd.service import Call, Service
 from zraft.gateway.users import Right
 

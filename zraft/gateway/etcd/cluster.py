@@ -3,11 +3,10 @@
 import asyncio
 from contextlib import suppress
 
-from grpc import StatusCode as Code
-
+from zraft.config.endpoints import host_of, is_loopback, url_for_others
 from zraft.errors import Unavailable
 from zraft.gateway.etcd import messages_pb2 as pb
-from zraft.gateway.etcd.failures import refusal, unimplemented
+from zraft.gateway.etcd.failures import Code, refusal, unimplemented
 from zraft.gateway.etcd.member import LEADER_S, Member
 from zraft.gateway.etcd.service import Call, Service
 from zraft.gateway.users import Right
@@ -28,13 +27,22 @@ async def list_members(call: Call, request: pb.MemberListRequest) -> pb.MemberLi
                 each.clientURLs.append(status.http)
     own = f"{member.settings.scheme}://{call.reached_at}"
     for each in found:
-        urls = [*each.clientURLs]
+        urls = [url for url in each.clientURLs if _is_reachable(url, each, member, call.reached_at)]
         if each.name == member.node and member.backend.node is None:
             urls.insert(0, member.settings.advertise or own)
         elif each.name == member.node:
             urls = [member.settings.advertise] if member.settings.advertise else urls or [own]
         each.clientURLs[:] = dict.fromkeys(urls)
     return pb.MemberListResponse(header=member.header(0), members=found)
+
+
+def _is_reachable(url: str, listed: pb.Member, member: Member, reached_at: str) -> bool:
+    """Return whether a URL may lead the caller to that member. One on loopback does only if both are on the gateway's host."""
+    if not is_loopback(host_of(url)):
+        return True
+    own = [host_of(node.peer) for node in member.backend.config.nodes if node.id == member.backend.node]
+    is_here = all(url_for_others(url, peer) or host_of(peer) in own for peer in listed.peerURLs)
+    return is_here and is_loopback(reached_at.rpartition(":")[0] or reached_at)
 
 
 def _declare_change(name: str, instead: str) -> None:

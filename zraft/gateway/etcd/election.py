@@ -2,11 +2,9 @@
 
 from contextlib import aclosing
 
-from grpc import StatusCode as Code
-
 from zraft.client.transactions import Delete, Put
 from zraft.gateway.etcd import messages_pb2 as pb
-from zraft.gateway.etcd.failures import Failure
+from zraft.gateway.etcd.failures import Code, Failure
 from zraft.gateway.etcd.fields import entry_of, lease_of
 from zraft.gateway.etcd.line import still_there
 from zraft.gateway.etcd.service import Call, Kind, Send, Service
@@ -18,7 +16,7 @@ service = Service("v3electionpb.Election")
 @service.method("Campaign", "election/campaign", pb.CampaignRequest, Right.WRITE, Kind.WAITING)
 async def campaign(call: Call, request: pb.CampaignRequest) -> pb.CampaignResponse:
     """Stand for election, and answer once the client leads."""
-    place, _ = await call.common.lines.take_turn(request.name, request.lease, request.value)
+    place, _ = await call.common.lines.take_turn(call.user, request.name, request.lease, request.value)
     leader = pb.LeaderKey(name=request.name, key=place.key, rev=place.token, lease=place.lease)
     return pb.CampaignResponse(header=call.member.header(place.joined_at), leader=leader)
 

@@ -1,8 +1,26 @@
 """etcd's errors. Clients tell them apart by their texts, so these are etcd's, letter by letter."""
 
-from grpc import StatusCode as Code
+from enum import IntEnum
 
 from zraft import errors
+
+
+class Code(IntEnum):
+    """The status codes of gRPC that the gateway uses."""
+
+    UNKNOWN = 2
+    INVALID_ARGUMENT = 3
+    DEADLINE_EXCEEDED = 4
+    NOT_FOUND = 5
+    PERMISSION_DENIED = 7
+    RESOURCE_EXHAUSTED = 8
+    FAILED_PRECONDITION = 9
+    OUT_OF_RANGE = 11
+    UNIMPLEMENTED = 12
+    INTERNAL = 13
+    UNAVAILABLE = 14
+    DATA_LOSS = 15
+    UNAUTHENTICATED = 16
 
 
 class Failure(Exception):

@@ -1,11 +1,17 @@
 """The fields that several services have, between etcd's form and the store's."""
 
-import secrets
-import time
+import asyncio
+from collections.abc import Sequence
+from typing import Any
 
 from zraft.errors import EmptyKey, LeaseNotFound
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.machines.kv.commands import EMPTY_KEY, KeyValue
+
+SLICE_ENTRIES = 1_000
+"""After so many entries, other calls have their turn."""
+_ENTRY_BYTES = 48
+"""The most that an encoded entry has beside its key and value, unless its numbers are very high."""
 
 
 def end_of(range_end: bytes) -> bytes | None:
@@ -20,11 +26,6 @@ def lease_of(number: int) -> int:
     return number
 
 
-def new_lease() -> int:
-    """Return a number for a lease. As in etcd they rise, so that the keys of a line are listed in the order of their leases."""
-    return (time.time_ns() // 1_000) << 11 | secrets.randbits(11)
-
-
 def key_of(key: bytes) -> bytes:
     """Return a key, unless it is empty; the store would only find nothing."""
     if not key:
@@ -34,13 +35,27 @@ def key_of(key: bytes) -> bytes:
 
 def entry_of(entry: KeyValue | None) -> pb.KeyValue | None:
     """Return an entry as etcd's message."""
-    if entry is None:
-        return None
-    return pb.KeyValue(
-        key=entry.key,
-        create_revision=entry.create_revision,
-        mod_revision=entry.mod_revision,
-        version=entry.version,
-        value=entry.value,
-        lease=entry.lease,
-    )
+    return None if entry is None else fill_entry(pb.KeyValue(), entry)
+
+
+def fill_entry(message: pb.KeyValue, entry: KeyValue) -> pb.KeyValue:
+    """Write an entry into a message, and return that. A message that is given to another one is copied."""
+    message.key, message.value, message.version = entry.key, entry.value, entry.version
+    message.create_revision, message.mod_revision = entry.create_revision, entry.mod_revision
+    if entry.lease:
+        message.lease = entry.lease
+    return message
+
+
+async def add_entries(field: Any, entries: Sequence[KeyValue]) -> None:
+    """Add entries to a repeated field, in slices."""
+    add = field.add
+    for number, entry in enumerate(entries, 1):
+        fill_entry(add(), entry)
+        if not number % SLICE_ENTRIES:
+            await asyncio.sleep(0)
+
+
+def size_of(entries: Sequence[KeyValue]) -> int:
+    """Return about how many bytes entries have in an answer."""
+    return sum([len(entry.key) + len(entry.value) + _ENTRY_BYTES for entry in entries])

@@ -1,19 +1,29 @@
 """The service KV: ranges, puts, deletes, transactions and compaction."""
 
-from collections.abc import Iterable
-from typing import Any
-
-from grpc import StatusCode as Code
+import asyncio
+import functools
+from collections.abc import Iterator
 
 from zraft.client.transactions import Compare, Delete, Nested, Put, Step
-from zraft.errors import Unavailable
+from zraft.errors import TooManyOperations, Unavailable
 from zraft.gateway.etcd import messages_pb2 as pb
-from zraft.gateway.etcd.failures import Failure, refusal
-from zraft.gateway.etcd.fields import end_of, entry_of, key_of, lease_of
+from zraft.gateway.etcd.failures import Code, Failure, refusal
+from zraft.gateway.etcd.fields import add_entries, end_of, entry_of, fill_entry, key_of, lease_of, size_of
 from zraft.gateway.etcd.member import Member
+from zraft.gateway.etcd.ranges import read_range
 from zraft.gateway.etcd.service import Call, Service
 from zraft.gateway.users import Right
-from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, Removed, TransactionResult, Written
+from zraft.machines.kv.commands import (
+    OPERATIONS_MAX,
+    Field,
+    Found,
+    KeyValue,
+    Range,
+    Read,
+    Removed,
+    TransactionResult,
+    Written,
+)
 
 service = Service("etcdserverpb.KV")
 service.lacks("RangeStream", "", "read the range in pages")
@@ -37,6 +47,8 @@ _TARGETS = {
 _RELATIONS = {pb.Compare.EQUAL: "=", pb.Compare.GREATER: ">", pb.Compare.LESS: "<", pb.Compare.NOT_EQUAL: "!="}
 _HEALTH = Range(b"health")
 """What ``etcdctl endpoint health`` reads. Other reads go to the leader, and succeed without the gateway's node."""
+FEW_OPERATIONS = 16
+"""With more, other calls have their turn between two answers of a transaction."""
 _NO_REVISION = (2, 1)
 """Bounds between which nothing lies."""
 
@@ -46,15 +58,18 @@ async def read(call: Call, request: pb.RangeRequest) -> pb.RangeResponse:
     """Read a range of keys."""
     member, query = call.member, _range(request)
     if request.serializable:
-        found = await _read_own(member, query)
-    elif query == _HEALTH:
-        found = await member.read_at_own(query)
+        found = await read_range(call, query, functools.partial(read_serializable, member))
     else:
-        found = await member.store.kv.read(query)
-    return _range_answer(found, member.header(found.revision, found.term))
+        found = await read_range(call, query, member.read_at_own if query == _HEALTH else member.read)
+    if not call.parts:
+        call.room.need(size_of(found.entries))
+    answer = pb.RangeResponse(header=member.header(found.revision, found.term))
+    await _fill_range(answer, found)
+    return answer
 
 
-async def _read_own(member: Member, query: Range) -> Found:
+async def read_serializable(member: Member, query: Range) -> Found:
+    """Read one page from the state of the member's node."""
     try:
         return await member.read_own(query)
     except Unavailable as error:
@@ -72,7 +87,7 @@ async def put(call: Call, request: pb.PutRequest) -> pb.PutResponse:
     result = await member.store.kv.transaction(then=[step])
     (written,) = result.results
     assert isinstance(written, Written), "a transaction answers each operation in turn"
-    return _put_answer(written, member.header(result.revision, result.term))
+    return pb.PutResponse(header=member.header(result.revision, result.term), prev_kv=entry_of(written.previous))
 
 
 @service.method("DeleteRange", "kv/deleterange", pb.DeleteRangeRequest, Right.WRITE)
@@ -81,17 +96,25 @@ async def delete(call: Call, request: pb.DeleteRangeRequest) -> pb.DeleteRangeRe
     result = await call.member.store.kv.transaction(then=[_delete(request)])
     (removed,) = result.results
     assert isinstance(removed, Removed), "a transaction answers each operation in turn"
-    return _delete_answer(removed, call.member.header(result.revision, result.term))
+    call.room.need(size_of(removed.previous))
+    answer = pb.DeleteRangeResponse(header=call.member.header(result.revision, result.term), deleted=removed.count)
+    await add_entries(answer.prev_kvs, removed.previous)
+    return answer
 
 
 @service.method("Txn", "kv/txn", pb.TxnRequest, Right.READ)
 async def transact(call: Call, request: pb.TxnRequest) -> pb.TxnResponse:
     """Compare, and carry out one of two lists of operations."""
+    _check_size(request)
     when, then, otherwise = whole = _nested(request)
     if _writes(whole):
         call.needs(Right.WRITE)
+        call.room.is_final = True
     result = await call.member.store.kv.transaction(when=when, then=then, otherwise=otherwise)
-    return _transaction_answer(result, call.member.header(result.revision, result.term))
+    call.room.need(sum(map(size_of, _entries_in(result))))
+    answer = pb.TxnResponse(header=call.member.header(result.revision, result.term))
+    await _fill_transaction(answer, result)
+    return answer
 
 
 @service.method("Compact", "kv/compaction", pb.CompactionRequest, Right.ADMINISTER)
@@ -151,6 +174,20 @@ def _conditions(compare: pb.Compare) -> list[Compare]:
     return [Compare(key, field, relation, operand, end=end)]
 
 
+def _check_size(request: pb.TxnRequest) -> int:
+    """Refuse a transaction that the store would find too long, before any of it is converted. Return its length."""
+    longest = len(request.compare)
+    for branch in (request.success, request.failure):
+        length = len(branch)
+        for operation in branch[:OPERATIONS_MAX]:
+            if length <= OPERATIONS_MAX and operation.HasField("request_txn"):
+                length += _check_size(operation.request_txn)
+        longest = max(longest, length)
+    if longest > OPERATIONS_MAX:
+        raise TooManyOperations(f"a transaction has at most {OPERATIONS_MAX} conditions and operations")
+    return longest
+
+
 def _nested(request: pb.TxnRequest) -> Nested:
     when = [condition for compare in request.compare for condition in _conditions(compare)]
     return Nested(when, [*map(_step, request.success)], [*map(_step, request.failure)])
@@ -179,34 +216,39 @@ def _writes(step: Step) -> bool:
 # -- answers -----------------------------------------------------------------------------------------------------------
 
 
-def _entries(entries: Iterable[KeyValue]) -> Iterable[Any]:
-    return map(entry_of, entries)
+def _entries_in(result: TransactionResult) -> Iterator[list[KeyValue]]:
+    for each in result.results:
+        if isinstance(each, TransactionResult):
+            yield from _entries_in(each)
+        elif isinstance(each, Written):
+            yield [] if each.previous is None else [each.previous]
+        else:
+            yield each.found.entries if isinstance(each, Read) else each.previous
 
 
-def _range_answer(found: Found, header: pb.ResponseHeader) -> pb.RangeResponse:
-    return pb.RangeResponse(header=header, kvs=_entries(found.entries), more=found.more, count=found.count)
+async def _fill_range(answer: pb.RangeResponse, found: Found) -> None:
+    answer.more, answer.count = found.more, found.count
+    await add_entries(answer.kvs, found.entries)
 
 
-def _put_answer(written: Written, header: pb.ResponseHeader) -> pb.PutResponse:
-    return pb.PutResponse(header=header, prev_kv=entry_of(written.previous))
-
-
-def _delete_answer(removed: Removed, header: pb.ResponseHeader) -> pb.DeleteRangeResponse:
-    return pb.DeleteRangeResponse(header=header, deleted=removed.count, prev_kvs=_entries(removed.previous))
-
-
-def _transaction_answer(result: TransactionResult, header: pb.ResponseHeader) -> pb.TxnResponse:
-    return pb.TxnResponse(header=header, succeeded=result.succeeded, responses=map(_step_answer, result.results))
-
-
-def _step_answer(result: Written | Removed | Read | TransactionResult) -> pb.ResponseOp:
-    """Return the answer to one operation. Its header has only the revision, and that of a nested transaction nothing."""
-    if isinstance(result, TransactionResult):
-        return pb.ResponseOp(response_txn=_transaction_answer(result, pb.ResponseHeader()))
-    if isinstance(result, Read):
-        header = pb.ResponseHeader(revision=result.found.revision)
-        return pb.ResponseOp(response_range=_range_answer(result.found, header))
-    header = pb.ResponseHeader(revision=result.revision)
-    if isinstance(result, Written):
-        return pb.ResponseOp(response_put=_put_answer(result, header))
-    return pb.ResponseOp(response_delete_range=_delete_answer(result, header))
+async def _fill_transaction(answer: pb.TxnResponse, result: TransactionResult) -> None:
+    """Add the answer to each operation. Its header has only the revision, and that of a nested transaction nothing."""
+    answer.succeeded = result.succeeded
+    for each in result.results:
+        step = answer.responses.add()
+        if isinstance(each, TransactionResult):
+            step.response_txn.header.SetInParent()
+            await _fill_transaction(step.response_txn, each)
+        elif isinstance(each, Read):
+            step.response_range.header.revision = each.found.revision
+            await _fill_range(step.response_range, each.found)
+        elif isinstance(each, Written):
+            step.response_put.header.revision = each.revision
+            if each.previous is not None:
+                fill_entry(step.response_put.prev_kv, each.previous)
+        else:
+            removed = step.response_delete_range
+            removed.header.revision, removed.deleted = each.revision, each.count
+            await add_entries(removed.prev_kvs, each.previous)
+        if len(result.results) > FEW_OPERATIONS:
+            await asyncio.sleep(0)

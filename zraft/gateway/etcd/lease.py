@@ -3,12 +3,11 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from grpc import StatusCode as Code
-
 from zraft.errors import Unavailable
 from zraft.gateway.etcd import messages_pb2 as pb
-from zraft.gateway.etcd.failures import Failure, no_leader, refusal
-from zraft.gateway.etcd.fields import lease_of, new_lease
+from zraft.gateway.etcd.failures import Code, Failure, no_leader, refusal
+from zraft.gateway.etcd.fields import lease_of
+from zraft.gateway.etcd.grants import grant_lease
 from zraft.gateway.etcd.service import Call, Kind, Requests, Send, Service
 from zraft.gateway.users import Right
 from zraft.machines.kv.commands import LEASE_S_MAX
@@ -23,7 +22,7 @@ async def grant(call: Call, request: pb.LeaseGrantRequest) -> pb.LeaseGrantRespo
         raise refusal(Code.OUT_OF_RANGE, "too large lease TTL")
     if request.ID < 0:
         raise Failure(Code.INVALID_ARGUMENT, "zraft: the ID of a lease is positive; leave it out to get one")
-    number, seconds = await call.member.store.leases.create(max(0, request.TTL), request.ID or new_lease())
+    number, seconds = await grant_lease(call.member.store, call.user, max(0, request.TTL), request.ID)
     return pb.LeaseGrantResponse(header=call.member.header(), ID=number, TTL=seconds)
 
 

@@ -8,14 +8,14 @@ from collections import Counter
 from contextlib import suppress
 from typing import NamedTuple
 
-from grpc import StatusCode as Code
-
 from zraft.client.asynchronous import AsyncClient
 from zraft.client.locks import key_in_line, look_at_line
 from zraft.client.transactions import Compare, Delete, Get, Put
 from zraft.errors import Compacted, InvalidRequest
-from zraft.gateway.etcd.failures import Failure
-from zraft.gateway.etcd.fields import lease_of, new_lease
+from zraft.gateway.etcd.failures import Code, Failure
+from zraft.gateway.etcd.fields import lease_of
+from zraft.gateway.etcd.grants import grant_lease
+from zraft.gateway.users import User
 from zraft.machines.kv.commands import Read
 
 LEASE_S = 60
@@ -45,14 +45,14 @@ class Lines:
         self._told: set[bytes] = set()
         """Those of these keys for which a call has returned a turn."""
 
-    async def take_turn(self, name: bytes, lease: int, value: bytes | None = None) -> tuple[Place, int]:
+    async def take_turn(self, user: User, name: bytes, lease: int, value: bytes | None = None) -> tuple[Place, int]:
         """Join a line, and return the place and the store's revision once all before it have gone.
 
         A call that ends before that leaves the line. With a `value`, that replaces the one of an earlier call.
         """
         if not name:
             raise InvalidRequest("the name is empty")
-        lease = lease_of(lease) or (await self._store.leases.create(LEASE_S, new_lease()))[0]
+        lease = lease_of(lease) or (await grant_lease(self._store, user, LEASE_S))[0]
         key = key_in_line(name, lease)
         self._calls[key] += 1
         joining, has_waited = asyncio.create_task(self._join(key, lease, value)), False

@@ -3,23 +3,24 @@
 import asyncio
 import hashlib
 import tempfile
+import zlib
 from typing import IO
 
-from grpc import StatusCode as Code
-
 from zraft.client.leader import transfer
+from zraft.client.pages import Pages
 from zraft.client.verification import verify
 from zraft.cluster.backup import write_padded
 from zraft.errors import Compacted, Unavailable
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.alarms import alarms_in, all_alarms, check_disarmed
 from zraft.gateway.etcd.cluster import members
-from zraft.gateway.etcd.failures import Failure, no_leader, refusal, too_many, unimplemented
+from zraft.gateway.etcd.failures import Code, Failure, no_leader, refusal, too_many, unimplemented
+from zraft.gateway.etcd.kv import read_serializable
 from zraft.gateway.etcd.member import Member
 from zraft.gateway.etcd.service import Call, Kind, Send, Service
 from zraft.gateway.probes import ETCD_SERVER
 from zraft.gateway.users import Right
-from zraft.machines.kv.commands import MACHINE, REVISION, Range
+from zraft.machines.kv.commands import MACHINE, Range, encode
 from zraft.raft.types import Role
 
 VERIFY_S = 60.0
@@ -37,7 +38,7 @@ async def status(call: Call, request: pb.Empty) -> pb.StatusResponse:
     """Say what the node knows of itself; that needs no leader."""
     member = call.member
     own = await member.status()
-    revision = await member.revision() if own.differences else (await member.read_own(REVISION)).revision
+    revision = await member.own_revision(own)
     errors = [] if own.leader else [no_leader().message]
     errors += [f"memberID:{each.memberID} alarm:{pb.AlarmType.Name(each.alarm)} " for each in alarms_in(member, [own])]
     size = max(1, own.store_bytes or 0)  # JSON leaves out 0, and clients count on this field.
@@ -67,7 +68,7 @@ async def alarm(call: Call, request: pb.AlarmRequest) -> pb.AlarmResponse:
         await check_disarmed(member, request)
     else:
         raise unimplemented("an alarm comes only from its cause, which zraft status shows")
-    return pb.AlarmResponse(header=member.header(await member.revision()), alarms=found)
+    return pb.AlarmResponse(header=member.header(await member.own_revision(await member.status())), alarms=found)
 
 
 @service.method("Defragment", "maintenance/defragment", pb.Empty, Right.ADMINISTER)
@@ -86,18 +87,26 @@ async def hash_all(call: Call, request: pb.Empty) -> pb.HashResponse:
 
 @service.method("HashKV", "maintenance/hashkv", pb.HashKVRequest, Right.ADMINISTER, Kind.WAITING)
 async def hash_keys(call: Call, request: pb.HashKVRequest) -> pb.HashKVResponse:
-    """Do the same, and say how far the history reaches."""
-    member, wanted, compacted = call.member, max(0, request.revision), -1
-    before = (await member.store.kv.read(Range(b"\0", revision=wanted, count_only=True))).revision
-    number = await _hash(member)
+    """Return a hash of the node's entries at a revision, and say how far the history reaches."""
+    member, compacted = call.member, -1
+    revision = await member.revision()
+    is_apart = any(member.node in each.nodes for each in (await member.status()).differences or ())
+    # A node that differs refuses reads. Its digest differs from all other hashes, as it should.
+    number = await _hash(member) if is_apart else await _hash_at(member, max(0, request.revision) or revision)
     try:
         await member.store.kv.read(Range(b"\0", revision=1, count_only=True))
     except Compacted as error:
         compacted = error.revision
-    revision = await member.store.kv.revision()
-    if wanted and not wanted == before == revision:
-        raise unimplemented("only the present revision has a hash; zraft verify compares the nodes at one log entry")
     return pb.HashKVResponse(header=member.header(revision), hash=number, compact_revision=compacted)
+
+
+async def _hash_at(member: Member, revision: int) -> int:
+    """Return the CRC-32 of all entries at a revision. Unlike the digest, it is the same in every term."""
+    pages, number = Pages(Range(b"\0", b"", revision=revision, uncounted=True)), 0
+    while pages.next is not None:
+        for entry in pages.add(await read_serializable(member, pages.next)):
+            number = zlib.crc32(encode(entry), number)
+    return number
 
 
 async def _hash(member: Member) -> int:

@@ -6,20 +6,18 @@ import hashlib
 from contextlib import suppress
 
 from zraft.client.asynchronous import AsyncClient
-from zraft.errors import FutureRevision, Unavailable
+from zraft.client.health import EMPTY_READ
+from zraft.client.status import survey
+from zraft.errors import AccessDenied, FutureRevision, Unavailable
 from zraft.gateway.backend import Backend
 from zraft.gateway.etcd import messages_pb2 as pb
-from zraft.gateway.etcd.failures import no_leader
 from zraft.gateway.settings import Settings
-from zraft.gateway.shared import Shared
-from zraft.machines.kv.commands import REVISION, Found, Range
+from zraft.machines.kv.commands import MACHINE, REVISION, Found, Range, decode_found, encode
 from zraft.raft.types import NodeId
-from zraft.wire.requests import Header, Status
+from zraft.wire.requests import From, Header, Status
 
 LEADER_S = 0.5
 """How long to wait for the leader where the node's own knowledge will do."""
-LOOK_S = 1.0
-"""How often to look whether there is a leader, for streams that need one."""
 
 
 @functools.lru_cache(maxsize=1_024)
@@ -48,7 +46,6 @@ class Member:
         if backend.node is not None:
             self._own = AsyncClient(backend.config, timeout_s=settings.timeout_s, node=backend.node)
         self._term = 1
-        self._leader_answers = Shared(self.store.kv.revision, LOOK_S)
 
     async def close(self) -> None:
         """Release what the backend does not."""
@@ -87,39 +84,49 @@ class Member:
         self.meet(status.node, status.term)
         return status
 
+    async def read(self, query: Range) -> Found:
+        """Read one page of a range at the leader. So do the next two, in their own ways."""
+        return await _page(self.store, query, From.LEADER)
+
     async def read_own(self, query: Range) -> Found:
         """Read from the node's own state, which needs no leader.
 
         A member of etcd has applied each write that it has answered. So a node that is behind this gateway gets a moment
         to catch up.
         """
-        answered = self._newest.revision
+        answered = query.revision if query.revision and query.uncounted else self._newest.revision  # A later page.
         with suppress(FutureRevision):
-            found = await self._own.kv.read(query, stale=True)
+            found = await _page(self._own, query, From.STALE)
             if found.revision >= answered:
                 return found
         with suppress(TimeoutError, Unavailable):
             async with asyncio.timeout(LEADER_S):
                 return await self.read_at_own(query)
-        return await self._own.kv.read(query, stale=True)
+        return await _page(self._own, query, From.STALE)
 
     async def read_at_own(self, query: Range) -> Found:
         """Read from the node once it has all that is committed; linearizable."""
-        return await self._own.kv.read(query, from_follower=True)
+        return await _page(self._own, query, From.ANY)
 
-    async def revision(self) -> int:
-        """Return the store's revision; without a leader, the one that any node has come to."""
+    async def revision(self, query: Range = REVISION) -> int:
+        """Return the store's revision, by a query; without a leader, the one that any node has come to."""
         with suppress(TimeoutError, Unavailable):
             async with asyncio.timeout(LEADER_S):
-                return await self.store.kv.revision()
+                return (await self.read(query)).revision
         answered = self._newest.revision
-        return max(answered, (await self.store.kv.read(REVISION, stale=True)).revision)
+        return max(answered, (await _page(self.store, query, From.STALE)).revision)
 
-    async def need_leader(self) -> None:
-        """Wait until no leader has answered for the time that a request may take; then raise a `Failure`."""
-        while True:
-            try:
-                await self._leader_answers.answer()
-            except Unavailable as error:
-                raise no_leader() from error
-            await asyncio.sleep(LOOK_S)  # No node tells of a quorum that is lost.
+    async def own_revision(self, own: Status) -> int:
+        """Return the revision of the node; that needs only the role ``monitor`` of the gateway's key."""
+        with suppress(AccessDenied):
+            return await self.revision() if own.differences else (await self.read_own(REVISION)).revision
+        nothing = functools.partial(EMPTY_READ, source=From.STALE)
+        reply = (await self.backend.run(survey, self.backend.config, nothing, nodes=[own.node]))[own.node]
+        if reply is None:
+            raise Unavailable(f"{own.node} does not answer")
+        return 0 if reply.header is None else reply.header.revision
+
+
+async def _page(client: AsyncClient, query: Range, source: From) -> Found:
+    found: Found = await client.query(MACHINE, encode(query), decode_found, source)
+    return found

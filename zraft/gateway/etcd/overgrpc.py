@@ -1,122 +1,110 @@
-"""The API over gRPC, served by grpcio behind the tunnels."""
+"""The API over gRPC: turns a stream of HTTP/2 into a call."""
 
+import asyncio
 import functools
-from collections.abc import AsyncIterator
-from contextlib import nullcontext
+from collections.abc import AsyncIterator, Coroutine
 from typing import Any
 
-import grpc
 from google.protobuf.message import DecodeError, Message
-from grpc import StatusCode as Code
-from grpc.aio import ServicerContext
 from loguru import logger
 
-from zraft.gateway.etcd.api import CALLS_MAX, METHODS, STREAMS_MAX, Api
-from zraft.gateway.etcd.failures import Failure, denied
-from zraft.gateway.etcd.gathering import Gathering
+from zraft.gateway.etcd import framing
+from zraft.gateway.etcd.api import CALLS_MAX, METHODS, STREAMS_MAX, Api, within_deadline
+from zraft.gateway.etcd.failures import Code, Failure, too_many
+from zraft.gateway.etcd.framing import Messages
+from zraft.gateway.etcd.http2 import Headers, Http2Server, Stream
 from zraft.gateway.etcd.service import Call, Kind, Method
-from zraft.gateway.etcd.tunnel import Tunnels
+from zraft.gateway.limits import STRANGER_BODY_BYTES_MAX
+from zraft.gateway.users import Right
 
 MESSAGE_BYTES_MAX = 2 << 20
-"""grpcio refuses a longer message before it has arrived."""
-STREAMS_PER_CONNECTION_MAX = 2_000
-"""A client with more calls and streams on one connection waits until some have ended."""
-_OPTIONS = {
-    "grpc.max_receive_message_length": MESSAGE_BYTES_MAX,
-    "grpc.max_send_message_length": -1,
-    "grpc.max_concurrent_streams": STREAMS_PER_CONNECTION_MAX,
-    # By default grpcio cuts off a client that pings more often than every five minutes. etcd's do every 2 to 30 s.
-    "grpc.http2.max_ping_strikes": 0,
-    "grpc.keepalive_permit_without_calls": 1,
-    # A client that has vanished loses its streams, and one that calls nothing its connection.
-    "grpc.keepalive_time_ms": 120_000,
-    "grpc.keepalive_timeout_ms": 60_000,
-    "grpc.http2.max_pings_without_data": 0,
-    "grpc.max_connection_idle_ms": 300_000,
-    "grpc.server_handshake_timeout_ms": 10_000,
-    # By default it cancels calls at random once 1,000 wait for Python.
-    "grpc.server.max_pending_requests": CALLS_MAX + STREAMS_MAX,
-    "grpc.server.max_pending_requests_hard_limit": CALLS_MAX + STREAMS_MAX,
-}
-Context = ServicerContext[bytes, bytes]
+"""A longer message is refused before it has arrived."""
+_BY_PATH = {method.name.encode(): method for method in METHODS}
 
 
-class GrpcServer(grpc.GenericRpcHandler):
-    """Answers the calls that come through `tunnels`."""
+class GrpcServer:
+    """Answers the calls of the connections that `http2` has taken over."""
 
-    def __init__(self, api: Api, tunnels: Tunnels) -> None:
-        self._api, self._tunnels = api, tunnels
-        self._server: grpc.aio.Server | None = None
-        self._gathering = Gathering()
-        self._handlers = {method.name: self._handler(method) for method in METHODS}
+    def __init__(self, api: Api) -> None:
+        self._api = api
+        self.http2 = Http2Server(self._begin, api.budget)
 
-    async def start(self) -> None:
-        """Begin to listen."""
-        self._server = grpc.aio.server(handlers=[self], options=[*_OPTIONS.items()])
-        self._server.add_insecure_port(self._tunnels.target)
-        await self._server.start()
-
-    async def stop(self, grace_s: float) -> None:
-        """Close all connections, once their calls have ended or the time is over."""
-        if self._server is not None:
-            await self._server.stop(grace_s)
-
-    def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
-        """Return the handler of a method; for None, grpcio answers that it is unimplemented."""
-        return self._handlers.get(handler_call_details.method)
-
-    def _handler(self, method: Method) -> Any:
-        """Return a handler that reads its requests itself. So nothing is taken from a caller who is refused."""
-        has_one_answer = method.kind in (Kind.UNARY, Kind.WAITING)
-        wrap = grpc.stream_unary_rpc_method_handler if has_one_answer else grpc.stream_stream_rpc_method_handler
-        return wrap(functools.partial(self._serve, method))
-
-    async def _serve(self, method: Method, _: object, context: Context) -> bytes | None:
+    def _begin(self, stream: Stream, given: Headers) -> Coroutine[Any, Any, None] | None:
+        """Return the work for a call, unless its headers are enough to refuse it. So nothing is kept for such a caller."""
+        headers = dict(given)
+        if (refusal := framing.refusal_of(headers)) is not None:
+            stream.finish(refusal)
+            return None
         try:
-            call = self._call(method, context)
-            if method.kind is Kind.DIALOGUE:
-                await self._api.stream(method, call, _requests(method, context), functools.partial(_send, context))
-                return None
-            encoded = await context.read()
-            request = _decoded(method, encoded)
-            if method.kind is Kind.STREAM:
-                await self._api.stream(method, call, request, functools.partial(_send, context))
-                return None
-            async with self._gathering if method.kind is Kind.UNARY else nullcontext():
-                return (await self._api.answer(method, call, request, len(encoded))).SerializeToString()
+            if self.http2.streams > CALLS_MAX + STREAMS_MAX:  # With those whose request or answer is on its way.
+                raise too_many()
+            if (method := _BY_PATH.get(headers.get(b":path", b""))) is None:
+                raise Failure(Code.UNIMPLEMENTED, "Method not found!")
+            call = self._call(method, stream, headers)
+            bytes_max = STRANGER_BODY_BYTES_MAX if call.user.right is Right.NONE else MESSAGE_BYTES_MAX
+            messages = Messages(stream, headers.get(b"grpc-encoding", b"identity"), bytes_max)
         except Failure as failure:
-            code, message = failure.code, failure.message
-        except (grpc.aio.InternalError, grpc.aio.UsageError):  # Often grpcio cancels the call only after this.
-            code, message = Code.UNAVAILABLE, "zraft: the connection is lost"
-        except Exception:  # noqa: BLE001 - grpcio would send its text to the client
-            logger.exception("{} has failed", method.name)
-            code, message = Code.INTERNAL, "zraft: internal error; see the log of the gateway"
-        await context.abort(code, message)
+            framing.finish(stream, failure)
+            return None
+        return self._serve(call, stream, messages)
 
-    def _call(self, method: Method, context: Context) -> Call:
-        peer = self._tunnels.peers.get(context.peer())
-        if peer is None:
-            raise denied()
-        metadata = dict(context.invocation_metadata() or ())
-        token = str(metadata.get("token") or metadata.get("authorization", ""))
-        right = self._api.common.logins.right_of(peer.certificate, token)
-        self._api.check_right(method, right, has_token=bool(token))
-        return Call(self._api.common, right, peer.reached_at, metadata.get("hasleader") == "true")
+    def _call(self, method: Method, stream: Stream, headers: dict[bytes, bytes]) -> Call:
+        token = (headers.get(b"token") or headers.get(b"authorization", b"")).decode("latin-1")
+        user = self._api.common.logins.user_of(stream.certificate, token)
+        self._api.check_right(method, user.right, has_token=bool(token))
+        needs_leader, timeout_s = headers.get(b"hasleader") == b"true", framing.timeout_of(headers.get(b"grpc-timeout"))
+        return Call(self._api.common, method, user, stream.reached_at, needs_leader, timeout_s, stream.room, [])
+
+    async def _serve(self, call: Call, stream: Stream, messages: Messages) -> None:
+        failure = None
+        try:
+            await within_deadline(call, self._carry_out(call, stream, messages))
+        except Failure as error:
+            failure = Failure(error.code, error.message)  # Its traceback has the pages of the call.
+        except Exception:  # noqa: BLE001 - the client must get a status, and not the text of the error
+            logger.exception("{} has failed", call.method.name)
+            failure = Failure(Code.INTERNAL, "zraft: internal error; see the log of the gateway")
+        finally:
+            call.parts.clear()
+            if not stream.is_open:
+                call.room.release()
+        framing.finish(stream, failure)
+
+    async def _carry_out(self, call: Call, stream: Stream, messages: Messages) -> None:
+        method = call.method
+        if method.kind is Kind.DIALOGUE:
+            stream.may_be_repeated = True
+            await self._api.stream(call, _requests(method, messages), functools.partial(_send, stream))
+            return
+        encoded = await messages.read(is_owed=True)
+        if encoded is None:
+            raise Failure(Code.INVALID_ARGUMENT, "zraft: the call has no request")
+        request, size = _decoded(method, encoded), len(encoded)
+        del encoded
+        if method.kind is Kind.STREAM:
+            stream.may_be_repeated = True
+            await self._api.stream(call, request, functools.partial(_send, stream))
+        else:
+            await self._api.answer(call, request, size)
+            framing.send(stream, call.parts)
 
 
-def _decoded(method: Method, encoded: object) -> Message:
-    if not isinstance(encoded, bytes):
-        raise Failure(Code.INVALID_ARGUMENT, "zraft: the call has no request")
+def _decoded(method: Method, encoded: bytes) -> Message:
     try:
         return method.request.FromString(encoded)
     except DecodeError as error:
         raise Failure(Code.INVALID_ARGUMENT, f"zraft: {error}") from error
 
 
-async def _requests(method: Method, context: Context) -> AsyncIterator[Message]:
-    while isinstance(encoded := await context.read(), bytes):
+async def _requests(method: Method, messages: Messages) -> AsyncIterator[Message]:
+    while (encoded := await messages.read(is_owed=False)) is not None:
         yield _decoded(method, encoded)
+        await asyncio.sleep(0)  # Many thousands may have arrived together.
 
 
-async def _send(context: Context, answer: Message) -> None:
-    await context.write(answer.SerializeToString())
+async def _send(stream: Stream, answer: Message) -> None:
+    encoded = answer.SerializeToString()
+    await stream.room.wait_for(len(encoded))
+    framing.send(stream, [encoded])
+    await stream.wait_sent()
+    stream.room.release()

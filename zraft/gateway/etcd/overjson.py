@@ -3,22 +3,28 @@
 import asyncio
 import json
 import re
-from collections.abc import AsyncIterator, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Iterator
 from typing import Any
 
 from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
-from grpc import StatusCode as Code
 from starlette.datastructures import Headers
 from starlette.exceptions import HTTPException
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from zraft.errors import TooManyOperations
+from zraft.gateway.accepted import Accepted
 from zraft.gateway.access import ETCD_PREFIXES, path_of
-from zraft.gateway.etcd.api import METHODS, Api
-from zraft.gateway.etcd.failures import Failure, refusal
+from zraft.gateway.answers import SLICE_BYTES, send_sliced
+from zraft.gateway.budget import UNCOUNTED_BYTES, Room
+from zraft.gateway.etcd import jsontext
+from zraft.gateway.etcd.api import METHODS, Api, within_deadline
+from zraft.gateway.etcd.failures import Code, Failure, failure_of, refusal
+from zraft.gateway.etcd.framing import timeout_of
 from zraft.gateway.etcd.service import Call, Kind, Method
 from zraft.gateway.streaming import STREAM_HEADERS
+from zraft.machines.kv.commands import OPERATIONS_MAX
 
 _BY_PATH = {prefix + path: method for method in METHODS for path in method.paths for prefix in ETCD_PREFIXES}
 _HTTP_CODES = {
@@ -41,7 +47,6 @@ _BLANKS = re.compile(r"[ \t\r\n]*")
 _REASON_MAX = 300
 """The words of a parser quote the request, which can be long."""
 _decode = json.JSONDecoder().raw_decode
-_encode = json.JSONEncoder(separators=(",", ":")).encode
 
 
 class EtcdJson:
@@ -60,36 +65,39 @@ class EtcdJson:
             await self._serve(_BY_PATH[path], scope, receive, send)
 
     async def _serve(self, method: Method, scope: Scope, receive: Receive, send: Send) -> None:
-        stream = _Stream(send) if method.kind in (Kind.STREAM, Kind.DIALOGUE) else None
+        stream = _Stream(send, scope["state"]["room"]) if method.kind in (Kind.STREAM, Kind.DIALOGUE) else None
         try:
             call = self._call(method, scope)
             requests = _requests(method, await _body(receive))
             if stream is not None:
                 given = _in_turn(requests) if method.kind is Kind.DIALOGUE else next(requests)
-                await _while_connected(self._api.stream(method, call, given, stream.send), receive)
+                await _while_connected(within_deadline(call, self._api.stream(call, given, stream.send)), receive)
                 await stream.end()
                 return
             request = next(requests)
-            answering = self._api.answer(method, call, request, request.ByteSize())
-            answer = await (answering if method.kind is Kind.UNARY else _while_connected(answering, receive))
-            if answer is not None:
-                await _answer(send, 200, _line(_document(answer)))
+            answering = within_deadline(call, self._api.answer(call, request, request.ByteSize()))
+            kind = await (answering if method.kind is Kind.UNARY else _while_connected(answering, receive))
+            if kind is not None:
+                await _send_parts(send, kind, call.parts, scope["state"]["connection"])
         except Failure as failure:
-            error = {"error": failure.message, "code": failure.code.value[0], "message": failure.message}
-            body = _line(error if stream is None else {"error": {"grpc_code": error["code"], **error}})
+            error = {"error": failure.message, "code": int(failure.code), "message": failure.message}
+            document = error if stream is None else {"error": {"grpc_code": error["code"], **error}}
+            body = f"{jsontext.encode(document)}\n".encode()
             if stream is not None and stream.has_begun:
                 await stream.end(body)
             else:
                 await _answer(send, _HTTP_CODES.get(failure.code, 500), body)
 
     def _call(self, method: Method, scope: Scope) -> Call:
-        headers, right = Headers(scope=scope), scope["state"]["right"]
+        headers, user = Headers(scope=scope), scope["state"]["user"]
         if scope["method"] != "POST":
             raise Failure(Code.UNIMPLEMENTED, "Method Not Allowed")
-        self._api.check_right(method, right, has_token=bool(headers.get("authorization")))
+        self._api.check_right(method, user.right, has_token=bool(headers.get("authorization")))
         host, port = scope["server"]
         reached_at = headers.get("host") or (f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
-        return Call(self._api.common, right, reached_at, headers.get("grpc-metadata-hasleader") == "true")
+        needs_leader = headers.get("grpc-metadata-hasleader") == "true"
+        timeout_s = timeout_of(dict(scope["headers"]).get(b"grpc-timeout"))
+        return Call(self._api.common, method, user, reached_at, needs_leader, timeout_s, scope["state"]["room"], [])
 
 
 # -- requests ----------------------------------------------------------------------------------------------------------
@@ -115,25 +123,36 @@ def _requests(method: Method, body: bytes) -> Iterator[Message]:
             _check(document, method.request.DESCRIPTOR)
             yield json_format.ParseDict(document, method.request(), ignore_unknown_fields=True)
             at = _BLANKS.match(text, end).end()  # type: ignore[union-attr]
+    except TooManyOperations as error:
+        raise failure_of(error) from error
     except (ValueError, TypeError, OverflowError, RecursionError, json_format.ParseError) as error:
         raise Failure(Code.INVALID_ARGUMENT, f"zraft: not a valid request: {str(error)[:_REASON_MAX]}") from error
 
 
-def _check(document: object, kind: Any) -> None:
-    """Raise an error for what protobuf would drop in silence: bytes that are not base64, and unknown names of an enum."""
+def _check(document: object, kind: Any) -> int:
+    """Raise an error for what protobuf would drop in silence: bytes that are not base64, and unknown names of an enum.
+
+    Return the length of the longest list of messages, with those in them. Only a transaction has such lists, and one that is too
+    long is refused here, since to convert it would take seconds.
+    """
     if not isinstance(document, dict):
         raise TypeError(f"a {kind.name} is a JSON object")
+    longest = 0
     for name, given in document.items():
-        field = kind.fields_by_name.get(name) or _by_json_name(kind, name)
+        field, length = kind.fields_by_name.get(name) or _by_json_name(kind, name), 0
         for value in () if field is None or given is None else given if isinstance(given, list) else [given]:
             if field.message_type is not None:
-                _check(value, field.message_type)
+                length += isinstance(given, list) + _check(value, field.message_type)
             elif field.type == field.TYPE_BYTES and not (isinstance(value, str) and _BASE64.fullmatch(value)):
                 raise ValueError(f"{name} must be in base64")
             elif (
                 field.enum_type is not None and not str(value).isdigit() and value not in field.enum_type.values_by_name
             ):
                 raise ValueError(f"{name} must be one of {', '.join(field.enum_type.values_by_name)}")
+            if length > OPERATIONS_MAX:
+                raise TooManyOperations(f"{name} has over {OPERATIONS_MAX} items")
+        longest = max(longest, length)
+    return longest
 
 
 def _by_json_name(kind: Descriptor, name: str) -> Any:
@@ -146,9 +165,9 @@ async def _in_turn(requests: Iterator[Message]) -> AsyncIterator[Message]:
         await asyncio.sleep(0)  # A body can have many thousands.
 
 
-async def _while_connected(work: Coroutine[Any, Any, Any], receive: Receive) -> Any:
+async def _while_connected(work: Awaitable[Any], receive: Receive) -> Any:
     """Return the result of `work`; cancel it, and return None, if the client goes first."""
-    working, gone = asyncio.create_task(work), asyncio.ensure_future(receive())
+    working, gone = asyncio.ensure_future(work), asyncio.ensure_future(receive())
     try:
         await asyncio.wait((working, gone), return_when=asyncio.FIRST_COMPLETED)
     finally:
@@ -161,12 +180,31 @@ async def _while_connected(work: Coroutine[Any, Any, Any], receive: Receive) -> 
 # -- answers -----------------------------------------------------------------------------------------------------------
 
 
-def _document(message: Message) -> dict[str, Any]:
-    return json_format.MessageToDict(message, preserving_proto_field_name=True)
+async def _send_parts(send: Send, kind: type[Message], parts: list[bytes], connection: Accepted) -> None:
+    """Send the answer of a call. A long one is converted as the client takes it."""
+    if len(parts) == 1 and len(parts[0]) <= UNCOUNTED_BYTES:
+        await _answer(send, 200, f"{jsontext.text_of(kind.FromString(parts[0]))}\n".encode())
+        return
+    await send({"type": "http.response.start", "status": 200, "headers": [_JSON]})
+    async for piece in _in_slices(jsontext.pieces_of_parts(kind, parts)):
+        if connection.is_closing():
+            return
+        await send_sliced(send, piece)
+    await send({"type": "http.response.body", "body": b"\n"})
 
 
-def _line(document: dict[str, Any]) -> bytes:
-    return f"{_encode(document)}\n".encode()
+async def _in_slices(pieces: Iterator[str]) -> AsyncIterator[bytes]:
+    """Yield a text in slices, between which other calls have their turn."""
+    some: list[str] = []
+    size = 0
+    for piece in pieces:
+        some.append(piece)
+        size += len(piece)
+        if size >= SLICE_BYTES:
+            yield "".join(some).encode()
+            some, size = [], 0
+            await asyncio.sleep(0)
+    yield "".join(some).encode()
 
 
 async def _answer(send: Send, code: int, body: bytes, kind: tuple[bytes, bytes] = _JSON) -> None:
@@ -179,12 +217,18 @@ async def _answer(send: Send, code: int, body: bytes, kind: tuple[bytes, bytes] 
 class _Stream:
     """An answer with a line for each message. Each is a chunk of its own, since some clients parse chunks."""
 
-    def __init__(self, send: Send) -> None:
-        self._send = send
+    def __init__(self, send: Send, room: Room) -> None:
+        self._send, self._room = send, room
         self.has_begun = False
 
     async def send(self, answer: Message) -> None:
-        await self._write(_line({"result": _document(answer)}), has_more=True)
+        await self._room.wait_for(answer.ByteSize())
+        slices = [each async for each in _in_slices(jsontext.pieces_of(answer))]
+        await self._write(b"".join([b'{"result":', *slices, b"}\n"]), has_more=True)
+        if self._room.size:
+            slices.clear()
+            await self._write(b"", has_more=True)  # It waits until the client has taken the line.
+            self._room.release()
 
     async def end(self, last: bytes = b"") -> None:
         await self._write(last, has_more=False)

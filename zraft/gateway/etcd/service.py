@@ -8,12 +8,15 @@ from typing import Any, NamedTuple, TypeVar
 from google.protobuf.message import Message
 
 from zraft.client.asynchronous import AsyncWatch
+from zraft.gateway.budget import Room
 from zraft.gateway.etcd import messages_pb2 as pb
+from zraft.gateway.etcd.backlogs import Backlogs
 from zraft.gateway.etcd.failures import denied, unimplemented
 from zraft.gateway.etcd.line import Lines
 from zraft.gateway.etcd.member import Member
 from zraft.gateway.logins import Logins
-from zraft.gateway.users import Right
+from zraft.gateway.probes import Health
+from zraft.gateway.users import Right, User
 
 Handler = TypeVar("Handler", bound=Callable[..., Awaitable[Any]])
 Send = Callable[[Message], Awaitable[None]]
@@ -29,19 +32,27 @@ class Common(NamedTuple):
     lines: Lines
     watches: set[AsyncWatch]
     """Those of all streams."""
+    backlogs: Backlogs
     snapshots: asyncio.Semaphore
     """Held by each snapshot that is under way."""
+    health: Health
 
 
 class Call(NamedTuple):
     """Who calls a method, and where."""
 
     common: Common
-    right: Right
+    method: "Method"
+    user: User
     reached_at: str
     """The gateway's host and port, as this client has reached it."""
     needs_leader: bool
     """Whether the client has sent the metadata ``hasleader``."""
+    timeout_s: float | None
+    """The time from its start to the caller's deadline."""
+    room: Room
+    parts: list[bytes]
+    """The encoded answer, if there is only one. A handler may put the pages of a range here, and return the rest."""
 
     @property
     def member(self) -> Member:
@@ -50,7 +61,7 @@ class Call(NamedTuple):
 
     def needs(self, right: Right) -> None:
         """Raise a `Failure` unless the caller has this right."""
-        if self.right < right:
+        if self.user.right < right:
             raise denied()
 
 

@@ -9,16 +9,19 @@ A client that does not read holds up `Send`. Its watches then pause together, an
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import count
 
 from zraft.client.asynchronous import AsyncWatch
-from zraft.client.watches import Backlog, Revisions
-from zraft.errors import Compacted, InvalidRequest, Unavailable
+from zraft.client.watches import TAKEN_BYTES_MAX, Revisions
+from zraft.errors import AccessDenied, Compacted, InvalidRequest, Unavailable
 from zraft.gateway.etcd import messages_pb2 as pb
-from zraft.gateway.etcd.failures import failure_of
-from zraft.gateway.etcd.fields import end_of, entry_of
+from zraft.gateway.etcd.backlogs import StreamBacklog
+from zraft.gateway.etcd.failures import Code, failure_of
+from zraft.gateway.etcd.fields import SLICE_ENTRIES, end_of, fill_entry, size_of
 from zraft.gateway.etcd.service import Call, Kind, Requests, Send, Service
 from zraft.gateway.users import Right
+from zraft.machines.kv.commands import Change, Range
 
 WATCHES_MAX = 10_000
 """How many watches a gateway has, in all streams together."""
@@ -35,13 +38,15 @@ service = Service("etcdserverpb.Watch")
 @service.method("Watch", "watch", pb.WatchRequest, Right.READ, Kind.DIALOGUE)
 async def watch(call: Call, requests: Requests, send: Send) -> None:
     """Send changes until the client goes; also after its last request."""
+    stream = _Stream(call, send)
     try:
         async with asyncio.TaskGroup() as tasks:
-            if call.needs_leader:
-                tasks.create_task(call.member.need_leader())
-            await _Stream(call, send, tasks).serve(requests)
+            tasks.create_task(stream.follow())
+            await stream.serve(requests)
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
+    finally:
+        await stream.close()
 
 
 class _Watch:
@@ -49,7 +54,8 @@ class _Watch:
 
     def __init__(self, number: int, request: pb.WatchCreateRequest, changes: AsyncWatch, created_at: int) -> None:
         self.number, self.request, self.changes = number, request, changes
-        self.task: asyncio.Task[None] | None = None
+        self.timer: asyncio.TimerHandle | None = None
+        """For ``progress_notify``."""
         self._waits_until = request.start_revision if request.start_revision > created_at + 1 else 0
 
     def has_begun(self, revision: int) -> bool:
@@ -58,25 +64,30 @@ class _Watch:
 
 
 class _Stream:
-    """The watches of one client; `tasks` has one for each."""
+    """The watches of one client."""
 
-    def __init__(self, call: Call, send: Send, tasks: asyncio.TaskGroup) -> None:
-        self._member, self._all, self._send, self._tasks = call.member, call.common.watches, send, tasks
+    def __init__(self, call: Call, send: Send) -> None:
+        self._member, self._all, self._send = call.member, call.common.watches, send
+        self._due: dict[_Watch, bool] = {}
+        """Those that have something to send, and whether that may be only their progress."""
+        self._has_due = asyncio.Event()
         self._watches: dict[int, _Watch] = {}
-        self._numbers, self._backlog = count(), Backlog()
+        self._numbers, self._backlog = count(), StreamBacklog(call.common.backlogs)
+        self._room = call.room
         self._turn = asyncio.Lock()
         """Held from taking changes until they are sent, and while a request is answered."""
 
     async def serve(self, requests: Requests) -> None:
         """Answer the requests in order; never returns."""
-        try:
-            async for request in requests:
-                async with self._turn:
-                    await self._answer(request)
-            await asyncio.Future()
-        finally:
-            for each in [*self._watches.values()]:
-                await self._forget(each)
+        async for request in requests:
+            async with self._turn:
+                await self._answer(request)
+        await asyncio.Future()
+
+    async def close(self) -> None:
+        """End all watches."""
+        for each in [*self._watches.values()]:
+            await self._forget(each)
 
     async def _answer(self, request: pb.WatchRequest) -> None:
         match request.WhichOneof("request_union"):
@@ -86,23 +97,30 @@ class _Stream:
                 await self._forget(known)
                 await self._send(pb.WatchResponse(header=self._member.header(), watch_id=known.number, canceled=True))
             case "progress_request":
-                with suppress(Unavailable, Compacted):  # As in etcd, a stream that is behind gets no answer.
+                # As in etcd, a stream that is behind gets no answer.
+                with suppress(Unavailable, Compacted, AccessDenied):
                     await self._tell_progress()
 
     async def _create(self, request: pb.WatchCreateRequest) -> None:
-        revision = await self._member.revision()
-        answer = pb.WatchResponse(header=self._member.header(revision), created=True)
         try:
-            made = await self._begin(request, revision)
-        except _Refused as refused:
-            answer.watch_id, answer.canceled, answer.cancel_reason = NO_WATCH, True, str(refused)
+            made, revision = await self._begin(request)
+        except (_Refused, InvalidRequest, AccessDenied) as refused:
+            answer = pb.WatchResponse(header=self._member.header(), watch_id=NO_WATCH, created=True, canceled=True)
+            answer.cancel_reason = _reason(refused)
         else:
-            answer.watch_id = made.number
-            made.task = self._tasks.create_task(self._follow(made))
+            answer = pb.WatchResponse(header=self._member.header(revision), watch_id=made.number, created=True)
+            made.changes.on_news = partial(self._mark, made)
+            self._await_more(made, has_sent=True)
         await self._send(answer)
 
-    async def _begin(self, request: pb.WatchCreateRequest, revision: int) -> _Watch:
+    async def _begin(self, request: pb.WatchCreateRequest) -> tuple[_Watch, int]:
+        """Return a new watch, and the store's revision."""
         key, end = request.key or b"\0", end_of(request.range_end)
+        # The nodes refuse this read if the gateway's key or the user may not see the range.
+        revision = await self._member.revision(Range(key, end, count_only=True, uncounted=True))
+        if 0 < request.start_revision <= revision:  # Its first changes come at once.
+            await self._room.wait_for(TAKEN_BYTES_MAX)
+            self._room.release()
         if request.start_revision < 0:
             raise _Refused(failure_of(Compacted("no revision is negative", 0)).message)
         if end and end <= key:
@@ -119,40 +137,68 @@ class _Stream:
             puts=request.NOPUT not in request.filters,
             deletes=request.NODELETE not in request.filters,
             backlog=self._backlog,
+            stale=True,
         )
         number = request.watch_id or next(each for each in self._numbers if each not in self._watches)
         made = self._watches[number] = _Watch(number, request, changes, revision)
         self._all.add(changes)
         try:
             await changes.wait(0)
-        except InvalidRequest as error:
+        except (InvalidRequest, AccessDenied):
             await self._forget(made)
-            raise _Refused(failure_of(error).message) from error
-        return made
+            raise
+        return made, revision
 
     async def _forget(self, gone: _Watch) -> None:
         del self._watches[gone.number]
         self._all.remove(gone.changes)
-        if gone.task is not None:
-            gone.task.cancel()
-            gone.task = None  # Its error refers to the watch, and to the changes that it was sending.
+        self._due.pop(gone, None)
+        gone.changes.on_news = None
+        if gone.timer is not None:
+            gone.timer.cancel()
         await gone.changes.close()
 
-    async def _follow(self, own: _Watch) -> None:
+    def _mark(self, own: _Watch, is_quiet: bool = False) -> None:
+        self._due[own] = is_quiet or self._due.get(own, False)
+        self._has_due.set()
+
+    def _await_more(self, own: _Watch, *, has_sent: bool) -> None:
+        if own.changes.has_news:
+            self._mark(own)
+        if has_sent and own.request.progress_notify:
+            if own.timer is not None:
+                own.timer.cancel()
+            own.timer = asyncio.get_running_loop().call_later(NOTIFY_S, self._mark, own, True)
+
+    async def follow(self) -> None:
+        """Send the changes of all watches; never returns. What arrives together is sent in one turn of the loop."""
         while True:
-            has_news = await own.changes.wait(NOTIFY_S if own.request.progress_notify else None)
+            await self._has_due.wait()
             async with self._turn:
-                try:
-                    taken = await own.changes.take_revisions()
-                except Compacted as error:
-                    own.task = None  # This one, which ends by itself.
-                    await self._forget(own)
-                    answer = pb.WatchResponse(header=self._member.header(0), watch_id=own.number, canceled=True)
-                    answer.compact_revision = error.revision
-                    await self._send(answer)
-                    return
-                if taken.changes or (not has_news and own.has_begun(taken.revision)):
-                    await self._send_changes(own, taken)
+                self._has_due.clear()
+                for own in [*self._due]:
+                    await self._send_news(own, is_quiet=self._due.pop(own))
+            await asyncio.sleep(0)
+
+    async def _send_news(self, own: _Watch, *, is_quiet: bool) -> None:
+        try:
+            taken = await own.changes.take_revisions()
+        except (Compacted, AccessDenied) as error:
+            await self._cancel(own, error)
+            return
+        if taken.changes or (is_quiet and own.has_begun(taken.revision)):
+            await self._send_changes(own, taken)
+        self._await_more(own, has_sent=is_quiet or bool(taken.changes))
+
+    async def _cancel(self, own: _Watch, error: Compacted | AccessDenied) -> None:
+        """End one watch. The others go on."""
+        await self._forget(own)
+        answer = pb.WatchResponse(header=self._member.header(0), watch_id=own.number, canceled=True)
+        if isinstance(error, Compacted):
+            answer.compact_revision = error.revision
+        else:
+            answer.cancel_reason = _reason(error)
+        await self._send(answer)
 
     async def _tell_progress(self) -> None:
         """Send all changes up to the store's present revision, and then that revision."""
@@ -174,32 +220,50 @@ class _Stream:
         return taken.revision
 
     async def _send_changes(self, own: _Watch, taken: Revisions) -> None:
-        events = [
-            pb.Event(
-                type=pb.Event.DELETE if change.removed else pb.Event.PUT,
-                kv=entry_of(change.entry),
-                prev_kv=entry_of(change.previous),
-            )
-            for change in taken.changes
-        ]
-        header, parts = self._member.header(taken.revision), [*_fragments(events)] if own.request.fragment else [events]
+        parts = [*_fragments(taken.changes)] if own.request.fragment else [taken.changes]
         for part in parts:
-            await self._send(
-                pb.WatchResponse(header=header, watch_id=own.number, events=part, fragment=part is not parts[-1])
-            )
+            await self._room.wait_for(2 * _size(part))  # For the message, and for its encoding.
+            answer = pb.WatchResponse(header=self._member.header(taken.revision), watch_id=own.number)
+            answer.fragment = part is not parts[-1]
+            for number, change in enumerate(part, 1):
+                _fill_event(answer.events.add(), change)
+                if not number % SLICE_ENTRIES:
+                    await asyncio.sleep(0)
+            await self._send(answer)
 
 
 class _Refused(Exception):
     """A watch cannot be created; the stream goes on."""
 
 
-def _fragments(events: list[pb.Event]) -> Iterator[list[pb.Event]]:
-    part: list[pb.Event] = []
+def _reason(error: _Refused | InvalidRequest | AccessDenied) -> str:
+    """Return the text for a watch that is cancelled. etcd gives a denial in the form in which Go prints a status."""
+    if isinstance(error, _Refused):
+        return str(error)
+    failure = failure_of(error)
+    is_denial = failure.code is Code.PERMISSION_DENIED
+    return f"rpc error: code = PermissionDenied desc = {failure.message}" if is_denial else failure.message
+
+
+def _fill_event(event: pb.Event, change: Change) -> None:
+    if change.removed:
+        event.type = pb.Event.DELETE
+    fill_entry(event.kv, change.entry)
+    if change.previous is not None:
+        fill_entry(event.prev_kv, change.previous)
+
+
+def _size(changes: list[Change]) -> int:
+    return size_of([entry for change in changes for entry in (change.entry, change.previous) if entry is not None])
+
+
+def _fragments(changes: list[Change]) -> Iterator[list[Change]]:
+    part: list[Change] = []
     size = 0
-    for event in events:
-        size += (own := event.ByteSize())
+    for change in changes:
+        size += (own := _size([change]))
         if part and size > FRAGMENT_BYTES:
             yield part
             part, size = [], own
-        part.append(event)
+        part.append(change)
     yield part

@@ -1,0 +1,57 @@
+"""Connections count from their accept, and only a client that takes nothing is cut off."""
+
+import asyncio
+import time
+
+from tests.gateway.socket_rig import Socket
+from zraft.gateway import accepted
+from zraft.gateway.accepted import UNREAD_S, Accepted, Connections
+from zraft.gateway.tlsconnection import HANDSHAKE_S, TlsConnection
+
+
+class Refusals(list):
+    def refused(self, peer, why):
+        self.append(why)
+
+
+def test_client_that_reads_slowly_stays_until_it_stops():
+    async def run():
+        connection, now = Accepted(Connections(), asyncio.Protocol), time.monotonic()
+        socket = Socket(connection)
+        for socket.unsent in (3_000, 2_999, 2_998):
+            connection.look(now := now + 1)
+            connection.look(now := now + UNREAD_S - 1)
+        assert not socket.is_closed
+        connection.look(now + 1)
+        assert socket.is_closed
+
+    asyncio.run(run())
+
+
+def test_connection_beyond_the_limit_is_told_so_until_another_ends(monkeypatch):
+    monkeypatch.setattr(accepted, "CONNECTIONS_MAX", 2)
+
+    async def run():
+        connections, said = Connections(), []
+        sockets = [Socket(Accepted(connections, asyncio.Protocol), said.append) for _ in range(3)]
+        assert [each.is_closed for each in sockets] == [False, False, True] and said[0].startswith(b"HTTP/1.1 503 ")
+        sockets[0].close()
+        await asyncio.sleep(0)
+        assert [Socket(Accepted(connections, asyncio.Protocol)).is_closed for _ in range(2)] == [False, True]
+
+    asyncio.run(run())
+
+
+def test_silent_handshakes_count_give_way_and_end(monkeypatch):
+    monkeypatch.setattr(accepted, "CONNECTIONS_MAX", 2)
+
+    async def run():
+        connections, log = Connections(), Refusals()
+        made = [TlsConnection(connections, asyncio.Protocol, log) for _ in range(3)]
+        sockets = [*map(Socket, made)]
+        assert [each.is_closed for each in sockets] == [True, False, False]
+        made[1].look(time.monotonic() + HANDSHAKE_S)
+        made[2].look(time.monotonic() + HANDSHAKE_S / 2)
+        assert [each.is_closed for each in sockets] == [True, True, False] and log == ["it was not complete after 10 s"]
+
+    asyncio.run(run())

@@ -1,0 +1,191 @@
+"""The connections of a gateway from their accept on, below HTTP: how many there are, and whether their clients read.
+
+An `Accepted` is the protocol of the socket, and the transport of HTTP/1.1 or HTTP/2. `tlsconnection` adds TLS in between.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+from typing import Any, cast
+
+CONNECTIONS_MAX = 2_000
+"""How many connections the gateway has at most."""
+UNREAD_S = 30.0
+"""How long a client of HTTP/1.1 may take nothing of what waits for it."""
+LOOK_S = 1.0
+"""How often the time limits of all connections are checked."""
+_TOO_MANY = b"too many connections; try again later\n"
+_REFUSAL = (
+    b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: text/plain\r\ncontent-length: %d\r\nconnection: close\r\n\r\n%b"
+)
+
+
+class Connections:
+    """All connections of one gateway."""
+
+    def __init__(self) -> None:
+        self.open: set[Accepted] = set()
+        self.in_handshake: dict[Accepted, None] = {}
+        """Those of them that have not completed the handshake of TLS, the oldest first."""
+        self._is_look_due = False
+
+    def admit(self, connection: "Accepted") -> bool:
+        """Count a connection, unless there are too many.
+
+        The oldest handshake gives way to it. So strangers who stay silent keep out no client with a certificate.
+        """
+        if len(self.open) >= CONNECTIONS_MAX and self.in_handshake:
+            oldest = next(iter(self.in_handshake))
+            self.forget(oldest)
+            oldest.abort()
+        if len(self.open) >= CONNECTIONS_MAX:
+            return False
+        self.open.add(connection)
+        if not self._is_look_due:
+            self._look()
+        return True
+
+    def forget(self, connection: "Accepted") -> None:
+        """Count a connection no longer."""
+        self.open.discard(connection)
+        self.in_handshake.pop(connection, None)
+
+    def _look(self) -> None:
+        self._is_look_due = bool(self.open)
+        if self._is_look_due:
+            asyncio.get_running_loop().call_later(LOOK_S, self._look)
+        now = time.monotonic()
+        for connection in [*self.open]:
+            connection.look(now)
+
+
+class Accepted(asyncio.Protocol, asyncio.Transport):
+    """One connection in plain text; also a `budget.Outlet`.
+
+    Parameters
+    ----------
+    connections
+        Counts it.
+    speak
+        Returns the protocol with which it begins.
+
+    Attributes
+    ----------
+    unread_s : float
+        How long its client may take nothing.
+    on_look : callable or None
+        Called with the time every `LOOK_S`.
+    """
+
+    def __init__(self, connections: Connections, speak: Callable[[], asyncio.Protocol]) -> None:
+        self._connections, self._speak = connections, speak
+        self._protocol: asyncio.Protocol | None = None
+        self.unread_s = UNREAD_S
+        self.on_look: Callable[[float], None] | None = None
+        self._unsent = 0
+        self._moved_at = time.monotonic()
+        """When that last changed, or was 0."""
+
+    # -- towards the socket ----------------------------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Begin, or refuse the connection."""
+        self._socket = cast(asyncio.Transport, transport)
+        if self._connections.admit(self):
+            self._begin()
+        else:
+            self._refuse()
+
+    def _begin(self) -> None:
+        self._protocol = self._speak()
+        self._protocol.connection_made(self)
+
+    def _refuse(self) -> None:
+        self._socket.write(_REFUSAL % (len(_TOO_MANY), _TOO_MANY))
+        self._socket.close()
+
+    def data_received(self, data: bytes) -> None:
+        """Pass on what has arrived."""
+        if self._protocol is not None:
+            self._protocol.data_received(data)
+
+    def pause_writing(self) -> None:
+        """Tell the protocol that the client lags."""
+        if self._protocol is not None:
+            self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        """Tell the protocol that the client has read."""
+        self._moved_at = time.monotonic()
+        if self._protocol is not None:
+            self._protocol.resume_writing()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Tell the protocol, and let go of it."""
+        self._connections.forget(self)
+        protocol, self._protocol, self.on_look = self._protocol, None, None
+        if protocol is not None:
+            protocol.connection_lost(exc)
+
+    def look(self, now: float) -> None:
+        """Check the time limits."""
+        unsent = self._socket.get_write_buffer_size()
+        if not unsent or unsent != self._unsent:
+            self._unsent, self._moved_at = unsent, now
+        if now >= self._moved_at + self.unread_s:
+            self.abort()
+        elif self.on_look is not None:
+            self.on_look(now)
+
+    def stalled_s(self) -> float:
+        """Return for how long the client has taken nothing of what waits for it."""
+        return time.monotonic() - self._moved_at if self._unsent else 0.0
+
+    def cut_off(self) -> None:
+        """Drop what waits, with the connection."""
+        self.abort()
+
+    # -- towards the protocol --------------------------------------------------------------------------------------------
+
+    def get_protocol(self) -> asyncio.BaseProtocol:
+        """Return the protocol; this connection itself while there is none."""
+        return self._protocol or self
+
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        """Go on with another protocol."""
+        self._protocol = cast(asyncio.Protocol, protocol)
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        """Return what the socket knows."""
+        return self._socket.get_extra_info(name, default)
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        """Send bytes, unless the connection has ended."""
+        if not self._socket.is_closing():
+            self._socket.write(data)
+
+    def get_write_buffer_size(self) -> int:
+        """Return how many bytes the kernel has not taken yet."""
+        return self._socket.get_write_buffer_size()
+
+    def pause_reading(self) -> None:
+        """Stop reading."""
+        if not self._socket.is_closing():
+            self._socket.pause_reading()
+
+    def resume_reading(self) -> None:
+        """Go on reading."""
+        if not self._socket.is_closing():
+            self._socket.resume_reading()
+
+    def is_closing(self) -> bool:
+        """Return whether it has ended, or is ending."""
+        return self._socket.is_closing()
+
+    def close(self) -> None:
+        """End it once the client has all that was sent."""
+        self._socket.close()
+
+    def abort(self) -> None:
+        """End it at once."""
+        self._socket.abort()

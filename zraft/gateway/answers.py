@@ -1,0 +1,67 @@
+"""Holds the answers of HTTP/1.1 to the `budget`."""
+
+from starlette.responses import JSONResponse
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from zraft.gateway.budget import UNCOUNTED_BYTES, Budget, NoRoom, Room
+
+SLICE_BYTES = 64 << 10
+"""uvicorn takes the next slice when the client has the one before."""
+
+
+class Budgeted:
+    """Gives each request a `Room` in its state, and keeps a whole body in that until the client has it.
+
+    A route that sends its body in parts must look after its room itself.
+    """
+
+    def __init__(self, app: ASGIApp, budget: Budget) -> None:
+        self._app, self._budget = app, budget
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Carry out one request."""
+        if scope["type"] != "http":
+            await self._app(scope, receive, send)
+            return
+        room = scope["state"]["room"] = Room(self._budget, scope["state"]["connection"])
+        start: Message | None = None
+
+        async def give(message: Message) -> None:
+            nonlocal start
+            if message["type"] == "http.response.start":
+                start = message
+                return
+            body, head, start = message.get("body", b""), start, None
+            is_whole = head is not None and not message.get("more_body", False)
+            if is_whole and len(body) > UNCOUNTED_BYTES and (refusal := _refusal(scope, room, len(body))) is not None:
+                await refusal(scope, receive, send)
+                return
+            if head is not None:
+                await send(head)
+            if is_whole and len(body) > SLICE_BYTES:
+                await send_sliced(send, body)
+                message = {"type": "http.response.body"}
+            await send(message)
+
+        try:
+            await self._app(scope, receive, give)
+        finally:
+            room.release()
+
+
+def _refusal(scope: Scope, room: Room, size: int) -> JSONResponse | None:
+    """Take room for a body; return the answer in its place if there is none."""
+    room.is_final = scope["method"] not in ("GET", "HEAD")
+    try:
+        room.need(size)
+    except NoRoom:
+        outcome = "the request was carried out, but" if room.is_final else "try again:"
+        reason = f"{outcome} the gateway has no room for the answer, since clients have not taken theirs"
+        return JSONResponse({"error": reason}, 503, {"Retry-After": "1"})
+    return None
+
+
+async def send_sliced(send: Send, part: bytes) -> None:
+    """Send a part of a body, at the pace of the client."""
+    for at in range(0, len(part), SLICE_BYTES):
+        await send({"type": "http.response.body", "body": part[at : at + SLICE_BYTES], "more_body": True})

@@ -1,0 +1,99 @@
+"""The files of TLS and of the users. They are read again when they change, and at SIGHUP; a bad file leaves the old one in force."""
+
+import asyncio
+import os
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from loguru import logger
+
+from zraft.config import Config
+from zraft.errors import ConfigError
+from zraft.gateway.logins import Logins
+from zraft.gateway.settings import Settings
+from zraft.gateway.tls import Tls
+from zraft.gateway.users import read_users
+from zraft.namedfiles import is_special
+
+LOOK_S = 1.0
+"""How often to look at the files. A change counts once it has lasted so long, since a file may be half written."""
+
+
+class Credentials:
+    """Those of one gateway; raises `ConfigError` if a file is bad at the start."""
+
+    def __init__(self, settings: Settings, config: Config) -> None:
+        self._files: list[_Files] = []
+        self.tls: Tls | None = None
+        if of_tls := [each for each in (settings.certificate, settings.key, settings.client_ca) if each is not None]:
+            self._files.append(_Files("certificates", of_tls, lambda: tls.load_again()))  # noqa: PLW0108 - made next
+            tls = self.tls = Tls(settings)
+        if (users := settings.users) is not None:
+            self._files.append(_Files("users", [users], lambda: self.logins.replace(read_users(users))))
+        self.logins = Logins.of(settings, config)
+
+    @property
+    def has_files(self) -> bool:
+        """Whether there is anything to read again."""
+        return bool(self._files)
+
+    def follow(self) -> None:
+        """Look at the files now, and again and again while the event loop runs."""
+        if self._files:
+            asyncio.get_running_loop().call_later(LOOK_S, self.follow)
+        for files in self._files:
+            files.look()
+        if self.tls is not None:
+            self.tls.warn_of_ends()
+
+    def read_again(self) -> None:
+        """Read all files now."""
+        for files in self._files:
+            files.read()
+
+
+class _Files:
+    """Files that belong together. It is made before they are first read, so that it misses no change.
+
+    Parameters
+    ----------
+    what
+        What the log calls them.
+    paths
+        Where they are.
+    load
+        Puts them into force; raises `ConfigError`, and changes nothing, if one is bad.
+    """
+
+    def __init__(self, what: str, paths: Sequence[Path], load: Callable[[], None]) -> None:
+        self._what, self._paths, self._load = what, paths, load
+        self._has_stream = any(map(is_special, paths))
+        self._read = self._seen = [*map(_state, paths)]
+
+    def look(self) -> None:
+        """Read them if they have changed, and were the same at the last look."""
+        before, self._seen = self._seen, [*map(_state, self._paths)]
+        if self._read != self._seen == before and not self._has_stream:
+            self.read()
+
+    def read(self) -> None:
+        """Read them, and log the outcome."""
+        self._read = self._seen = [*map(_state, self._paths)]
+        if self._has_stream or any(map(is_special, self._paths)):
+            logger.warning("keeps the old {}: a pipe or a device can be read only once; name a file", self._what)
+            return
+        try:
+            self._load()
+        except ConfigError as error:
+            logger.warning("keeps the old {}: {}", self._what, "; ".join(str(error).splitlines()))
+        else:
+            logger.info("has read the {} again: {}", self._what, ", ".join(map(str, self._paths)))
+
+
+def _state(path: Path) -> tuple[int, ...] | None:
+    """Return what differs after a file has changed, or a link leads to another."""
+    try:
+        found = os.stat(path)
+    except OSError:  # Reading it tells why.
+        return None
+    return found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns

@@ -1,0 +1,86 @@
+"""Replaces an invalid ``:authority`` before libnghttp2 sees it, which would reset the stream. The gateway never reads that header.
+
+Some of etcd's own clients send such a value, and etcd takes it: etcdctl 3.4 sends ``http://host:port`` for the service
+Maintenance, and the Go client 3.5.0 sends ``#initially=[host:port]`` with every call.
+
+A client of gRPC has one authority for a connection. So the first request decides, and other connections pay nothing after it.
+"""
+
+import re
+from struct import Struct
+
+import hpack
+
+HEADERS_BYTES_MAX = 8 << 10
+"""The size of the headers of a request that is rewritten. They then fit into one frame."""
+_FRAME = Struct(">BHBB4s")
+"""The head of a frame: its length in two parts, its type, flags and stream. See RFC 9113, section 4.1."""
+_FRAME_BYTES_MAX = 16 << 10
+_HEADERS, _END_STREAM, _END_HEADERS = 0x1, 0x1, 0x4
+_VALID = re.compile(rb"[A-Za-z0-9.:_\[\]-]+")
+
+
+class AuthorityFilter:
+    """Passes on what one client sends, whose frames begin after `preface_bytes`.
+
+    Attributes
+    ----------
+    is_needless : bool
+        Whether all further bytes go to the library as they are.
+    """
+
+    def __init__(self, preface_bytes: int) -> None:
+        self.is_needless = self._is_rewriting = False
+        self._held = bytearray()
+        self._passing = preface_bytes
+        """How many of the next bytes belong to a frame that stays as it is."""
+        self._decoder, self._encoder = hpack.Decoder(HEADERS_BYTES_MAX), hpack.Encoder()
+
+    def filtered(self, data: bytes) -> bytes:
+        """Return the bytes for the library; raise `ValueError` if the connection cannot go on."""
+        held, passed = self._held, bytearray()
+        held += data
+        while held and not self.is_needless:
+            if self._passing:
+                size = min(self._passing, len(held))
+                passed += held[:size]
+                self._passing -= size
+            elif not (size := self._take_frame(passed)) and not self._passing:
+                break
+            del held[:size]
+        return bytes(passed + held if self.is_needless else passed)
+
+    def _take_frame(self, passed: bytearray) -> int:
+        """Look at the next frame. If it is rewritten, add the new one and return the size of the old one."""
+        if len(self._held) < _FRAME.size:
+            return 0
+        high, low, kind, flags, stream = _FRAME.unpack_from(self._held)
+        end: int = _FRAME.size + (high << 16 | low)
+        if kind != _HEADERS:
+            self._passing = end
+            return 0
+        if flags & ~_END_STREAM != _END_HEADERS or end > _FRAME.size + _FRAME_BYTES_MAX:
+            return self._give_up()
+        return 0 if len(self._held) < end else self._rewrite(passed, end, flags, stream)
+
+    def _rewrite(self, passed: bytearray, end: int, flags: int, stream: bytes) -> int:
+        try:
+            headers = [*self._decoder.decode(bytes(self._held[_FRAME.size : end]), raw=True)]
+        except hpack.HPACKError:
+            return self._give_up()
+        valid = [
+            (name, b"etcd" if name == b":authority" and not _VALID.fullmatch(value) else value)
+            for name, value in headers
+        ]
+        if valid == headers and not self._is_rewriting:
+            return self._give_up()
+        # The library never gets the client's own table of headers. So all later requests are encoded anew too.
+        self._is_rewriting, block = True, self._encoder.encode(valid, huffman=False)
+        passed += _FRAME.pack(0, len(block), _HEADERS, flags, stream) + block
+        return end
+
+    def _give_up(self) -> int:
+        if self._is_rewriting:
+            raise ValueError("headers that cannot be rewritten")
+        self.is_needless = True
+        return 0

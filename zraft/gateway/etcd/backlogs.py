@@ -1,0 +1,40 @@
+"""The changes that wait for the streams of a gateway. Each stream has a limit, and a much lower one while all together are many."""
+
+import threading
+
+from zraft.client.watches import Backlog
+from zraft.machines.kv.commands import Change
+
+BACKLOGS_BYTES_MAX = 128 << 20
+TIGHT_BYTES = 512 << 10
+"""The limit for each stream beyond that."""
+
+
+class Backlogs:
+    """What the backlogs of all streams share: their lock, and their size."""
+
+    def __init__(self) -> None:
+        self.changed = threading.Condition()
+        self.bytes = 0
+
+
+class StreamBacklog(Backlog):
+    """The backlog of one stream."""
+
+    def __init__(self, backlogs: Backlogs) -> None:
+        super().__init__()
+        self._all, self.changed = backlogs, backlogs.changed
+
+    def add(self, changes: list[Change], *, may_pause: bool = True) -> None:
+        """Count changes that have arrived."""
+        before = self._bytes
+        super().add(changes, may_pause=may_pause)
+        self._all.bytes += self._bytes - before
+
+    def remove(self, count: int, size: int) -> bool:
+        """Count changes of this size as read; return whether that ends a pause."""
+        self._all.bytes -= size
+        return super().remove(count, size)
+
+    def _fullness(self) -> float:
+        return max(super()._fullness(), self._bytes / TIGHT_BYTES if self._all.bytes > BACKLOGS_BYTES_MAX else 0)

@@ -1,0 +1,31 @@
+"""Creates the leases of etcd's clients."""
+
+import secrets
+import time
+
+from zraft.client.asynchronous import AsyncClient
+from zraft.client.onbehalf import on_behalf_of
+from zraft.errors import InvalidRequest
+from zraft.gateway.users import User
+from zraft.machines.kv.commands import UNKNOWN_COMMAND
+
+
+async def grant_lease(store: AsyncClient, user: User, seconds: int, number: int = 0) -> tuple[int, int]:
+    """Create a lease that records its user; return its number and its time to live.
+
+    A cluster that is being upgraded cannot record a user. Only one with prefixes depends on that.
+    """
+    number = number or _new_number()
+    try:
+        with on_behalf_of(user.in_store):
+            granted: tuple[int, int] = await store.leases.create(seconds, number)
+    except InvalidRequest as error:
+        if user.prefixes or not str(error).startswith(UNKNOWN_COMMAND):
+            raise
+        granted = await store.leases.create(seconds, number)
+    return granted
+
+
+def _new_number() -> int:
+    """As in etcd the numbers rise, so that the keys of a line are listed in the order of their leases."""
+    return (time.time_ns() // 1_000) << 11 | secrets.randbits(11)

@@ -1,0 +1,68 @@
+"""Writes a message as JSON in short pieces. `json_format` is Python, and cannot pause, so it gets a long message part by part."""
+
+import json
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from google.protobuf import json_format
+from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.message import Message
+
+WHOLE_BYTES_MAX = 16 << 10
+"""A message of this size is converted at once."""
+_ITEMS = 500
+"""So many items of a list are, if they are no messages."""
+encode = json.JSONEncoder(separators=(",", ":")).encode
+
+
+def text_of(message: Message) -> str:
+    """Return a message in one piece."""
+    return encode(json_format.MessageToDict(message, preserving_proto_field_name=True))
+
+
+def pieces_of(message: Message) -> Iterator[str]:
+    """Yield the same text in pieces."""
+    if message.ByteSize() <= WHOLE_BYTES_MAX:
+        yield text_of(message)
+        return
+    for number, (field, value) in enumerate(message.ListFields()):
+        yield "," if number else "{"
+        yield from _field(message, field, value)
+    yield "}"
+
+
+def pieces_of_parts(kind: type[Message], parts: list[bytes]) -> Iterator[str]:
+    """Yield the text of `Call.parts`, and empty that list. Parts after the first have nothing but entries of a range."""
+    parts.reverse()
+    head = kind.FromString(parts.pop())
+    if not parts:
+        yield from pieces_of(head)
+        return
+    yield text_of(head).removesuffix("}") + ',"kvs":['
+    while parts:
+        yield from _items(kind.FromString(parts.pop()).kvs)  # type: ignore[attr-defined]
+        yield "," if parts else "]}"
+
+
+def _field(message: Message, field: FieldDescriptor, value: Any) -> Iterator[str]:
+    is_list = not isinstance(value, Message | bytes | str | int)
+    if field.message_type is None and not is_list:
+        yield text_of(type(message)(**{field.name: value}))[1:-1]
+        return
+    yield f'"{field.name}":' + "[" * is_list
+    if not is_list:
+        yield from pieces_of(value)
+    elif field.message_type is not None:
+        yield from _items(value)
+    else:
+        for at in range(0, len(value), _ITEMS):
+            some = text_of(type(message)(**{field.name: value[at : at + _ITEMS]}))
+            yield "," * bool(at) + some.partition("[")[2].removesuffix("]}")
+    yield "]" * is_list
+
+
+def _items(messages: Sequence[Message]) -> Iterator[str]:
+    for number, each in enumerate(messages):
+        if number:
+            yield ","
+        yield from pieces_of(each)

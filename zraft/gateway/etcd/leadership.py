@@ -1,0 +1,96 @@
+"""Whether the cluster has a leader, for the calls with the metadata ``hasleader``.
+
+A leader that answers a linearizable read settles that. Until one does, the gateway's node is asked for how long it has known none.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from math import inf
+
+from zraft.client.onbehalf import on_behalf_of
+from zraft.errors import Unavailable, ZraftError
+from zraft.gateway.backend import Backend
+from zraft.gateway.shared import Shared
+from zraft.raft.types import Role
+from zraft.wire.requests import Status
+
+FRESH_S = 1.0
+"""For how long the answer of a leader counts, and how often the streams look for one."""
+ASK_S = 0.05
+"""How long to wait for the leader before each question to the node."""
+CALL_TIMEOUTS, STREAM_TIMEOUTS = 1, 3
+"""After how many election timeouts without a leader a call is refused, and a stream ends. A usual failover is shorter."""
+
+
+class Leadership:
+    """Looks for the leader, once for all calls. `on_loss` ends the streams that need one."""
+
+    def __init__(self, backend: Backend, on_loss: Callable[[], None]) -> None:
+        self._backend, self._on_loss = backend, on_loss
+        self._answers = Shared(self._ask_leader)
+        self._for_calls = Shared(lambda: self._is_missing(CALL_TIMEOUTS))
+        self._answered_at = -inf
+        self._missing_since = inf
+        self._streams = 0
+        self._watching: asyncio.Task[None] | None = None
+
+    async def is_missing(self) -> bool:
+        """Return whether a call that needs a leader is to be refused."""
+        return time.monotonic() >= self._answered_at + FRESH_S and await self._for_calls.answer()
+
+    @contextmanager
+    def needed(self) -> Iterator[None]:
+        """Look for the leader as long as any such block lasts."""
+        self._streams += 1
+        self._watching = self._watching or asyncio.create_task(self._watch())
+        try:
+            yield
+        finally:
+            self._streams -= 1
+            if not self._streams:
+                self._watching.cancel()
+                self._watching = None
+
+    async def _watch(self) -> None:
+        while True:
+            await asyncio.sleep(FRESH_S)  # No node tells of a quorum that is lost.
+            if await self._is_missing(STREAM_TIMEOUTS):
+                self._on_loss()
+
+    async def _is_missing(self, timeouts: int) -> bool:
+        patience_s = timeouts * self._backend.config.election.timeout_upper_ms / 1_000
+        answering = asyncio.create_task(self._answers.answer())
+        try:
+            while not (await asyncio.wait([answering], timeout=ASK_S))[0]:
+                if await self._missing_s() >= patience_s and not answering.done():
+                    return True
+            return not answering.result()
+        finally:
+            answering.cancel()
+
+    async def _ask_leader(self) -> bool:
+        """Return False if no leader answers. Any other error is left to the call itself."""
+        try:
+            with on_behalf_of(None):
+                await self._backend.store.kv.revision()
+        except ZraftError as error:
+            if isinstance(error, Unavailable):
+                return False
+        self._answered_at, self._missing_since = time.monotonic(), inf
+        return True
+
+    async def _missing_s(self) -> float:
+        """Return for how long the gateway's node has known no leader; all nodes that answer, if it speaks for the leader."""
+        backend = self._backend
+        statuses: list[Status | None] = []
+        with suppress(ZraftError):  # Then the read decides.
+            statuses = [await backend.own_status()] if backend.node else [*(await backend.statuses()).values()]
+        known, now = [each for each in statuses if each is not None], time.monotonic()
+        if not known or any(each.leader for each in known):
+            self._missing_since = inf
+            return 0.0
+        stood_s = max((each.role_s for each in known if each.role in (Role.PRE_CANDIDATE, Role.CANDIDATE)), default=0.0)
+        self._missing_since = min(self._missing_since, now - stood_s)
+        return now - self._missing_since

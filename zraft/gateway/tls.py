@@ -1,0 +1,158 @@
+"""The certificate of a gateway, its key, and the authority of its clients: loads them, and says what is wrong with TLS."""
+
+import ssl
+import time
+from contextlib import suppress
+from datetime import UTC, datetime
+from math import inf
+
+from loguru import logger
+
+from zraft.errors import ConfigError
+from zraft.gateway.settings import Settings
+from zraft.namedfiles import by_name
+
+NEAR_S = 14 * 86_400
+"""A certificate that ends so soon gets a warning."""
+REMIND_S = 86_400
+LOG_AGAIN_S = 60.0
+"""The time between two lines about handshakes that fail for the same reason."""
+_NO_TLS = "the client does not speak TLS; give it an https:// endpoint"
+_NOT_TRUSTED = "the client does not accept --cert; give it the authority, and a name that the certificate has"
+_MEANINGS = {
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the client has no certificate, and --client-ca needs one",
+    "HTTP_REQUEST": _NO_TLS,
+    "WRONG_VERSION_NUMBER": _NO_TLS,
+    "TLSV1_ALERT_UNKNOWN_CA": _NOT_TRUSTED,
+    "SSLV3_ALERT_BAD_CERTIFICATE": _NOT_TRUSTED,
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": _NOT_TRUSTED,
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the client says that --cert has expired",
+}
+"""By the reason that OpenSSL gives."""
+_BEFORE_VALIDITY, _LONG_FORM, _EXPLICIT_VERSION, _UTC_TIME = 3, 0x80, 0xA0, 0x17
+
+
+class Tls:
+    """What new connections use; raises `ConfigError` if the files cannot be used.
+
+    Attributes
+    ----------
+    ends : dict
+        When the certificates end, in seconds since 1970, by the name of their option. Of several authorities, the last counts.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self.context, self.ends = _load(settings)
+        self._warned_at = -inf
+        self._refusals: dict[str, tuple[float, int]] = {}
+        """For each reason: when it was logged, and how often it has happened since."""
+
+    def load_again(self) -> None:
+        """Use the files as they are now; raise `ConfigError`, and change nothing, if they are bad."""
+        context, ends = _load(self._settings)
+        for option, end in ends.items():
+            if end <= time.time() < self.ends.get(option, inf):
+                raise ConfigError(self._about_end(option, end))
+        self.context, self.ends, self._warned_at = context, ends, -inf
+
+    def warn_of_ends(self) -> None:
+        """Log the certificates that end soon, once a day, and again when one has expired."""
+        now = time.time()
+        near = {option: end for option, end in self.ends.items() if end < now + NEAR_S}
+        if near and (now >= self._warned_at + REMIND_S or any(self._warned_at < end <= now for end in near.values())):
+            self._warned_at = now
+            for option, end in near.items():
+                logger.warning("{}; renew it, and the gateway reads it again by itself", self._about_end(option, end))
+
+    def _about_end(self, option: str, end: float) -> str:
+        path = self._settings.certificate if option == "cert" else self._settings.client_ca
+        verb = "has expired" if end <= time.time() else "expires soon,"
+        return f"--{option} {path}: the certificate {verb} on {datetime.fromtimestamp(end, UTC):%Y-%m-%d at %H:%M} UTC"
+
+    def refused(self, peer: str, why: ssl.SSLError | str) -> None:
+        """Log a failed handshake, unless one was logged for the same reason just before."""
+        reason, now = why if isinstance(why, str) else _reason_of(why), time.monotonic()
+        logged_at, count = self._refusals.get(reason, (-inf, 0))
+        if now < logged_at + LOG_AGAIN_S:
+            self._refusals[reason] = logged_at, count + 1
+            return
+        self._refusals[reason] = now, 0
+        logger.warning("TLS handshake with {} failed: {}{}", peer, reason, f" ({count} more before)" if count else "")
+
+
+def _reason_of(error: ssl.SSLError) -> str:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"--client-ca does not accept the client's certificate: {error.verify_message}"
+    words = (error.reason or type(error).__name__).lower().replace("_", " ")
+    return f"{_MEANINGS[error.reason]} ({words})" if error.reason in _MEANINGS else words
+
+
+def _load(settings: Settings) -> tuple[ssl.SSLContext, dict[str, float]]:
+    assert settings.certificate is not None, "the gateway has no TLS"
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.options |= ssl.OP_NO_RENEGOTIATION
+    # As in etcd, and unlike the defaults of some Pythons: an intermediate authority is enough, and it needs no keyUsage.
+    context.verify_flags = (context.verify_flags | ssl.VERIFY_X509_PARTIAL_CHAIN) & ~ssl.VERIFY_X509_STRICT
+    context.set_alpn_protocols(["http/1.1", "h2"])  # So only clients of gRPC, which offer nothing else, get HTTP/2.
+    options = f"--cert {settings.certificate}, --key {settings.key}"
+    try:
+        context.load_cert_chain(
+            by_name(settings.certificate), settings.key and by_name(settings.key), _refuse_passphrase
+        )
+        ends = {"cert": _end_of(_shown_by(context))}
+    except ssl.SSLError as error:
+        reason = "--cert needs a certificate in PEM form, and --key the private key that belongs to it"
+        raise ConfigError(f"{options}: {reason} ({error})") from error
+    except OSError as error:
+        raise ConfigError(f"{options}: cannot be used: {error}") from error
+    if settings.client_ca is not None:
+        try:
+            context.load_verify_locations(by_name(settings.client_ca))
+        except OSError as error:
+            raise ConfigError(f"--client-ca {settings.client_ca}: cannot be used: {error}") from error
+        context.verify_mode = ssl.CERT_REQUIRED
+        if authorities := context.get_ca_certs(binary_form=True):
+            ends["client-ca"] = max(map(_end_of, authorities))
+    return context, ends
+
+
+def _refuse_passphrase() -> str:
+    """Refuse a key that would make OpenSSL ask for a passphrase at the terminal."""
+    raise ConfigError("--key: the private key has a passphrase; store it without one: openssl pkey -in KEY -out NEW")
+
+
+def _shown_by(context: ssl.SSLContext) -> bytes:
+    """Return the certificate that clients get, by a handshake in memory. The `ssl` module has no other way to it."""
+    trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client, server = trusting.wrap_bio(back, there), context.wrap_bio(there, back, server_side=True)
+    for end in (client, server) * 3:
+        with suppress(ssl.SSLWantReadError):
+            end.do_handshake()
+    certificate = client.getpeercert(binary_form=True)
+    assert certificate is not None, "a server always shows one"
+    return certificate
+
+
+def _end_of(certificate: bytes) -> float:
+    """Return ``notAfter`` of a certificate in DER that OpenSSL has accepted (RFC 5280, section 4.1)."""
+    fields = _items(_items(_items(certificate)[0][1])[0][1])
+    _, validity = fields[_BEFORE_VALIDITY + (fields[0][0] == _EXPLICIT_VERSION)]
+    tag, text = _items(validity)[1]
+    century = b"" if tag != _UTC_TIME else b"19" if text >= b"50" else b"20"
+    return datetime.strptime((century + text).decode(), "%Y%m%d%H%M%S%z").timestamp()
+
+
+def _items(content: bytes) -> list[tuple[int, bytes]]:
+    """Return tag and content of each value in DER."""
+    found = []
+    while content:
+        tag, length, start = content[0], content[1], 2
+        if length >= _LONG_FORM:
+            start += length - _LONG_FORM
+            length = int.from_bytes(content[2:start])
+        found.append((tag, content[start : start + length]))
+        content = content[start + length :]
+    return found

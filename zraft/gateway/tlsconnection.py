@@ -1,0 +1,127 @@
+"""A connection with TLS, on the memory interface of the `ssl` module.
+
+The TLS of the event loops would hide a connection until its handshake is complete, give it a buffer of 256 KiB, and end a failed
+handshake without the alert that tells the client why.
+"""
+
+import asyncio
+import ssl
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from zraft.gateway.accepted import Accepted, Connections
+from zraft.gateway.tls import Tls
+
+HANDSHAKE_S = 10.0
+"""How long a handshake may take, from the accept on."""
+_SLICE_BYTES = 32 << 10
+"""The buffers of OpenSSL never shrink, so they get no more at a time."""
+
+
+class TlsConnection(Accepted):
+    """Encrypts and decrypts. Its protocol begins after the handshake."""
+
+    def __init__(self, connections: Connections, speak: Callable[[], asyncio.Protocol], tls: Tls) -> None:
+        super().__init__(connections, speak)
+        self._tls = tls
+        self._accepted_at = time.monotonic()
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._session: ssl.SSLObject | None = None
+        """Made with the first bytes, so that a silent connection costs next to nothing."""
+        self._is_open = self._has_failed = False
+
+    def _begin(self) -> None:
+        self._connections.in_handshake[self] = None
+
+    def _refuse(self) -> None:
+        self._socket.abort()
+
+    def data_received(self, data: bytes) -> None:
+        """Go on with the handshake, and pass on what can be decrypted."""
+        if self._has_failed or self.is_closing():
+            return
+        session = self._session = self._session or self._tls.context.wrap_bio(self._incoming, self._outgoing, True)
+        plain: list[bytes] = []
+        has_ended = False
+        try:
+            for at in range(0, len(data), _SLICE_BYTES):
+                self._incoming.write(data[at : at + _SLICE_BYTES])
+                has_ended = has_ended or self._decrypt(session, plain)
+        except ssl.SSLError as error:
+            self._fail(error)
+            return
+        self._flush()
+        if plain:
+            super().data_received(b"".join(plain))
+        if has_ended:
+            self.close()
+
+    def _decrypt(self, session: ssl.SSLObject, plain: list[bytes]) -> bool:
+        """Add all that has arrived to `plain`; return whether the client has said that it is all."""
+        with suppress(ssl.SSLWantReadError):
+            if not self._is_open:
+                session.do_handshake()
+                self._is_open = True
+                del self._connections.in_handshake[self]
+                super()._begin()
+            while self._incoming.pending or session.pending():
+                plain.append(session.read(_SLICE_BYTES))
+                if not plain[-1]:
+                    return True
+        return False
+
+    def _fail(self, error: ssl.SSLError) -> None:
+        self._flush()
+        if self._is_open:
+            self._socket.close()
+            return
+        self._has_failed = True
+        self._tls.refused(self._peer, error)
+        self._socket.write_eof()  # To close would answer the client's next bytes with a reset, which hides the alert.
+
+    def _flush(self) -> None:
+        if self._outgoing.pending:
+            super().write(self._outgoing.read())
+
+    @property
+    def _peer(self) -> str:
+        return str((self._socket.get_extra_info("peername") or ("a client",))[0])
+
+    def eof_received(self) -> None:
+        """Report a client that gives up a handshake. A probe of the port has begun none."""
+        if self._session is not None and not (self._is_open or self._has_failed):
+            self._tls.refused(self._peer, "the client has closed the connection; it may not trust --cert")
+
+    def look(self, now: float) -> None:
+        """Also end a handshake that takes too long."""
+        if self._is_open or now < self._accepted_at + HANDSHAKE_S:
+            super().look(now)
+            return
+        if not self._has_failed:
+            self._tls.refused(self._peer, f"it was not complete after {HANDSHAKE_S:g} s")
+        self.abort()
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        """Also return the client's certificate, and the context."""
+        if self._session is not None and name in ("peercert", "sslcontext"):
+            return self._session.getpeercert() if name == "peercert" else self._session.context
+        return super().get_extra_info(name, default)
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        """Encrypt and send bytes, unless the connection has ended."""
+        assert self._session is not None, "a protocol begins after the handshake"
+        rest, encrypted = memoryview(data), []
+        while rest and not self.is_closing():
+            rest = rest[self._session.write(rest[:_SLICE_BYTES]) :]
+            encrypted.append(self._outgoing.read())
+        super().write(b"".join(encrypted))
+
+    def close(self) -> None:
+        """Tell the client that this is all, and end the connection without waiting for its answer."""
+        if self._session is not None and self._is_open and not self.is_closing():
+            with suppress(ssl.SSLError):  # It wants to read that answer.
+                self._session.unwrap()
+            self._flush()
+        super().close()
