@@ -78,6 +78,30 @@ def test_systemd_accepts_the_unit_and_reads_odd_paths_as_they_are(tmp_path, is_l
     assert "$HOME" not in command.replace("\\$\\$", "")
 
 
+@needs_systemd
+@pytest.mark.processes
+def test_unit_of_a_gateway_listens_at_the_port_of_http_and_reloads_its_files(tmp_path):
+    (tmp_path / ".zraft").mkdir()
+    (tmp_path / ".zraft" / "cluster.yaml").write_text(NODE.replace("}]", ', http: "https://db1.example:2379"}]'))
+    for name in ("crt", "key", "users"):
+        (tmp_path / name).touch()
+    (file := tmp_path / "zraft-gateway.service").write_text(
+        printed(tmp_path, "--gateway", "--cert", "crt", "--key", "key", "--users", "users")
+    )
+    done = subprocess.run(["systemd-analyze", "verify", "--man=no", file], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    unit = settings_of(file.read_text())
+    wanted = f"gateway --node n1 --listen :2379 --cert {tmp_path}/crt --key {tmp_path}/key --users {tmp_path}/users"
+    assert wanted in " ".join(shlex.split(unit["ExecStart"])) and "-HUP" in unit["ExecReload"]
+    assert "will refuse to listen" in run("service", "unit", "--gateway", cwd=tmp_path).stderr
+    for words, why in [
+        (("--users", "users"), "add --gateway"),
+        (("--gateway", "--users", "x"), "no such regular file"),
+    ]:
+        done = run("service", "unit", *words, cwd=tmp_path)
+        assert done.returncode == 2 and why in done.stderr
+
+
 def test_unit_has_time_for_the_scripts_and_names_no_relative_path(tmp_path, no_variables):
     hooks = "hooks: {grace_ms: 7000, follower: {run: [/bin/true], timeout_ms: 300000}}"
     found = settings_of(unit_text(config.load(tmp_path / "c.yaml", text=NODE + hooks), "n1"))

@@ -1,18 +1,24 @@
-"""``zraft service unit``: prints a unit of systemd for the node of this machine."""
+"""``zraft service unit``: prints a unit of systemd for the node of this machine, or for its gateway."""
 
 import math
 import os
 import pwd
 import sys
+from itertools import chain
 from pathlib import Path
+from typing import Annotated
 
 import typer
 
+from zraft.cli import gateway as of_gateway
+from zraft.cli.events import print_note
 from zraft.cli.options import ConfigFile, LocalNode
 from zraft.cli.target import load_config, local_node
 from zraft.config import Config
+from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.environment import VARIABLES
 from zraft.errors import ConfigError
+from zraft.namedfiles import is_special
 from zraft.raft.types import NodeId
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)
@@ -55,6 +61,30 @@ LimitNICE=-10
 [Install]
 WantedBy=multi-user.target
 """
+_GATEWAY_UNIT = """\
+# Made by zraft service unit --gateway. Save this as /etc/systemd/system/zraft-gateway.service, and then:
+#   systemctl daemon-reload && systemctl enable --now zraft-gateway
+
+[Unit]
+Description=gateway of the {description}
+Wants=network-online.target
+After=network-online.target zraft.service
+StartLimitIntervalSec=0
+
+[Service]
+Type=exec
+User={user}
+WorkingDirectory={directory}
+{environment}ExecStart={command}
+{reload}Restart=always
+RestartSec=2
+TimeoutStopSec=10
+LimitNOFILE=524288
+
+[Install]
+WantedBy=multi-user.target
+"""
+_RELOAD = "ExecReload=/bin/sh -c 'kill -HUP \"$$MAINPID\"'\n"
 
 
 @app.callback()
@@ -63,34 +93,88 @@ def _service() -> None:
 
 
 @app.command()
-def unit(node: LocalNode = None, config_file: ConfigFile = None) -> None:
-    """Print a unit of systemd for the node of this machine.
+def unit(
+    node: LocalNode = None,
+    config_file: ConfigFile = None,
+    *,
+    gateway: Annotated[bool, typer.Option("--gateway", help="For its gateway, with the options below.")] = False,
+    listen: Annotated[str | None, typer.Option(metavar="HOST:PORT", help="Default: http of the node.")] = None,
+    advertise: of_gateway.Advertise = None,
+    cert: of_gateway.Certificate = None,
+    key: of_gateway.PrivateKey = None,
+    client_ca: of_gateway.ClientAuthority = None,
+    users: of_gateway.Users = None,
+    insecure: of_gateway.Insecure = False,
+) -> None:
+    """Print a unit of systemd for the node of this machine, or its gateway.
 
     It names this Python, the configuration, and the variables of zraft that are set now. The node runs as the owner of its data.
     Print it again after a change of the time limits of scripts.
     """
+    files = {"--cert": cert, "--key": key, "--client-ca": client_ca, "--users": users}
+    options = {name: _file(name, path) for name, path in files.items() if path is not None}
+    options |= {} if advertise is None else {"--advertise": of_gateway.url_of(advertise)}
+    options |= {} if listen is None else {"--listen": listen}
+    if not gateway and (options or insecure):
+        raise ConfigError(f"{next(iter(options), '--insecure')} is an option of a gateway; add --gateway")
     config = load_config(config_file)
-    print(unit_text(config, local_node(config, config_file, node)), end="")
+    own = local_node(config, config_file, node)
+    print(gateway_unit_text(config, own, options, insecure=insecure) if gateway else unit_text(config, own), end="")
 
 
 def unit_text(config: Config, node: NodeId | None) -> str:
     """Return the unit for a listed node, or for a replica that is found by a name; raise `ConfigError` if there can be none."""
+    stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
+    words = ["node", "run", *([] if node is None else ["--id", node])]
+    return _UNIT.format(stop_s=math.ceil(stopping_ms / 1_000) + _STOP_MARGIN_S, **_fields(config, node, words))
+
+
+def gateway_unit_text(config: Config, node: NodeId | None, options: dict[str, str], *, insecure: bool) -> str:
+    """Return the unit for the gateway of a node, with these options; print a note if it will refuse to start."""
+    url = None if node is None else config.node(node).http
+    if url is not None and "--listen" not in options:
+        place = url.partition("://")[2]
+        # A name may mean a loopback address on its own host.
+        is_name = ":" not in host_of(url) and not (
+            host_of(url).replace(".", "").isdecimal() or is_loopback(host_of(url))
+        )
+        options = {"--listen": f":{place.rpartition(':')[2]}" if is_name else place, **options}
+    host, _ = of_gateway.place_of(options.get("--listen", "0"))
+    if ("--cert" in options) != ("--key" in options) or ("--client-ca" in options and "--cert" not in options):
+        raise ConfigError("TLS needs --cert and --key; give both")
+    has_tls = "--cert" in options
+    if not (insecure or is_loopback(host) or (has_tls and options.keys() & {"--client-ca", "--users"})):
+        print_note(
+            f"this gateway will refuse to listen at {host}; print the unit again with --cert, --key and --client-ca or"
+            " --users, or with --insecure"
+        )
+    elif url is not None and url.startswith("https:") != has_tls:
+        print_note(f"clients are told {url}, and this gateway has {'TLS' if has_tls else 'no --cert'}; change one")
+    words = ["gateway", *([] if node is None else ["--node", node]), *chain.from_iterable(options.items())]
+    reload = _RELOAD if has_tls or "--users" in options else ""
+    return _GATEWAY_UNIT.format(reload=reload, **_fields(config, node, words + ["--insecure"] * insecure))
+
+
+def _file(option: str, path: Path) -> str:
+    if is_special(path) or not path.exists():
+        raise ConfigError(f"{option} {path}: there is no such regular file; a service reads it at each start")
+    return str(path.absolute())
+
+
+def _fields(config: Config, node: NodeId | None, command: list[str]) -> dict[str, str]:
+    """Return what the units of a node and of its gateway have in common."""
     variables = {name: os.environ[name] for name in (*VARIABLES, "PYTHONPATH") if os.environ.get(name)}
     variables.pop("ZRAFT_SECURITY_KEY", None)  # All users can read a unit, and a node has no use for it.
     # Variables may have relative paths, and state machines may lie in the working directory.
     directory = Path.cwd() if variables or config.machines else Path(config.path).parent
-    words = ["-m", "zraft", "node", "run"]
-    words += [] if node is None else ["--id", node]
-    words += ["--config", config.path] if config.path else []
-    stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
-    return _UNIT.format(
-        description=f"zraft node {node}" if node else f"zraft node of {_unquoted(config.discovery.dns or '')}",
-        user=_owner(config.storage.directory, config.security.secret_file),
-        directory=_unquoted(str(directory)),
-        environment="".join(f"Environment={_quoted(f'{name}={value}')}\n" for name, value in variables.items()),
-        command=" ".join([_program(sys.executable), *(_quoted(word).replace("$", "$$") for word in words)]),
-        stop_s=math.ceil(stopping_ms / 1_000) + _STOP_MARGIN_S,
-    )
+    words = ["-m", "zraft", *command, *(["--config", config.path] if config.path else [])]
+    return {
+        "description": f"zraft node {node}" if node else f"zraft node of {_unquoted(config.discovery.dns or '')}",
+        "user": _owner(config.storage.directory, config.security.secret_file),
+        "directory": _unquoted(str(directory)),
+        "environment": "".join(f"Environment={_quoted(f'{name}={value}')}\n" for name, value in variables.items()),
+        "command": " ".join([_program(sys.executable), *(_quoted(word).replace("$", "$$") for word in words)]),
+    }
 
 
 def _owner(*paths: str | None) -> str:
