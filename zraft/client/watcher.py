@@ -14,7 +14,7 @@ from zraft.client.connection import Connection, closed_error
 from zraft.client.future import Wakeup
 from zraft.client.operations import Program, Wait
 from zraft.client.watchcheck import ClusterCheck
-from zraft.client.watches import Watch, WatchQueries, revision_call
+from zraft.client.watches import SILENCE_S, Watch, WatchQueries, revision_call
 from zraft.client.watchlanes import Lanes
 from zraft.client.watchlink import WatchLink, hear
 from zraft.errors import AccessDenied, ClusterReplaced, ProtocolError, Unavailable
@@ -25,8 +25,6 @@ from zraft.wire.link import FIRST_ANSWER_MAX_S, Connector
 from zraft.wire.requests import Queries, Reply
 from zraft.wire.waiting import readable
 
-SILENCE_S = 7.0
-"""A node answers within 5 s, also if there is nothing new. One that is silent for longer is left."""
 ANSWER_S = 1.0
 """A node answers at once when its query is replaced. One that has not within this time is left."""
 AGAIN_S = 0.1

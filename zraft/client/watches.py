@@ -32,6 +32,8 @@ from zraft.machines.kv.rangeindex import RangeIndex, merged, stem_of
 from zraft.system.host import this_process, wait_hearing_signals
 from zraft.wire.requests import From, Outcome, Queries, Reply, denial
 
+SILENCE_S = 7.0
+"""A node answers within 5 s, also if there is nothing new. One that is silent for longer is left."""
 QUERY_BYTES_MAX = 1 << 20
 """The keys of a query have so many bytes at most."""
 BEHIND_MAX, BEHIND_BYTES_MAX = 10_000, 16 << 20

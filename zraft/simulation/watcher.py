@@ -1,8 +1,7 @@
 """The watches of a simulated client: drives the product's `WatchQueries` in virtual time, as `zraft.client.watcher.Watcher` does."""
 
 from zraft.client.operations import Program
-from zraft.client.watcher import SILENCE_S
-from zraft.client.watches import Watch, WatchQueries
+from zraft.client.watches import SILENCE_S, Watch, WatchQueries
 from zraft.errors import ProtocolError, Unavailable
 from zraft.simulation.clientprocess import ClientProcess, Timer
 from zraft.simulation.context import Context
