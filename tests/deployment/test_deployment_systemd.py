@@ -2,6 +2,7 @@
 
 import os
 import pwd
+import re
 import shlex
 import shutil
 import signal
@@ -176,6 +177,32 @@ def test_node_of_a_supervisor_does_not_speak_for_the_service(rig, manager):
     manager.setblocking(False)
     with pytest.raises(BlockingIOError):
         manager.recv(100)
+
+
+@pytest.mark.processes
+def test_journal_gets_levels_and_no_time_and_the_scripts_after_a_crash(rig, place):
+    cluster, journal = rig(nodes=1), place / "journal"
+    scripts = {"leader": "echo leads; sleep 60", "follower": "echo cleans for $ZRAFT_REASON; exit 3"}
+    cluster.document["hooks"] = {name: cluster.script(name, text) for name, text in scripts.items()}
+    cluster.write()
+    with journal.open("ab") as stream:
+        variables = environment(JOURNAL_STREAM=f"{journal.stat().st_dev}:{journal.stat().st_ino}", **{MARK: str(place)})
+        words = [sys.executable, "-m", "zraft", "node", "run", "--id", "n1", "--config", "cluster.yaml"]
+        with subprocess.Popen(words, cwd=place, env=variables, stdout=stream, stderr=stream) as node:
+            try:
+                eventually("the leader script runs", lambda: "| leads" in journal.read_text())
+            finally:
+                node.kill()
+        eventually("no process is left", lambda: not cluster.left())
+        subprocess.run([*words, "--id", "n9"], cwd=place, env=variables, stderr=stream, check=False)
+    lines = journal.read_text().splitlines()
+    assert all(re.match(r"<6>INFO    [ng]|<4>WARNING n1|<3>(ERROR   [ng]|zraft: )", line) for line in lines), lines
+    assert [line[:3] for line in lines if "cleans for node_died" in line or "exit code 3" in line] == [
+        "<3>",
+        "<6>",
+        "<3>",
+    ]
+    assert lines[-1].startswith("<3>zraft: ") and re.match(r"\d{4}-", next(place.rglob("n1.log")).read_text())
 
 
 @pytest.mark.processes

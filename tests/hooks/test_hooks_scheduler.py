@@ -173,6 +173,16 @@ def test_stop_script_runs_at_every_clean_stop() -> None:
         assert order["timeout_ms"] == 60_000
 
 
+@pytest.mark.parametrize("event", ["stop", "follower"])
+def test_leader_that_transfers_leadership_to_stop_runs_one_script_once(event: str) -> None:
+    hooks = scheduler(BOTH | {event: BOTH["follower"]})
+    history(hooks, following(0), established(1))
+    hooks.is_stopping = True
+    assert history(hooks, established(1)) == []
+    assert history(hooks, following(2), following(2, "n2")) == [f"{event}@2 shutdown"]
+    assert hooks.stop(following(2, "n2")) == []
+
+
 def test_leader_script_without_follower_is_ended_explicitly() -> None:
     hooks = scheduler({"leader": BOTH["leader"]})
     assert history(hooks, following(0), established(1), following(2)) == ["leader@1 election", "end"]

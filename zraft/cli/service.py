@@ -41,6 +41,7 @@ TimeoutStartSec=600
 User={user}
 WorkingDirectory={directory}
 {environment}ExecStart={command}
+SyslogIdentifier=zraft
 Restart=always
 RestartSec=2
 
@@ -76,7 +77,8 @@ Type=exec
 User={user}
 WorkingDirectory={directory}
 {environment}ExecStart={command}
-{reload}Restart=always
+{reload}SyslogIdentifier=zraft-gateway
+Restart=always
 RestartSec=2
 TimeoutStopSec=10
 LimitNOFILE=524288
@@ -106,7 +108,7 @@ def unit(
     users: of_gateway.Users = None,
     insecure: of_gateway.Insecure = False,
 ) -> None:
-    """Print a unit of systemd for the node of this machine, or its gateway.
+    """Print a systemd unit for this host's node or gateway.
 
     It names this Python, the configuration, and the variables of zraft that are set now. The node runs as the owner of its data.
     Print it again after a change of the time limits of scripts.

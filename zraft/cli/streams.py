@@ -7,6 +7,7 @@ import sys
 from contextlib import suppress
 
 from zraft.namedfiles import WholeOutput
+from zraft.system import journal
 from zraft.text import several_lines
 
 reader_wait_s: float | None = None
@@ -49,7 +50,8 @@ def prepare() -> WholeOutput:
 def say(text: str) -> None:
     """Print the lines of a message to standard error."""
     with suppress(OSError):  # If standard error cannot be written, the exit code still tells what happened.
+        level = journal.with_level("ERROR", "").rstrip() if text and journal.is_journal(2) else ""
         for line in filter(None, text.split("\n")):
             if reader_wait_s is not None and not select.select([], [2], [], reader_wait_s)[1]:
                 return
-            print(f"zraft: {line}", file=sys.stderr)
+            print(level, f"zraft: {line}", sep="", file=sys.stderr)

@@ -106,6 +106,8 @@ class HookScheduler:
         They have the lowest priority, and wait until no run is active."""
         self._campaigned: Term = 0
         """The newest term in which `candidate` was due."""
+        self.is_stopping = False
+        """The node gives up leadership in order to stop. The end of its leadership is then the time for `stop`."""
         self._stopped = False
         """`stop` was called; later changes of role have no effect."""
         self._retry_delay_ms = RETRY_DELAY_LOWER_MS
@@ -196,6 +198,8 @@ class HookScheduler:
         retry_is_due, self._retry_is_due = self._retry_is_due, False
         leads = now.role == Role.LEADER
         if self._role == "leader" and not (leads and now.term == self._leader_term):
+            if self.is_stopping:
+                return orders + self.stop(now)
             failed = self._failed_term == self._leader_term
             orders += self._change("follower", now._replace(reason="hook_failed") if failed else now)
         serves = now.holds_lease if "leader" in self.settings.programs else now.established

@@ -1,6 +1,6 @@
 """The text log of a node, through loguru: to standard output, to a file, and to the event stream.
 
-Every line has UTC time, level, node, role and term. No sink may stop or delay the node: see `zraft.logwriter`.
+Every line has level, node, role and term, and UTC time unless it goes to the journal of systemd. No sink may stop or delay the node: see `zraft.logwriter`.
 In an encrypted cluster, the event stream gets only the public form of a line (`zraft.replica.confidential`).
 """
 
@@ -26,6 +26,7 @@ from zraft.logwriter import LogWriter, RotatingFile
 from zraft.namedfiles import is_standard_output, is_stream
 from zraft.replica.confidential import shown
 from zraft.storage.failures import lacks_memory, out_of_memory
+from zraft.system import journal
 from zraft.text import one_line, several_lines
 
 if TYPE_CHECKING:
@@ -39,6 +40,7 @@ _CLOSE_S = 0.5
 
 Context = Callable[[], tuple[str | None, int]]
 """Returns the node's current role and term."""
+Render = Callable[["Record"], str]
 Publish = Callable[[str, str], None]
 """Takes level and message of a record. Called in the thread that called `attach`; must not block."""
 
@@ -79,15 +81,18 @@ def configure(
     path = file or Path(config.log.directory) / f"{node_id}.log"
     _live = _Live(node_id, level, is_encrypted=config.security.secret_file is not None)
     render = _json_line if (config.log.json if json is None else json) else _text_line
-    writers = [LogWriter(_opened(path, make_directory=file is None), partial(_live.say_failure, path))]
-    if sys.stdout is not None and not quiet and not (file and is_stream(file) and is_standard_output(file)):
-        writers.insert(0, LogWriter(sys.stdout.fileno()))
-    _live.writers += writers
+    for_output: Render = partial(_journal_line, render) if journal.is_journal(1) else render
+    is_output = bool(file and is_stream(file) and is_standard_output(file))
+    to_file = LogWriter(_opened(path, make_directory=file is None), partial(_live.say_failure, path))
+    writers = [(for_output if is_output else render, to_file)]
+    if sys.stdout is not None and not quiet and not is_output:
+        writers.insert(0, (for_output, LogWriter(sys.stdout.fileno())))
+    _live.writers += [writer for _, writer in writers]
     logger.remove()
     logger.configure(patcher=_live.patch)
     # One sink for both writers: loguru takes a while to add one, and a node should start fast. Publishing has its own
     # sink, since a publisher may log, which a sink must not do.
-    logger.add(_sink(render, writers), level=level, format="{message}")
+    logger.add(_sink(writers), level=level, format="{message}")
     logger.add(_live.publish, level=level, format="{message}", filter=_live.may_publish)
     if context is not None:
         attach(context, publish)
@@ -230,13 +235,15 @@ def _opened(path: Path, *, make_directory: bool) -> RotatingFile:
     return file
 
 
-def _sink(render: Callable[["Record"], str], writers: list[LogWriter]) -> Callable[["Message"], None]:
+def _sink(writers: list[tuple[Render, LogWriter]]) -> Callable[["Message"], None]:
     """Return a sink for several writers, of which the last one writes the log file."""
 
     def take(message: "Message") -> None:
-        line = render(message.record).encode("utf-8", "backslashreplace")
-        for writer in writers[-1:] if "only_file" in message.record["extra"] else writers:
-            writer.write(line)
+        lines: dict[Render, bytes] = {}
+        for render, writer in writers[-1:] if "only_file" in message.record["extra"] else writers:
+            if render not in lines:
+                lines[render] = render(message.record).encode("utf-8", "backslashreplace")
+            writer.write(lines[render])
 
     return take
 
@@ -259,6 +266,10 @@ def _text_line(record: "Record") -> str:
     head = f"{_utc(record)} {record['level'].name:<7} {extra['node']} {extra['role'] or '-':<13} t{extra['term']} "
     # A message may contain text from outside. It stays on its line, without control characters.
     return head + one_line(record["message"]) + "\n" + several_lines(_trace(record))
+
+
+def _journal_line(render: Render, record: "Record") -> str:
+    return journal.with_level(record["level"].name, render(record).removeprefix(f"{_utc(record)} "))
 
 
 def _json_line(record: "Record") -> str:

@@ -172,6 +172,10 @@ class LeaseHolder:
         seq = report.get("seq", 0)
         return (by_deadline and seq == self._leader_run) or self._scheduler.is_automatic_cleanup(seq)
 
+    def expect_stop(self) -> None:
+        """Note that the node stops once it no longer leads."""
+        self._scheduler.is_stopping = True
+
     def stop(self) -> None:
         """Order the scripts of a clean stop."""
         for order in self._scheduler.stop(self._node_role()._replace(reason="shutdown")):

@@ -9,6 +9,7 @@ from typing import Any
 
 from zraft.hooks.guard.protocol import TIMED, Writer
 from zraft.system.disk import sync
+from zraft.system.journal import is_journal, with_level
 
 CHECK = "check"
 """The event of a health check.
@@ -17,6 +18,7 @@ RELEASED = "hooks.released"
 """File with the secret of the last released lease, beside the journal."""
 UNBOUNDED = "hooks.unbounded"
 """File with the secret of the last lease that had no deadline."""
+_FACTS = ("reason", "exit_code", "signal", "duration_ms", "lines")
 _CLEANED = "cleaned"
 """Kind of the lines in the journal that are meant for the next guard, not for the node."""
 
@@ -37,7 +39,7 @@ class Reporter:
         """Boot id of the node process."""
         self._writer = writer
         self._path = journal
-        self._alone = False
+        self._alone, self._has_systemd = False, is_journal(2)
         self._run: dict[str, Any] = {}
         """Facts about the active run that its reports do not contain."""
         self._lines: list[bytes] = []
@@ -56,6 +58,7 @@ class Reporter:
             report = {**report, "at_ms": time.time_ns() // 1_000_000}
             if report["seq"] == self._run.get("seq") and self._run["event"] != CHECK:
                 self._note(self._run | report)
+                self._say(report)
         self._writer.put(report)
 
     def answer(self, report: dict[str, Any]) -> None:
@@ -79,7 +82,19 @@ class Reporter:
 
     def offer(self, report: dict[str, Any]) -> bool:
         """Send a report unless the backlog is too large; return whether it was accepted."""
-        return self._writer.offer(report)
+        return self._say(report) or self._writer.offer(report)
+
+    def _say(self, report: dict[str, Any]) -> bool:
+        """Log a report in place of the dead node, if its log goes to the journal of systemd; return whether that was done."""
+        if not (self._alone and self._has_systemd and self._run):
+            return False
+        who = f"hook {self._run['event']} #{report['seq']}"
+        facts = ", ".join(f"{name.replace('_', ' ')} {report[name]}" for name in _FACTS if report.get(name) is not None)
+        text = (
+            f"{who} | {report['line']}" if "line" in report else f"{who} {report['kind']}: {facts}".removesuffix(": ")
+        )
+        level = "ERROR" if report["kind"] == "failed" or report.get("exit_code") else "INFO"
+        return _tell(with_level(level, f"{level:<7} guard, without its node: {text}"))
 
     def continue_alone(self) -> None:
         """Write the following reports to the journal too, because the node has died."""
@@ -128,6 +143,11 @@ def _write(path: str, data: bytes, how: int, *, is_durable: bool = False) -> Non
                 os.close(fd)
     except OSError as error:
         # Standard error is the only place left for this error. Running the scripts has priority.
-        with suppress(OSError):
-            if select.select([], [2], [], 0)[1]:
-                os.write(2, f"{path}: {error.strerror}\n".encode())
+        _tell(f"{path}: {error.strerror}\n")
+
+
+def _tell(text: str) -> bool:
+    """Write to standard error unless that would block; return whether it was written."""
+    with suppress(OSError):
+        return bool(select.select([], [2], [], 0)[1] and os.write(2, text.encode(errors="backslashreplace")))
+    return False
