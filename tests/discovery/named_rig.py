@@ -166,6 +166,8 @@ if __name__ == "__main__":
     from zraft.cli.main import run
 
     names.look_up = look_up
+    if host := os.environ.get("LC_HOST"):
+        socket.gethostname = lambda: host
     if _LISTEN in os.environ:
         from zraft.node import identical
 

@@ -28,7 +28,7 @@ _WITH_LIMITS = """
 import gc, pkgutil, resource, runpy, signal, sys, msgspec
 from zraft.gateway import server
 run = server.run
-server.run = lambda config, given, ready: run(config, msgspec.structs.replace(given, timeout_s={timeout_s}), ready)
+server.run = lambda config, given, *rest: run(config, msgspec.structs.replace(given, timeout_s={timeout_s}), *rest)
 resource.setrlimit(resource.RLIMIT_NOFILE, (1_024, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 for name, value in {limits!r}.items():
     module, _, constant = name.rpartition(".")

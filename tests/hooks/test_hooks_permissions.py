@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -87,3 +88,12 @@ def test_option_skips_only_the_check_of_permissions(tmp_path):
     assert check_hooks(load(tmp_path, "{leader: lead, check_permissions: false}")) == ([], [])
     (error,), _ = check_hooks(load(tmp_path, "{leader: lead, stop: none}", ZRAFT_HOOKS_CHECK_PERMISSIONS="false"))
     assert "there is no such file" in error
+
+
+def test_script_on_a_read_only_mount_gets_the_option_and_no_command(tmp_path, monkeypatch):
+    (tmp_path / "lead").write_text("#!/bin/sh\n")
+    (tmp_path / "lead").chmod(0o777)
+    monkeypatch.setattr(os, "statvfs", lambda path: SimpleNamespace(f_flag=os.ST_RDONLY))
+    (error,), _ = check_hooks(load(tmp_path, "{leader: lead}"))
+    assert "set hooks.check_permissions to false" in error and "chmod" not in error
+    assert check_hooks(load(tmp_path, "{leader: lead}", ZRAFT_HOOKS_CHECK_PERMISSIONS="false")) == ([], [])

@@ -111,7 +111,7 @@ ROWS = [
         for each in (kv.Compact(1), kv.SetLimits(1, 1), kv.SetHistoryLimit(1), kv.SetQuota(1), kv.Sweep())
     ),
     *machine_rows(catalog, READ, WRITE),
-    *machine_rows(escort, READ, WRITE),
+    *machine_rows(escort, MONITOR, WRITE),
     *machine_rows(history, MONITOR, ADMIN),
     *machine_rows(keys, ADMIN, ADMIN),
     Row(READ, b"", "own"),

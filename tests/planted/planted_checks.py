@@ -129,6 +129,9 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "hosts": Check(
+        _pytest("tests/deployment/test_deployment_hosts.py", "tests/client/test_client_keptchannels.py"), _failed_test
+    ),
     "export": Check(_pytest("tests/node/test_node_exportchild.py"), _failed_test),
     "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
     "disk": Check(

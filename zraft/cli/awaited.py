@@ -1,6 +1,10 @@
 """For commands that run on and on: waits until a cluster that is found by a name is there."""
 
 import sys
+import time
+from collections.abc import Callable
+from math import inf
+from pathlib import Path
 
 from zraft.config import Config
 from zraft.errors import ClusterReplaced, Unavailable
@@ -9,7 +13,33 @@ from zraft.signals import MonitorSignals
 _CHECK_EVERY_S = 0.2
 
 
-def awaited(config: Config) -> Config | None:
+def say_waiting(reason: str) -> None:
+    """Print for what a command waits."""
+    print(f"zraft: note: waiting: {reason}", file=sys.stderr, flush=True)
+
+
+def awaited_file(path: Path, say: Callable[[str], None]) -> bool:
+    """Wait until a key's file exists and has content; return False if a signal ends the command first."""
+    if not _is_written(path):
+        say(f"there is no {path} yet; zraft key create writes it once the nodes have a leader, so see their log")
+    return not has_ended_within(inf, lambda: _is_written(path))
+
+
+def has_ended_within(seconds: float, is_done: Callable[[], bool] = lambda: False) -> bool:
+    """Wait for so long, or until something that another process does is done; return whether a signal has ended the command."""
+    until = time.monotonic() + seconds
+    with MonitorSignals() as signals:
+        while not (signals.ended or is_done()) and time.monotonic() < until:
+            time.sleep(_CHECK_EVERY_S)  # Nothing tells when another container has written a file.
+            signals.take()
+        return signals.ended
+
+
+def _is_written(path: Path) -> bool:
+    return path.exists() and not (path.is_file() and path.stat().st_size == 0)
+
+
+def awaited(config: Config, say: Callable[[str], None] = say_waiting) -> Config | None:
     """Return the configuration with the id and the members of the cluster; None if a signal ends the command first."""
     if config.discovery.dns is None:
         return config
@@ -27,7 +57,7 @@ def awaited(config: Config) -> Config | None:
                 raise
             except Unavailable as error:
                 if str(error) != said:
-                    print(f"zraft: note: waiting: {error}", file=sys.stderr, flush=True)
+                    say(str(error))
                 said = str(error)
             finally:
                 signals.take()

@@ -3,27 +3,33 @@
 import getpass
 import os
 import re
+import socket
 import sys
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from zraft.cli.awaited import awaited
+from zraft import namedfiles
+from zraft.cli.awaited import awaited, awaited_file, has_ended_within, say_waiting
 from zraft.cli.events import print_note
 from zraft.cli.options import ConfigFile
 from zraft.cli.requirements import check_file_limit
 from zraft.cli.target import client_config
 from zraft.cluster.gateways import HOW_TO_INSTALL
 from zraft.config import Config, endpoints
-from zraft.errors import ConfigError
+from zraft.errors import ClusterReplaced, ConfigError, KeyRefused
 from zraft.namedfiles import standard_input
 from zraft.system.parent import die_with_parent
+
+if TYPE_CHECKING:
+    from zraft.gateway.settings import Settings
 
 app = typer.Typer(add_completion=False)
 
 _PLACE = re.compile(r"(?:(?P<host>\[[^\]]+\]|[^:\[\]]*):)?(?P<port>[0-9]{1,5})")
 _PORT_MAX = 65_535
+_AGAIN_S = 1.0
 Advertise = Annotated[
     str | None, typer.Option(metavar="URL", help="By what URL others reach it; default: http of its node.")
 ]
@@ -55,6 +61,9 @@ def gateway(
         bool, typer.Option("--hash-password", help="Read a password, print its hash for --users, and exit.")
     ] = False,
     insecure: Insecure = False,
+    wait: Annotated[
+        bool, typer.Option("--wait", help="Listen at once, and say for what it waits: --config, or the cluster.")
+    ] = False,
     supervised: Annotated[int | None, typer.Option(hidden=True)] = None,
 ) -> None:
     """Speak HTTP for a cluster: a page, etcd's API, metrics.
@@ -90,11 +99,36 @@ def gateway(
         variables=others,
     )
     access.check_protection(settings)  # Before any waiting.
-    if (config := awaited(client_config(config_file))) is None:
+    listener = server.listen(settings) if wait else None
+    config = awaited(client_config(config_file)) if listener is None else _awaited_at(listener, settings, config_file)
+    if config is None:
         return
     if unknown := _unknown_url(config, settings.node, settings.advertise):
         print_note(unknown)
-    raise typer.Exit(server.run(config, settings, lambda url: print(f"gateway: {url}", flush=True)))
+    raise typer.Exit(server.run(config, settings, lambda url: print(f"gateway: {url}", flush=True), listener))
+
+
+def _awaited_at(listener: socket.socket, settings: "Settings", config_file: Path | None) -> Config | None:
+    """Wait for the configuration and the cluster, and tell clients for what; None if a signal ends the command first."""
+    from zraft.gateway.waitingroom import WaitingRoom  # noqa: PLC0415 - an extra
+
+    with WaitingRoom(listener, settings) as room:
+
+        def say(reason: str) -> None:
+            room.reason = reason
+            say_waiting(reason)
+
+        while config_file is None or namedfiles.is_special(config_file) or awaited_file(config_file, say):
+            try:
+                return awaited(client_config(config_file), say)
+            except (KeyRefused, ClusterReplaced) as error:  # Its file may be renewed, as after a restore.
+                if config_file is None or namedfiles.is_special(config_file):
+                    raise
+                if str(error) != room.reason:
+                    say(str(error))
+                if has_ended_within(_AGAIN_S):
+                    break
+    return None
 
 
 def _unknown_url(config: Config, node: str | None, url: str | None) -> str:

@@ -49,6 +49,7 @@ def create(
     keep: Annotated[
         bool, typer.Option("--keep", help="If the file has this key already, only update the rest.")
     ] = False,
+    replace: Annotated[bool, typer.Option("--replace", help="Revoke any other key of this name.")] = False,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
     as_json: AsJson = False,
@@ -66,7 +67,11 @@ def create(
     shown, report = one_line(namedfiles.output_name(path)), namedfiles.report_stream(path)
     config, start, text = client_config(config_file), os.fsencode(prefix or ""), None
     if not namedfiles.is_stream(path):
-        key, is_new = create_key_file(config, path, name, role.value, prefix=start, keep=keep, timeout_s=timeout)
+        key, is_new = create_key_file(
+            config, path, name, role.value, prefix=start, keep=keep, replace=replace, timeout_s=timeout
+        )
+    elif replace:
+        raise ConfigError(f"--replace needs a file, and {shown} is none; first run zraft key revoke {name}")
     elif keep:
         raise ConfigError(f"--keep: {shown} is no file that could have a key already; name one, or leave --keep out")
     else:

@@ -26,6 +26,7 @@ from zraft.cluster.control import listens
 from zraft.cluster.launch import patience_s
 from zraft.config import Config
 from zraft.config.secret import keyring_of
+from zraft.discovery.hostnames import hosts_of
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.text import ascii_json, wants_colour
@@ -93,6 +94,7 @@ def _members_without_leader(answers: Mapping[NodeId, Status | None]) -> Members 
             answers=name in known,
             lost_data=False,
             endpoints=endpoints,
+            host=hosts_of(known.values()).get(name),
         )
         for name, endpoints in members.items()
     ]
@@ -311,7 +313,14 @@ def show(known: Members, *, as_json: bool) -> None:
         print(ascii_json(msgspec.json.format(msgspec.json.encode(as_keys(known)), indent=2)))
         return
     rows = [_line(each, known) for each in known.members]
-    print("\n".join(grid(_HEADERS, rows, colour=wants_colour(sys.stdout.fileno(), os.environ))))
+    headers: tuple[str, ...] = _HEADERS
+    if any(each.host for each in known.members):
+        headers = (*headers[:-1], "HOST", headers[-1])
+        rows = [
+            Line((*row.cells[:-1], text_or_dash(each.host), row.cells[-1]), row.style)
+            for row, each in zip(rows, known.members, strict=True)
+        ]
+    print("\n".join(grid(headers, rows, colour=wants_colour(sys.stdout.fileno(), os.environ))))
     if known.changing:
         print("a membership change is in progress")
 
@@ -325,6 +334,8 @@ def as_keys(known: Members) -> dict[str, Any]:
             endpoints = dict(zip(("peer", "client", "events"), endpoints, strict=True))
             endpoints |= {"http": http} if http else {}
         each["endpoints"] = endpoints
+        if each["host"] is None:
+            del each["host"]
     return keys
 
 

@@ -115,10 +115,11 @@ def _table(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]:
     width = min(max([4, *(len(node.name) for node in scene.nodes)]), max(4, columns // 4))
     is_wide = columns >= WIDE
     more = f"{'TERM':<6}{'VOTED':<{width + 2}}{'UP FOR':<9}" if is_wide else ""
-    header = f"  {'NODE':<{width}}  {'STATE':<13}  {'BEHIND':<6}  {'SEEN':<5}  {more}WHAT ABOUT IT"
+    host_width = min(max([0, *(max(4, len(node.host)) for node in scene.nodes if node.host)]), columns // 3)
+    header = f"  {'NODE':<{width}}  {_host_cell('HOST', host_width)}{'STATE':<13}  {'BEHIND':<6}  {'SEEN':<5}  {more}WHAT ABOUT IT"
     lines = [style(fit(header, columns), "header")]
     for place, node in enumerate(scene.rows):
-        line = fit(_row(node, width, is_wide=is_wide), columns)
+        line = fit(_row(node, width, host_width, is_wide=is_wide), columns)
         if place == look.chosen:
             lines.append(style(f">{line[1:]}", "chosen"))
         else:
@@ -132,7 +133,11 @@ def _store(scene: Scene, columns: int, style: _Style) -> list[str]:
     return [] if use is None else [style(fit(f"  store: {use}", columns), "warning" if use.is_nearly_full else "")]
 
 
-def _row(node: NodeRow, width: int, *, is_wide: bool) -> str:
+def _host_cell(text: str, width: int) -> str:
+    return f"{fit(text or '-', width):<{width}}  " if width else ""
+
+
+def _row(node: NodeRow, width: int, host_width: int, *, is_wide: bool) -> str:
     seen = "-" if node.seen_s is None else duration(node.seen_s)
     behind = "-" if node.behind is None else str(node.behind)
     status, more = node.status, ""
@@ -141,10 +146,8 @@ def _row(node: NodeRow, width: int, *, is_wide: bool) -> str:
         voted = "-" if status is None or status.voted_for is None else fit(status.voted_for, width)
         up_for = "-" if status is None or node.state in ("DOWN", "stopped", "FAILED") else duration(status.uptime_s)
         more = f"{term:<6}{voted:<{width + 2}}{up_for:<9}"
-    name = fit(node.name, width)
-    return one_line(
-        f"{node.mark} {name:<{width}}  {node.state:<13}  {behind:<6}  {seen:<5}  {more}{node.about}"
-    ).rstrip()
+    name = f"{fit(node.name, width):<{width}}  {_host_cell(node.host, host_width)}"
+    return one_line(f"{node.mark} {name}{node.state:<13}  {behind:<6}  {seen:<5}  {more}{node.about}").rstrip()
 
 
 # -- the lower part ----------------------------------------------------------------------------------------------------

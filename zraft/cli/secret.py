@@ -1,5 +1,6 @@
 """``zraft secret``: makes the secret of the nodes, and changes it in three steps."""
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated
@@ -21,7 +22,6 @@ File = Annotated[
     Path | None, typer.Option("--file", metavar="FILE", readable=False, help="Default: security.secret_file.")
 ]
 Force = Annotated[bool, typer.Option("--force", help="Do not ask the nodes whether the step before is complete.")]
-_ROUND = "copy it to all other nodes, and restart one node after the other"
 
 
 @app.callback()
@@ -79,7 +79,7 @@ def add(file: File = None, config_file: ConfigFile = None) -> None:
         )
     new = new_pair()
     write_secret(path, (*pairs, new), new)
-    print(f"{path}: added secret {fingerprint(new.public)}; {_ROUND}")
+    print(f"{path}: added secret {fingerprint(new.public)}; {_round()}")
     print(
         f'then, for the files of clients: zraft secret update-clients FILE... --keys "{pairs[0].public} {new.public}"'
     )
@@ -122,7 +122,7 @@ def switch(file: File = None, force: Force = False, config_file: ConfigFile = No
     if not force and new != pairs[0]:
         _check_nodes(config_file, f"accept {shown}", lambda own: shown in own)
     write_secret(path, (new, *(pair for pair in pairs if pair != new)), new)
-    print(f"{path}: secret {shown} comes first now; {_ROUND}")
+    print(f"{path}: secret {shown} comes first now; {_round()}")
 
 
 @app.command()
@@ -143,7 +143,7 @@ def drop(file: File = None, force: Force = False, config_file: ConfigFile = None
     if not force:
         _check_nodes(config_file, f"listen with {kept}", lambda own: own[0] == kept)
     write_secret(path, (first,))
-    print(f"{path}: dropped {' and '.join(fingerprint(pair.public) for pair in old)}, kept {kept}; {_ROUND}")
+    print(f"{path}: dropped {' and '.join(fingerprint(pair.public) for pair in old)}, kept {kept}; {_round()}")
     print("then run zraft secret update-clients FILE... again, and revoke the keys and tokens that you do not know")
 
 
@@ -176,3 +176,10 @@ def _check_nodes(config_file: Path | None, what: str, is_done: Callable[[list[st
         )
     if behind := [node for node, each in members.items() if each and not (each.secrets and is_done(each.secrets))]:
         raise ConfigError(f"not all nodes {what} yet; copy the secret file to {', '.join(behind)}, and restart each")
+
+
+def _round() -> str:
+    """Return what to do after a step. Replicas usually share their file."""
+    if os.environ.get("ZRAFT_DISCOVERY_DNS"):
+        return "restart one replica after the other; one that does not share this file needs a copy first"
+    return "copy it to all other nodes, and restart one node after the other"

@@ -16,6 +16,7 @@ from zraft.cli.terminal import Line, duration, grid, text_or_dash
 from zraft.client.status import StoreUse, ask_all, ask_statuses, differences, is_removed
 from zraft.client.verdict import Process, Verdict, judge
 from zraft.config import Config
+from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.errors import ConfigError, Unavailable
 from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire.names import present
@@ -44,6 +45,7 @@ _KEYS = (
         "store_bytes_max",
         "secrets",
         "machines",
+        "host",
     ),
 )
 _HEADERS = (
@@ -59,6 +61,7 @@ _HEADERS = (
     "HEALTHY",
     "UPTIME",
     "PID",
+    "HOST",
 )
 _WIDE = ("ENDPOINT", "VOTED", "PID")
 """Columns that only --wide shows. Without them, the table fits 80 columns."""
@@ -142,11 +145,12 @@ def _judged(config: Config, answers: Answers) -> Verdict:
 
 def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict: Verdict | None = None) -> str:
     """Return the documented JSON. A node that does not answer is listed as not healthy, with null for unknown values."""
-    nodes = []
+    nodes, hosts = [], hosts_of(answers.values())
     for name, answer in answers.items():
         known: dict[str, Any] = msgspec.to_builtins(answer) if answer is not None else {}
         shown = {key: known.get(key) for key in _KEYS}
         shown |= {"node": name, "endpoint": present(config.node(name).client), "healthy": known.get("healthy", False)}
+        shown["host"] = known.get("host") or hosts.get(name)
         if with_log:
             shown["log"] = known.get("log", [])
         nodes.append(shown)
@@ -161,7 +165,8 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
 def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) -> list[str]:
     """Return the table of all nodes, followed by the size of the store, the script lease and the warnings."""
     whole = {name: _with_removal(answer, answers.values()) for name, answer in answers.items()}
-    rows = [_line(name, present(config.node(name).client), answer) for name, answer in whole.items()]
+    hosts = hosts_of(answers.values())
+    rows = [_line(name, present(config.node(name).client), answer, hosts.get(name)) for name, answer in whole.items()]
     warned = {name: answer.warnings for name, answer in answers.items() if answer is not None}
     warnings = {
         f"{' '.join(name for name in warned if warning in warned[name])}: {one_line(warning)}": None
@@ -170,7 +175,8 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     }
     lease = _lease(answers)
     scripts = [] if lease is None else lease_lines(lease)
-    places = [place for place, header in enumerate(_HEADERS) if wide or header not in _WIDE]
+    left_out = (*(() if wide else _WIDE), *(("HOST",) if not hosts else () if wide else ("APPLIED",)))
+    places = [place for place, header in enumerate(_HEADERS) if header not in left_out]
     shown = [Line(tuple(row.cells[place] for place in places), row.style) for row in rows]
     headers = [_HEADERS[place] for place in places]
     store = [f"store: {use}"] if (use := StoreUse.of(answers.values())) else []
@@ -178,8 +184,7 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
         *grid(headers, shown, colour=colour),
         *store,
         *_secret_lines(answers),
-        *scripts,
-        *(f"warning: {warning}" for warning in warnings),
+        *(with_hosts(line, hosts) for line in (*scripts, *(f"warning: {warning}" for warning in warnings))),
     ]
 
 
@@ -245,6 +250,8 @@ def block(status: Status) -> list[str]:
         "uptime": f"{duration(status.uptime_s)} (pid {status.pid})",
         "version": f"zraft {status.version or '0.1.0'}, Python {status.python or '?'}, feature level {status.feature_level}",
     }
+    if status.host:
+        facts["host"] = status.host
     if use := StoreUse.of([status]):
         facts["store"] = str(use)
     if status.machines:
@@ -272,9 +279,9 @@ def _run_text(run: ScriptRun) -> str:
     return f"{state} (term {run.term}, {duration(run.ago_ms / 1_000)} ago){output}"
 
 
-def _line(name: str, endpoint: str, answer: Status | None) -> Line:
+def _line(name: str, endpoint: str, answer: Status | None, host: str | None) -> Line:
     if answer is None:
-        return Line((name, endpoint, *("-" for _ in _HEADERS[2:9]), "no", "-", "-"), "down")
+        return Line((name, endpoint, *("-" for _ in _HEADERS[2:9]), "no", "-", "-", text_or_dash(host)), "down")
     cells = (
         name,
         endpoint,
@@ -283,5 +290,6 @@ def _line(name: str, endpoint: str, answer: Status | None) -> Line:
         "yes" if answer.healthy else "no",
         duration(answer.uptime_s),
         str(answer.pid),
+        text_or_dash(host),
     )
     return Line(cells, "leader" if answer.role == "leader" else "" if answer.healthy else "down")

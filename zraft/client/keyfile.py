@@ -35,12 +35,20 @@ def encrypted(config: Config) -> Keyring:
 
 
 def create_key_file(
-    config: Config, path: Path, name: str, role: str, *, prefix: bytes = b"", keep: bool = False, timeout_s: float = 5.0
+    config: Config,
+    path: Path,
+    name: str,
+    role: str,
+    *,
+    prefix: bytes = b"",
+    keep: bool = False,
+    replace: bool = False,
+    timeout_s: float = 5.0,
 ) -> tuple[Key, bool]:
     """Make a key and its file; return the key, and whether it is new.
 
     With `keep`, a file that has this very key keeps it, and is rewritten only if the cluster has another id, secret, member or address by now. One
-    with a key that the cluster no longer knows gets a new one.
+    with a key that the cluster no longer knows gets a new one. With `replace`, any other key of this name is revoked first.
 
     Raises
     ------
@@ -55,7 +63,10 @@ def create_key_file(
     earlier, held = _earlier_file(path, keep=keep) or (None, None)
     with Client(config, timeout_s=timeout_s) as client:
         known = {key.public: key for key in client.keys.list()}
-        if earlier is not None and held is not None and (key := known.get(held.own.public)) is not None:
+        key = None if held is None else known.get(held.own.public)
+        if replace and key is not None and key.name == name and not _is_same(key, wanted):
+            key = None
+        if earlier is not None and held is not None and key is not None:
             _check_same(key, wanted, path)
             text = _text(config, client, wanted, held.own, keyring)
             if _is_outdated(earlier, load(path, text=text, env={})):
@@ -64,6 +75,9 @@ def create_key_file(
         if held is not None and not {*held.servers} & {*keyring.servers}:
             raise _foreign(path)
         text = _text(config, client, wanted, pair, keyring)
+        if replace and any(each.name == name for each in known.values()):
+            _check_writable(path)
+            client.keys.revoke(name)
         return _register(client, wanted, path, text, replaces=held is not None), True
 
 
@@ -121,8 +135,17 @@ def _foreign(path: Path) -> ConfigError:
     return ConfigError(f"{path} exists, and has no key of this cluster; name another file with --output")
 
 
+def _check_writable(path: Path) -> None:
+    if not os.access(private_file(path).parent, os.W_OK | os.X_OK):
+        raise ConfigError(f"{path}: its directory is missing or cannot be written; the old key stays")
+
+
+def _is_same(key: Key, wanted: Create) -> bool:
+    return (key.name, key.role, key.prefix) == (wanted.name, wanted.role, wanted.prefix)
+
+
 def _check_same(key: Key, wanted: Create, path: Path) -> None:
-    if (key.name, key.role, key.prefix) != (wanted.name, wanted.role, wanted.prefix):
+    if not _is_same(key, wanted):
         raise ConfigError(f"{path} has the key {described(key)}; revoke that first, or name another file with --output")
 
 

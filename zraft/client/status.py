@@ -6,11 +6,11 @@
 import functools
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import closing
 from typing import NamedTuple
 
 import msgspec
 
+from zraft.client.keptchannels import channels_for
 from zraft.client.ownnodes import use_own_nodes
 from zraft.client.voters import voters_of
 from zraft.config import Config, Node
@@ -23,7 +23,7 @@ from zraft.wire import names, requests
 from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.comparison import Difference
 from zraft.wire.handshakes import RENEW_S
-from zraft.wire.link import FIRST_ANSWER_MAX_S, Channel, Connector, check_cluster, check_keys, may_be_refused
+from zraft.wire.link import FIRST_ANSWER_MAX_S, check_cluster, check_keys, may_be_refused
 from zraft.wire.requests import STORE_WARNED_FROM, Status, StatusRequest
 from zraft.wire.waiting import readable
 
@@ -284,15 +284,17 @@ def _answers(
 ) -> dict[NodeId, _Answer]:
     """Return the answers that arrive in time, and then those of connections that are not silent."""
     names.wait_for_most(endpoints.values())
-    deadline = time.monotonic() + timeout_s
+    began = time.monotonic()
     answers: dict[NodeId, _Answer] = dict.fromkeys(endpoints)
-    with closing(Connector("survey", cluster_id, keyring)) as connector:
-        channels = {
-            name: Channel(connector, endpoint, name or None, queues=True) for name, endpoint in endpoints.items()
-        }
+    with channels_for(cluster_id, keyring) as opened:
+        channels, deadlines = {}, {}
+        for name, endpoint in endpoints.items():
+            channels[name], patience_s = opened.to(name, endpoint)
+            deadlines[name] = began + max(timeout_s, patience_s)
         ids = {name: channel.send(request(0)) for name, channel in channels.items()}
         waiting = dict(channels)
-        while waiting and (now := time.monotonic()) < deadline + FIRST_ANSWER_MAX_S:
+        while waiting and (now := time.monotonic()) < began + timeout_s + FIRST_ANSWER_MAX_S:
+            deadline = max(map(deadlines.__getitem__, waiting))
             left_s = deadline - now if now < deadline else max(each.until_silent_s() for each in waiting.values())
             if not left_s and not may_be_refused(channels.values()):
                 break
@@ -303,6 +305,7 @@ def _answers(
                 reply = next((reply for reply in channel.replies() if reply.id == ids[name]), None)
                 if reply is not None:
                     requests.check_allowed(reply)
+                    opened.answered(name, endpoints[name])
                 if reply is not None or isinstance(channel.mistake, Misdirected | OtherCluster):
                     answers[name] = reply or channel.mistake
                     del waiting[name]

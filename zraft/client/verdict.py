@@ -13,6 +13,7 @@ from typing import NamedTuple
 from zraft.client.headcount import ARRIVING, CUT_OFF, Headcount, headcount
 from zraft.client.status import differences, elected, is_removed
 from zraft.client.voters import Voters
+from zraft.discovery.hostnames import hosts_of, telling, with_hosts
 from zraft.raft.types import NodeId
 from zraft.text import spoken
 from zraft.wire.requests import LAST_RESORT, Hindrance, Status
@@ -96,9 +97,15 @@ def judge(
     processes = processes if processes and is_supervised else {}
     leader = elected(nodes.known, len(nodes.voters.names))
     if leader is None or nodes.spare < 0:
-        return _with_conflicts(_with_addresses(_without_leader(nodes, processes, leaderless_s), nodes), nodes)
-    told = nodes.known[leader.leader]
-    who = f"{leader.leader} leads{_for(told.role_s)}{f' ({before} before)' if before else ''}."
+        verdict = _with_conflicts(_with_addresses(_without_leader(nodes, processes, leaderless_s), nodes), nodes)
+    else:
+        verdict = _with_leader(nodes, processes, nodes.known[leader.leader], before)
+    hosts = hosts_of(statuses.values())
+    return Verdict(verdict.level, with_hosts(verdict.text, hosts), with_hosts(verdict.advice, hosts))
+
+
+def _with_leader(nodes: Headcount, processes: Processes, told: Status, before: NodeId | None) -> Verdict:
+    who = f"{told.node} leads{_for(told.role_s)}{f' ({before} before)' if before else ''}."
     verdict = _paused(told, who) or _failing(nodes, processes, told)
     verdict = verdict or _with_addresses(_serving(nodes, processes, told, who), nodes)
     return _with_differences(_with_conflicts(verdict, nodes), nodes)
@@ -268,8 +275,9 @@ def _to_start(nodes: Headcount, processes: Processes) -> str:
     if not down:
         return LAST_RESORT
     if not processes:
+        where = "" if hosts_of(nodes.known.values()) else " on its machine"
         return (
-            f"start {down[0]}{_or(down[1:])} on its machine; {LAST_RESORT}"
+            f"start {down[0]}{_or(down[1:])}{where}; {LAST_RESORT}"
             if nodes.known
             else "do: zraft cluster up, or start the nodes on their machines"
         )
@@ -302,7 +310,8 @@ def _about_down(nodes: Headcount, processes: Processes) -> str:
     if first is not None and first.state == "failed":
         return f"{down[0]} has failed: {brief(first.reason)}; see zraft cluster status"
     does = f"{', '.join(down)} {'does' if len(down) == 1 else 'do'} not answer"
-    return f"{does}: zraft cluster status" if processes else f"{does}; check its machine"
+    place = "container" if telling(hosts_of(nodes.known.values())) else "machine"
+    return f"{does}: zraft cluster status" if processes else f"{does}; check its {place}"
 
 
 def _starts_by_itself(process: Process | None) -> bool:

@@ -8,6 +8,7 @@ import msgspec
 from zraft.raft.types import NodeId
 
 _NODE_ID = re.compile(r"[A-Za-z0-9._-]{1,64}")
+_HOST = re.compile(r"[A-Za-z0-9._-]{1,253}")
 
 
 def is_node_id(value: object) -> bool:
@@ -37,6 +38,12 @@ class Sighting(msgspec.Struct, frozen=True):
         found = self.hello.get("nodes")
         listed = found.items() if self.cluster_id and isinstance(found, dict) else ()
         return {node: str(endpoint) for node, endpoint in listed if is_node_id(node)}
+
+    @property
+    def host(self) -> str:
+        """The name of its container or pod; empty if it does not say."""
+        found = self.hello.get("host")
+        return found if isinstance(found, str) and _HOST.fullmatch(found) else ""
 
     def bars(self, node: NodeId) -> bool:
         """Return whether the cluster keeps a node out, since a command has removed it."""

@@ -13,6 +13,7 @@ import msgspec
 
 from zraft.client.asynchronous import AsyncClient
 from zraft.client.client import Client
+from zraft.client.keptchannels import Kept
 from zraft.client.status import ask_all, ask_statuses, elected, leading
 from zraft.config import Config
 from zraft.errors import Unavailable
@@ -52,7 +53,8 @@ class Backend:
         """Only its ``submit_*`` methods may be called in a coroutine; the others block, so they belong into `run`."""
         self.store = AsyncClient(config, timeout_s=timeout_s)
         """For keys, leases and locks."""
-        self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="question")
+        self._connections = Kept()
+        self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="question", initializer=self._connections.use)
         self._questions = 0
         """How many calls of `run` are not finished."""
         self._statuses = Shared(self._ask_all, FRESH_S)
@@ -65,6 +67,7 @@ class Backend:
         self.client.close()
         asyncio.run(self.store.close())
         self._threads.shutdown(wait=False, cancel_futures=True)
+        self._connections.close()
 
     async def result(self, future: "Future[Result]") -> Result:
         """Wait for a future of `client`. If the caller is cancelled, so is what has not been sent yet."""

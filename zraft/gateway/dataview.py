@@ -29,7 +29,8 @@ _HEADERS = HEADERS | {"Cache-Control": "no-store"}
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     """Provide what all pages share while the application runs."""
     store = app.state.backend.store
-    app.state.key_list, app.state.lock_list, app.state.write_rate = KeyList(store), LockList(store), WriteRate(store)
+    app.state.key_list, app.state.lock_list = KeyList(store), LockList(store)
+    app.state.write_rate = WriteRate(store, may_be_refused=app.state.backend.config.security.key is not None)
     following = asyncio.create_task(app.state.write_rate.follow())
     yield
     following.cancel()

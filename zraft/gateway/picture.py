@@ -229,6 +229,7 @@ def node_part(node: NodeRow, wall_ms: int) -> dict[str, Any]:
     heard_ms = None if node.seen_s is None or not is_silent else round(wall_ms / 1_000 - node.seen_s) * 1_000
     return {
         "name": node.name,
+        "host": node.host,
         "mark": node.mark.strip(),
         "state": node.state,
         "about": node.about,

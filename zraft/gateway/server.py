@@ -34,6 +34,7 @@ from zraft.gateway.settings import Settings
 from zraft.gateway.tls import Tls
 from zraft.gateway.tlsconnection import TlsConnection
 from zraft.raft.types import NodeId
+from zraft.system import journal
 from zraft.system.resources import raise_file_limit
 
 UNSENT_BYTES_MAX = 128 << 10
@@ -44,7 +45,7 @@ ENDING_S = 2
 """How long requests under way may take after the signal that ends the gateway."""
 CALLS_SHARE, STUCK_SHARE = 0.5, 0.75
 """After such parts of that time, the calls of etcd's API get an error, and the clients that hold up the end are cut off."""
-_LOG_LINE = "{time:YYYY-MM-DDTHH:mm:ss.SSS!UTC}Z {level:<7} {message}"
+_TIME, _LOG_LINE = "{time:YYYY-MM-DDTHH:mm:ss.SSS!UTC}Z ", "{level:<7} {message}"
 
 
 class _Server(uvicorn.Server):
@@ -121,17 +122,22 @@ class _Forward(logging.Handler):
         logger.opt(exception=record.exc_info).error("{}", record.getMessage())
 
 
+def _to_journal(message: Any) -> None:
+    print(journal.with_level(message.record["level"].name, message), end="", file=sys.stderr, flush=True)
+
+
 def _set_up_log() -> None:
     """Log to standard error. Of uvicorn only errors, since its warnings are about clients.
 
     A traceback must not show the values of variables, as it does by default: they hold the passwords and the data of requests.
     """
     logger.remove()
-    logger.add(sys.stderr, level="INFO", format=_LOG_LINE, diagnose=False, backtrace=False)
+    sink, line = (_to_journal, _LOG_LINE) if journal.is_journal(2) else (sys.stderr, _TIME + _LOG_LINE)
+    logger.add(sink, level="INFO", format=line, diagnose=False, backtrace=False)
     logging.getLogger("uvicorn").handlers = [_Forward(logging.ERROR)]
 
 
-def run(config: Config, settings: Settings, ready: Callable[[str], None]) -> int:
+def run(config: Config, settings: Settings, ready: Callable[[str], None], listener: socket.socket | None = None) -> int:
     """Serve until SIGTERM or SIGINT; return the exit code.
 
     Parameters
@@ -142,6 +148,8 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None]) -> int
         The options.
     ready
         Called with the URL once connections are accepted.
+    listener
+        The result of `listen`, if that was called already.
 
     Raises
     ------
@@ -151,7 +159,7 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None]) -> int
     check_protection(settings)
     config = _with_node(config, settings.node)
     credentials = Credentials(settings, config)
-    listener = listen(settings)
+    listener = listener or listen(settings)
     _set_up_log()
     raise_file_limit()
     backend, logins, budget = Backend(config, settings.node, settings.timeout_s), credentials.logins, Budget()

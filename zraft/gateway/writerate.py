@@ -33,16 +33,19 @@ class WriteRate:
     ----------
     store
         The way to the cluster.
+    may_be_refused
+        Whether the gateway has a key of a client, which may lack the role ``read``. It then begins when a page asks.
     """
 
-    def __init__(self, store: AsyncClient) -> None:
+    def __init__(self, store: AsyncClient, *, may_be_refused: bool = False) -> None:
         self._store = store
         self._samples: deque[Sample] = deque(maxlen=round(WINDOW_S / EVERY_S) + 1)
         self._error: ZraftError | None = None
         """Why the newest sample has no revision."""
         self._may_try = asyncio.Event()
         """Not set after a refusal of the gateway's key, until a page asks: the leader logs each refusal."""
-        self._may_try.set()
+        if not may_be_refused:
+            self._may_try.set()
 
     async def follow(self) -> NoReturn:
         """Read the revision again and again."""

@@ -11,6 +11,11 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 WITHOUT_MODES = "on a file system without modes, set hooks.check_permissions to false"
+ON_READ_ONLY_MOUNT = (
+    "that cannot be changed on a read-only mount; if you trust all who can change its source, set hooks.check_permissions to"
+    " false (ZRAFT_HOOKS_CHECK_PERMISSIONS=false)"
+)
+MAKE_EXECUTABLE = "chmod +x"
 _LINKS_MAX = 40
 """Limit of links on one path, as in the kernel."""
 _NAMED_MAX = 3
@@ -51,12 +56,18 @@ def describe(flaws: Iterable[Flaw]) -> str:
     texts = [flaw.text for flaw in found[:_NAMED_MAX]]
     if len(found) > _NAMED_MAX:
         texts.append(f"and {len(found) - _NAMED_MAX} more")
+    if found[0].is_error and any(_is_read_only(flaw.path) for flaw in found if flaw.mend != MAKE_EXECUTABLE):
+        return f"{', '.join(texts)}; {ON_READ_ONLY_MOUNT}"
     commands = [
         f"{mend} {shlex.join(flaw.path for flaw in found if flaw.mend == mend)}"
         for mend in dict.fromkeys(flaw.mend for flaw in found)
     ]
     advice = f" ({WITHOUT_MODES}); run" if found[0].is_error else "; safer"
     return f"{', '.join(texts)}{advice}: {' && '.join(commands)}"
+
+
+def _is_read_only(path: str) -> bool:
+    return bool(os.statvfs(os.path.dirname(path) if os.path.islink(path) else path).f_flag & os.ST_RDONLY)
 
 
 def steps_to(path: str) -> Iterator[str]:

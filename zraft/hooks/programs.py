@@ -24,7 +24,7 @@ from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError
 from zraft.hooks import bundled
 from zraft.hooks.guard.scriptlease import CLEANERS
-from zraft.hooks.permissions import Flaw, describe, flaws_of, steps_to
+from zraft.hooks.permissions import MAKE_EXECUTABLE, Flaw, describe, flaws_of, steps_to
 from zraft.raft.types import NodeId, Term
 
 HOOK_API = 1
@@ -425,7 +425,7 @@ def _check_scripts(scripts: list[_Script], *, checks_permissions: bool) -> tuple
         found = _flaws(script) if checks_permissions else []
         error = _start_error(script.path)
         if error is not None and found and not os.access(script.path, os.X_OK, effective_ids=True):
-            found.append(Flaw(f"{script.path} is not executable", script.path, "chmod +x"))
+            found.append(Flaw(f"{script.path} is not executable", script.path, MAKE_EXECUTABLE))
         elif error is not None:
             errors.append(f"{_named([script])}: {error}")
         flaws += found

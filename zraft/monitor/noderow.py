@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from zraft.client.headcount import Headcount
 from zraft.client.verdict import Process, brief, without_term
+from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken
 from zraft.wire.requests import Status
@@ -28,6 +29,8 @@ class NodeRow(NamedTuple):
     """Its newest status, also from before it went down."""
     about: str
     """What a person should know of it."""
+    host: str = ""
+    """The container or pod of a replica; empty for a listed node."""
 
 
 class Cluster(NamedTuple):
@@ -65,7 +68,9 @@ def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
     else:
         mark, state, about = _up(status, cluster)
     behind = None if state == "LEADER" else seen.behind
-    return NodeRow(name, mark, state, behind, seen.age_s, status or seen.status, about)
+    hosts = hosts_of([seen.status, *cluster.statuses.values()])
+    about = with_hosts(about, hosts)
+    return NodeRow(name, mark, state, behind, seen.age_s, status or seen.status, about, hosts.get(name, ""))
 
 
 def _down(seen: Seen, process: Process | None) -> tuple[str, str]:

@@ -45,6 +45,8 @@ class NameWatch:
         self._overlooked_since = self._partial_since = inf
         self._heard_at: dict[Process, float] = {}
         """When each process has last reported that the name lacks it."""
+        self.hosts: dict[NodeId, str] = {}
+        """The host of each replica that answers, and of each member that has."""
 
     def counts(self, sender: NodeId) -> bool:
         """Return whether a message of a peer counts. Twins take none at all, so that older versions count neither too."""
@@ -70,6 +72,7 @@ class NameWatch:
         self._survey, self._now_ms = survey, now_ms
         self._heard_at = {process: at for process, at in self._heard_at.items() if now_ms < at + HEARD_MS}
         self._find_twins(dict.fromkeys((self._me, *heard), _ELSEWHERE) | listed)
+        self._remember_hosts(survey)
         self._overlooked_since = min(self._overlooked_since, now_ms) if self._is_overlooked(survey) else inf
         self._partial_since = min(self._partial_since, now_ms) if survey.is_partial else inf
         must_tell = self._waits_in_vain or (self._me.node in self._twins.places and self._me not in listed)
@@ -89,7 +92,7 @@ class NameWatch:
         unlisted = {each.node for each in (*self._heard_at, *([self._me] if self._waits_in_vain else ()))}
         found = [
             f"the name {name} does not lead to {node}, so the leader cannot add it; give the name the address of that"
-            " replica, also while it is not ready"
+            " replica, also while it is not ready (docker compose run: --use-aliases)"
             for node in sorted(unlisted - self._twins.places.keys() - self._members())
         ]
         if self._now_ms >= self._partial_since + PARTIAL_MS:
@@ -104,6 +107,12 @@ class NameWatch:
     @property
     def _waits_in_vain(self) -> bool:
         return self._now_ms >= self._overlooked_since + UNLISTED_MS
+
+    def _remember_hosts(self, survey: Survey) -> None:
+        own = [each for each in survey.answers.values() if each is not None and each.cluster_id == self._cluster_id]
+        members = {node for each in own for node in each.members}
+        silent = {node: host for node, host in self.hosts.items() if node in members or not members}
+        self.hosts = silent | {each.node: each.host for each in own if each.host}
 
     def _find_twins(self, running: dict[Process, str]) -> None:
         before = self._twins.places

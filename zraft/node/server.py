@@ -11,6 +11,7 @@ import os
 import random
 import secrets
 import signal
+import socket
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -23,6 +24,7 @@ from zraft import __version__
 from zraft.config import Config
 from zraft.config import Node as NodeConfig
 from zraft.config.endpoints import url_for_others
+from zraft.discovery.hostnames import with_hosts
 from zraft.discovery.survey import Survey
 from zraft.discovery.surveyor import surveyor_of
 from zraft.discovery.twins import Process
@@ -54,6 +56,7 @@ from zraft.raft.types import FEATURE_LEVEL, Membership, NodeId
 from zraft.replica import logtext
 from zraft.replica.addressee import Addressee
 from zraft.replica.budget import BUDGET_MS, by_clock
+from zraft.replica.confidential import Confidential
 from zraft.replica.environment import Clock, Environment
 from zraft.replica.reminders import Reminders
 from zraft.replica.replica import Replica
@@ -301,7 +304,7 @@ class Node:
             scheduler=self._scheduler,
             publisher=self._publisher,
             host=self,
-            log=logsinks.log,
+            log=logsinks.log if config.discovery.dns is None else self._log,
             heartbeats=config.events.heartbeats,
             snapshot_bytes=config.storage.snapshot_bytes,
             addresses=self._peer_membership.addresses,
@@ -510,7 +513,7 @@ class Node:
                 "value_bytes_max": config.limits.value_bytes_max,
                 "key_bytes_max": config.limits.key_bytes_max,
             },
-            **({} if self._surveyor is None else {"discovery": config.discovery.dns}),
+            **({} if self._surveyor is None else {"discovery": config.discovery.dns, "host": socket.gethostname()}),
         }
 
     def survey(self) -> Survey | None:
@@ -560,7 +563,17 @@ class Node:
             "cut_off_from": self._faulty_links.cut_off_from,
             "secrets": [fingerprint(pair.public) for pair in self._secret],
             "mistaken_for": self._addressee.mistaken_for(),
+            "host": socket.gethostname(),
+            "hosts": self._hosts(),
         }
+
+    def _hosts(self) -> dict[NodeId, str]:
+        return {} if self._name_watch is None else self._name_watch.hosts | {self._id: socket.gethostname()}
+
+    def _log(self, level: str, line: str) -> None:
+        """Log a line of the replica. A warning names the hosts of the replicas that it is about."""
+        is_advice = level == "WARNING" and not isinstance(line, Confidential)
+        logsinks.log(level, with_hosts(line, self._hosts()) if is_advice else line)
 
     def _send_peers_to_guard(self, peers: dict[NodeId, str]) -> None:
         """Tell the guard the endpoints to notify when a script lease has ended."""

@@ -6,6 +6,7 @@ membership left again.
 """
 
 import re
+from collections.abc import Callable, Mapping
 
 import msgspec
 
@@ -23,6 +24,7 @@ from zraft.wire.requests import Joining, Member, Members, MembershipChange, Memb
 WAITING_MAX = 1_024
 """Limit of membership requests that wait at one node."""
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
+HostsNow = Callable[[], Mapping[NodeId, str]]
 
 
 class _Caller(msgspec.Struct, frozen=True):
@@ -49,8 +51,12 @@ class MembershipRequests:
         Whether nodes join by themselves, so that those which a request removes must be recorded.
     """
 
-    def __init__(self, raft: Raft, network: Network, addresses: Addresses, *, bars: bool = False) -> None:
+    def __init__(
+        self, raft: Raft, network: Network, addresses: Addresses, *, bars: bool = False, hosts: HostsNow = dict
+    ) -> None:
         self._bars = bars
+        self._hosts = hosts
+        """Returns the hosts of replicas."""
         self._raft = raft
         self._network = network
         self._addresses = addresses
@@ -229,6 +235,7 @@ class MembershipRequests:
             endpoints=endpoints,
             too_old=progress is not None and progress.is_too_old(raft.required_level),
             http=self._addresses.http_of(node, current),
+            host=self._hosts().get(node),
         )
 
     def _refuse(self, caller: _Caller, outcome: Outcome, message: str) -> None:

@@ -38,7 +38,7 @@ from zraft.replica.environment import Exporter, InstantExport, Network
 from zraft.replica.expiry import Expiry
 from zraft.replica.featurelevel import LevelRaiser
 from zraft.replica.loglimit import LogLimit
-from zraft.replica.members import MembershipRequests
+from zraft.replica.members import HostsNow, MembershipRequests
 from zraft.replica.usage import Usage
 from zraft.replica.watches import Watches
 from zraft.wire.requests import (
@@ -141,6 +141,7 @@ class PendingRequests:
         wall_ms: Callable[[], int] = lambda: 0,
         *,
         bars: bool = False,
+        hosts: HostsNow = dict,
         export: Exporter = InstantExport,
     ) -> None:
         self._wall_ms = wall_ms
@@ -167,7 +168,9 @@ class PendingRequests:
         """Requests received while this node was a candidate: client, request, batch and key."""
         self.deadline = inf
         """When to refuse them if the election is still undecided."""
-        self._membership_requests = MembershipRequests(raft, network, addresses or Addresses({}), bars=bars)
+        self._membership_requests = MembershipRequests(
+            raft, network, addresses or Addresses({}), bars=bars, hosts=hosts
+        )
         self._backups = Backups(raft, machines, network, export)
         self.expiry = Expiry(raft, machines)
         """Counts the time of leases, and answers questions about it."""

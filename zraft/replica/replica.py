@@ -170,6 +170,7 @@ class Replica:
             self._addresses,
             environment.clock.wall_ms,
             bars=bool(discovery),
+            hosts=lambda: host.health().get("hosts", {}),
             export=environment.export,
         )
         self.moves = Moves(self.raft, self._addresses, environment.network, environment.secrets, log)
@@ -337,6 +338,7 @@ class Replica:
 
     def transfer_leadership(self) -> bool:
         """Start a leadership transfer before a clean stop; return False if that is not needed or not possible."""
+        self.lease_holder.expect_stop()
         return self.raft.transfer(None, self._environment.clock.now_ms(), "stopping") is not None
 
     # -- one turn ------------------------------------------------------------------------------------------------------

@@ -502,6 +502,10 @@ class Status(msgspec.Struct, frozen=True):
     """Of a leader: the members that do not help it to commit, each with a `Hindrance`. Later versions may have others."""
     conflicts: list[str] = []
     """What is wrong about who is at which address, each a short sentence with the fix. They are among the `warnings` too."""
+    host: str = ""
+    """The name of its host, container or pod; empty from a version up to 0.10."""
+    hosts: dict[NodeId, str] = {}
+    """Of a replica that is found by a name: the host of each replica, when that has last answered."""
 
 
 class Member(msgspec.Struct, frozen=True):
@@ -528,6 +532,8 @@ class Member(msgspec.Struct, frozen=True):
     """Whether its version of zraft is too old for the cluster, so that it gets no entries."""
     http: str | None = None
     """Where its gateway can be reached; None if it has none."""
+    host: str | None = None
+    """The name of the container or pod of a replica, if the leader has heard of it; None for a listed node."""
 
 
 class Members(msgspec.Struct, frozen=True):

@@ -112,7 +112,9 @@ function arrives(from, to) {
 function drawNode(node) {
   const {x, y} = places.get(node.name);
   const isCrowded = scene.nodes.length > 7; // The table has it too.
-  const name = node.name.length > 9 ? `${node.name.slice(0, 8)}…` : node.name;
+  const isTelling = node.host && scene.nodes.every((other) => other === node || other.host.slice(0, 8) !== node.host.slice(0, 8));
+  const whole = isTelling ? node.host : node.name;
+  const name = whole.length > 9 ? `${whole.slice(0, 8)}…` : whole;
   const group = shape('g', {class: kindOf(node), transform: `translate(${x} ${y})`},
     shape('circle', {r: RADIUS.node}),
     shape('text', {y: -9, class: name.length > 5 ? 'name long' : 'name'}, `${signOf(node)} ${name}`.trim()),
@@ -163,7 +165,8 @@ function drawNodes() {
     if (node.behind) about.push(`${node.behind} log ${node.behind === 1 ? 'entry' : 'entries'} behind`);
     const said = about.filter(Boolean).join('; ');
     return make('tr', {class: kindOf(node)},
-      make('td', {}, make('span', {class: 'mark', 'aria-hidden': 'true'}, signOf(node)), node.name),
+      make('td', {}, make('span', {class: 'mark', 'aria-hidden': 'true'}, signOf(node)), node.host || node.name,
+        ...(node.host ? [make('span', {class: 'about'}, node.name)] : [])),
       make('td', {}, make('span', {class: 'state'}, node.state), ...(said ? [make('span', {class: 'about'}, said)] : [])),
       make('td', {}, String(node.term ?? '–')),
       make('td', {}, String(node.last_index ?? '–')));

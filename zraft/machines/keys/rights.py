@@ -91,7 +91,7 @@ QUERIES: dict[str, Rule] = {
     kv.CHANGES: Rule(READ, "watch", with_prefix=True),
     kv.LEASE_TIMES: Rule(READ, "ask about leases", with_prefix=True),
     catalog.MACHINE: Rule(READ, "read the catalog"),
-    escort.MACHINE: Rule(READ, "read the escort"),
+    escort.MACHINE: Rule(MONITOR, "read the escort"),
     history.MACHINE: Rule(MONITOR, "read the history"),
     keys.MACHINE: Rule(ADMIN, "list keys"),
 }

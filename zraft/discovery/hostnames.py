@@ -1,0 +1,36 @@
+"""The host names of replicas. Their ids are random, while `docker pause` and `kubectl delete pod` take a host name."""
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping
+
+from zraft.raft.types import NodeId
+from zraft.wire.requests import Status
+
+Hosts = Mapping[NodeId, str]
+_COMMAND = r"\bzraft [a-z][^;:]*"
+
+
+def hosts_of(statuses: Iterable[Status | None]) -> dict[NodeId, str]:
+    """Return the host of each replica, also of a silent one; empty for listed nodes. A replica's own word counts most."""
+    known = [each for each in statuses if each is not None and each.hosts]
+    heard = {node: host for each in known for node, host in each.hosts.items()}
+    return heard | {each.node: each.host for each in known}
+
+
+def telling(hosts: Hosts) -> dict[NodeId, str]:
+    """Return those that have their host to themselves."""
+    counts = Counter(hosts.values())
+    return {node: host for node, host in hosts.items() if counts[host] == 1}
+
+
+def with_hosts(text: str, hosts: Hosts) -> str:
+    """Return a text with ``HOST (ID)`` in place of each id. A command of zraft and a path keep the id."""
+    if not (named := telling(hosts)):
+        return text
+    ids = "|".join(map(re.escape, named))
+    return re.sub(
+        rf"{_COMMAND}|(?<![\w/(])({ids})(?![\w@/])",
+        lambda found: f"{named[found[1]]} ({found[1]})" if found[1] else found[0],
+        text,
+    )
