@@ -17,4 +17,4 @@ USER 10001:10001
 WORKDIR /home/zraft
 # Peers, clients, monitors; the gateway.
 EXPOSE 7100 7101 7102 2379
-CMD ["zraft", "node", "run"]
+CMD ["zraft", "node", "run", "--log-file", "-"]

@@ -1,4 +1,4 @@
-# An encrypted cluster of identical containers. In this directory: docker compose up --scale node=5
+# An encrypted cluster of identical containers. In this directory: docker compose up --detach
 # The live page is at http://127.0.0.1:2379. See `zraft help containers`.
 name: zraft
 
@@ -22,7 +22,8 @@ services:
 
   node:
     <<: *image
-    command: [zraft, node, run]
+    # Docker keeps the log, so there is no file.
+    command: [zraft, node, run, --log-file, "-"]
     environment:
       # The name of this service has the addresses of all its replicas.
       ZRAFT_DISCOVERY_DNS: node
@@ -48,10 +49,16 @@ services:
       timeout: 10s
       start_period: 60s
 
-  # Gives the gateway a key of its own once the cluster is founded, and exits.
+  # Gives the gateway a key of its own, and exits. GATEWAY_ROLE=write gives it more; the key of the role before is revoked.
   key:
     <<: *image
-    command: [zraft, key, create, gateway, --role, monitor, --output, /etc/zraft/gateway/key.yaml, --keep, --timeout, "300"]
+    # Exit code 3 means that there is no leader. The gateway then starts all the same, and the next `up` tries again.
+    command:
+      - sh
+      - -c
+      - >-
+        zraft key create gateway --role ${GATEWAY_ROLE:-monitor} --output /etc/zraft/gateway/${GATEWAY_ROLE:-key}.yaml
+        --keep --replace --timeout 20 || [ $$? = 3 ]
     environment:
       ZRAFT_DISCOVERY_DNS: node
       ZRAFT_SECURITY_SECRET_FILE: /etc/zraft/secret/secret
@@ -59,13 +66,19 @@ services:
       - secret:/etc/zraft/secret:ro
       - gateway:/etc/zraft/gateway
     depends_on:
+      # A replica is healthy without a majority too. `up` names one that cannot start, and goes on.
       node:
-        condition: service_started
+        condition: service_healthy
+        required: false
 
   gateway:
     <<: *image
     # It asks for no password, so the other containers and all users of this machine can do what its key allows.
-    command: [zraft, gateway, --config, /etc/zraft/gateway/key.yaml, --listen, "0.0.0.0:2379", --insecure]
+    # Each role has its own file: also without a leader, the gateway never has more than GATEWAY_ROLE.
+    command:
+      [zraft, gateway, --config, "/etc/zraft/gateway/${GATEWAY_ROLE:-key}.yaml", --wait, --listen, "0.0.0.0:2379", --insecure]
+    # It answers only requests for its own names.
+    hostname: gateway
     volumes:
       - gateway:/etc/zraft/gateway:ro
     ports:
@@ -74,6 +87,11 @@ services:
       key:
         condition: service_completed_successfully
     restart: unless-stopped
+    healthcheck:
+      test: [CMD, python, -S, -c, "import urllib.request; urllib.request.urlopen('http://127.0.0.1:2379/version')"]
+      interval: 10s
+      timeout: 10s
+      start_period: 30s
 
 # They outlive docker compose down; docker compose down --volumes deletes the cluster.
 volumes:
