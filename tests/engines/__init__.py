@@ -1,0 +1,1 @@
+"""The files for Compose, systemd and Kubernetes under the real programs. Only `scripts/soak` runs these."""

@@ -1,0 +1,193 @@
+"""The unit of ``zraft service unit`` under a real systemd, on three hosts that systemd-nspawn boots."""
+
+import json
+import shlex
+from itertools import count
+
+import pytest
+
+from tests.awaiting import eventually
+from tests.engines.box import ONLY_IN_SOAK, WAIT_S, box_with
+
+pytestmark = ONLY_IN_SOAK
+ADDRESSES = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}
+SCRIPTS = {
+    "lead": 'echo "leads now"; while :; do echo "$ZRAFT_TERM" >> /shared/out/terms; sleep 0.05; done',
+    "clean": 'sleep 1; echo "cleaned for $ZRAFT_REASON"; echo "$ZRAFT_EVENT $ZRAFT_REASON" >> "/shared/out/$ZRAFT_NODE"',
+}
+NEW_HOST = """
+ip netns add {name}
+ip link add to-{name} type veth peer name eth0 netns {name}
+ip link set to-{name} master hosts up
+ip -n {name} address add {address}/24 dev eth0
+ip -n {name} link set eth0 up
+ip -n {name} link set lo up
+root=/hosts/{name}
+mkdir -p $root /shared/{name}/upper /shared/{name}/work
+mount -t overlay overlay -o lowerdir=/tree,upperdir=/shared/{name}/upper,workdir=/shared/{name}/work $root
+echo {name} > $root/etc/hostname
+echo "127.0.0.1 localhost {name}" > $root/etc/hosts
+rm -f $root/etc/machine-id $root/var/lib/dbus/machine-id
+systemd-machine-id-setup --root $root
+useradd --prefix $root --create-home --uid 1000 user
+echo 'user ALL=(ALL) NOPASSWD: ALL' > $root/etc/sudoers.d/user
+systemctl --root $root mask apt-daily.timer apt-daily-upgrade.timer console-getty.service
+cp -P /usr/local/bin/* $root/usr/local/bin/
+"""
+BOOT = """
+mkdir /sys/fs/cgroup/boot{number}
+echo $$ > /sys/fs/cgroup/boot{number}/cgroup.procs
+echo $$ > /shared/{name}/pid
+SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 exec systemd-nspawn --quiet --boot --register=no --keep-unit --console=passive \
+  --resolv-conf=off --timezone=off --link-journal=no --directory /hosts/{name} --machine {name} \
+  --network-namespace-path /run/netns/{name} --bind-ro /opt/zraft --bind /shared/out
+"""
+INSTALL_UNIT = "zraft service unit | sudo tee /etc/systemd/system/zraft.service && sudo systemctl daemon-reload"
+
+
+class Hosts:
+    def __init__(self, box):
+        self.box, self.running, self._boots = box, {}, count()
+
+    def boot(self, name):
+        self.running[name] = self.box.start(BOOT.format(name=name, number=next(self._boots)))
+        self.until(
+            name, "systemctl is-system-running | grep -E 'running|degraded' || systemctl is-active multi-user.target"
+        )
+
+    def first_process(self, name):
+        return f'"$(pgrep --exact systemd --parent "$(cat /shared/{name}/pid)")"'
+
+    def _as_user(self, name, line):
+        enter = f"nsenter --target {self.first_process(name)} -m -n -p -i -u --root --wd"
+        user = "setpriv --reuid 1000 --regid 1000 --init-groups env HOME=/home/user"
+        return f"{enter} {user} bash -eo pipefail -c {shlex.quote(f'cd; {line}')}"
+
+    def run(self, name, line):
+        return self.box.run(self._as_user(name, line))
+
+    def attempt(self, name, line):
+        return self.box.attempt(self._as_user(name, line))
+
+    def until(self, name, line, text=""):
+        return self.box.until(self._as_user(name, line), text)
+
+    def journal(self, name, text, options="--output cat"):
+        return self.until(name, f"sudo journalctl --unit zraft --no-pager --quiet {options}", text)
+
+    def leader(self):
+        """Wait until all are up, no cleanup runs, and the leader's script does; forget the cleanups so far."""
+        self.until("a", "zraft status", "3 of 3 nodes up")
+        for name in ADDRESSES:
+            self.until(name, "! pgrep --full 'bin/clea[n]'")
+        status = json.loads(self.until("a", "zraft status --json", "leader script on"))
+        self.box.until("tail -n 1 /shared/out/terms", f"{status['office']['term']}\n")
+        self.box.run("rm -f /shared/out/?")
+        return status["office"]["node"]
+
+    def cleanups(self, name):
+        file = self.box.shared / "out" / name
+        return eventually(f"{name} has cleaned up", lambda: file.exists() and file.read_text().splitlines(), WAIT_S)
+
+
+@pytest.fixture(scope="module")
+def booted():
+    with box_with("systemd", "systemd-sysv", "systemd-container", "dbus", "sudo") as box:
+        box.add_clone("new")
+        box.run(
+            "python3 -m venv /opt/zraft; /opt/zraft/bin/pip install --no-index -f /shared/wheels '/shared/new[gateway]'"
+        )
+        box.run(
+            "ln -s /opt/zraft/bin/zraft /usr/local/bin/; install -d -m 777 /shared/out; ip link add hosts up type bridge"
+        )
+        for name, text in SCRIPTS.items():
+            box.run(
+                f"printf '#!/bin/sh\\n%s\\n' {shlex.quote(text)} > /usr/local/bin/{name}; chmod 755 /usr/local/bin/{name}"
+            )
+        hosts, token = Hosts(box), ""
+        for name, address in ADDRESSES.items():
+            box.run(NEW_HOST.format(name=name, address=address))
+            hosts.boot(name)
+            options = f"--listen tcp://{address}:7100 --leader-script /usr/local/bin/lead --follower-script /usr/local/bin/clean"
+            if token:
+                hosts.run(name, f"zraft join {token} {options} --no-start")
+            else:
+                token = json.loads(hosts.run(name, f"zraft init --name prod {options} --json 2> errors"))["token"]
+                hosts.run(name, "zraft kv put motto together; zraft cluster down")
+            hosts.run(name, f"{INSTALL_UNIT}; sudo systemctl enable --now zraft; zraft health --ready --timeout 60")
+        yield hosts
+    for each in hosts.running.values():
+        each.wait()
+
+
+@pytest.fixture
+def hosts(booted):
+    yield booted
+    booted.leader()
+    terms = [*map(int, (booted.box.shared / "out" / "terms").read_text().split())]
+    assert terms == sorted(terms), "two leader scripts have run at once"
+    assert booted.run("c", "zraft verify > verified; zraft kv get motto").strip() == "together"
+
+
+def test_systemd_stop_runs_the_follower_script_once_and_leaves_nothing(hosts):
+    leader = hosts.leader()
+    hosts.run(leader, "sudo systemctl stop zraft; [ $(systemctl show --value -p Result zraft) = success ]")
+    assert hosts.cleanups(leader) == ["follower shutdown"]
+    assert hosts.attempt(leader, "pgrep --full '^/opt/zraft/bin/python'").returncode == 1
+    hosts.run(leader, "sudo systemctl start zraft")
+
+
+def test_systemd_journal_has_the_script_that_the_guard_runs_after_a_crash(hosts):
+    leader = hosts.leader()
+    hosts.run(leader, "sudo systemctl kill --kill-whom main --signal KILL zraft")
+    assert hosts.cleanups(leader)[0] == "follower node_died"
+    hosts.journal(leader, "| cleaned for node_died")
+
+
+def test_systemd_kill_of_the_whole_unit_is_cleaned_up_at_the_next_start(hosts):
+    leader = hosts.leader()
+    hosts.run(leader, "sudo systemctl kill --signal KILL zraft")
+    assert hosts.cleanups(leader) == ["follower recovery"]
+
+
+def test_systemd_reboot_of_the_leader_runs_only_the_stop_script(hosts):
+    for name in ADDRESSES:
+        hosts.leader()
+        hosts.run(name, "sed -i '/^hooks:/a\\  stop: /usr/local/bin/clean' .zraft/cluster.yaml")
+        hosts.run(name, f"{INSTALL_UNIT}; sudo systemctl restart zraft")
+    leader = hosts.leader()
+    hosts.attempt(leader, "sudo systemctl reboot")
+    hosts.running[leader].wait(WAIT_S)
+    assert hosts.cleanups(leader) == ["stop shutdown"]
+    hosts.boot(leader)
+
+
+def test_systemd_node_alone_after_a_power_cut_is_active_and_warns(hosts):
+    for name, process in hosts.running.items():
+        hosts.box.run(f"kill -KILL {hosts.first_process(name)}")
+        process.wait(WAIT_S)
+    hosts.boot("a")
+    hosts.until("a", "systemctl is-active zraft; zraft health --timeout 20; ! zraft health --ready")
+    lines = hosts.journal("a", "no majority", "--priority warning --boot --output short-iso").splitlines()
+    assert all(" a zraft[" in line and "]: WARNING a " in line for line in lines), lines
+    hosts.boot("b")
+    hosts.boot("c")
+
+
+def test_systemd_mistake_fails_the_start_and_is_an_error_in_the_journal(hosts):
+    hosts.run(
+        "c", "sudo systemctl stop zraft; cp .zraft/cluster.yaml right; echo 'no_such_option: 1' >> .zraft/cluster.yaml"
+    )
+    assert hosts.attempt("c", "sudo systemctl start zraft").returncode
+    hosts.journal("c", "no_such_option", "--priority err")
+    hosts.run("c", "cat right > .zraft/cluster.yaml; sudo systemctl restart zraft")
+    assert "systemctl" in hosts.attempt("c", "zraft cluster restart").stdout
+
+
+def test_systemd_runs_and_reloads_a_gateway(hosts):
+    unit = "zraft service unit --gateway --users users | sudo tee /etc/systemd/system/zraft-gateway.service"
+    hosts.run("b", f'echo "ada read $(echo secret | zraft gateway --hash-password)" > users; {unit}')
+    hosts.run("b", "sudo systemctl daemon-reload; sudo systemctl start zraft-gateway")
+    hosts.until("b", "sudo journalctl --identifier zraft-gateway", "gateway: http://127.0.0.1:2379")
+    hosts.run("b", "echo wrong > users; sudo systemctl reload zraft-gateway")
+    hosts.until("b", "sudo journalctl --unit zraft-gateway --priority warning", "keeps the old users")
