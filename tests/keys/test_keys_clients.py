@@ -176,7 +176,7 @@ def test_gateway_goes_as_far_as_its_key(cluster: KeyedCluster) -> None:
         eventually(f"{path} is served", lambda: code(path) == 200)  # noqa: B023
     with urllib.request.urlopen(f"http://{place}/live", timeout=PATIENCE_S) as live:
         assert any(line.startswith(b"data:") and b'"leader"' in line for line in live)
-    assert code("/get_topic/") == code("/nodes/position") == 403
+    assert code("/get_topic/") == code("/nodes/move?x=1&y=0") == 403 and code("/nodes/position") == 200
     etcd = Json(place)
     assert etcd.call("maintenance/status")["leader"] and "alarms" not in etcd.call("maintenance/alarm")
     assert etcd.refusal("kv/range", {"key": "YQ=="})[0] == 7

@@ -8,6 +8,7 @@ from zraft.raft.types import NodeId
 from zraft.wire.requests import Status
 
 Hosts = Mapping[NodeId, str]
+_DRAWN = re.compile("[0-9a-f]{8}")
 _COMMAND = r"\bzraft [a-z][^;:]*"
 
 
@@ -25,8 +26,8 @@ def telling(hosts: Hosts) -> dict[NodeId, str]:
 
 
 def with_hosts(text: str, hosts: Hosts) -> str:
-    """Return a text with ``HOST (ID)`` in place of each id. A command of zraft and a path keep the id."""
-    if not (named := telling(hosts)):
+    """Return a text with ``HOST (ID)`` in place of each random id. A command of zraft and a path keep the id."""
+    if not (named := {node: host for node, host in telling(hosts).items() if _DRAWN.fullmatch(node)}):
         return text
     ids = "|".join(map(re.escape, named))
     return re.sub(

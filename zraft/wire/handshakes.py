@@ -94,7 +94,8 @@ class Handshakes:
             self._forget()
         now = self._failed_at = time.monotonic()
         if event == _CLOSED and self.keyring is None:
-            return  # libzmq tries again. An encrypted port often closes so, before it is seen to be encrypted.
+            self._confirmed_at = now  # An encrypted port often closes so, before it is seen to be encrypted.
+            return  # libzmq tries again.
         self._is_right_server = event == _REFUSED
         if why := self._reason(event, value):
             self._since.setdefault(why, now)
