@@ -31,7 +31,7 @@ def inside(keys: Iterable[bytes], of: Any) -> list[bytes]:
 def size(entries: Iterable[KeyValue], query: Range | None = None) -> int:
     """Return the bytes of entries as they are sent. Those that are sent as they are stored have no field for no lease."""
     as_stored = query is None or (query.order is Field.KEY and not query.keys_only)
-    sent = (astuple(each)[:-1] if as_stored and each.version and not each.lease else each for each in entries)
+    sent = (astuple(each)[: 5 if as_stored and each.version and not each.lease else 6] for each in entries)
     return sum(len(commands.encode(each)) for each in sent)
 
 

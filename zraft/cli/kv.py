@@ -14,7 +14,7 @@ from zraft.cli.kvformats import Format, field, shown
 from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout
 from zraft.cli.target import client_config
 from zraft.client.client import Client
-from zraft.client.transactions import Delete, end_of_prefix
+from zraft.client.transactions import Delete, end_of_prefix, milliseconds
 from zraft.errors import Compacted, ConfigError, InvalidRequest, NotFound, TooLarge
 from zraft.machines.kv.commands import (
     VALUE_BYTES_HIGHEST,
@@ -55,6 +55,7 @@ def put(
     if_value: IfValue = None,
     if_revision: IfRevision = None,
     lease: Annotated[str | None, typer.Option("--lease", metavar="ID", help="Delete it with this lease.")] = None,
+    ttl: Annotated[float | None, typer.Option("--ttl", metavar="SECONDS", help="Delete it after this time.")] = None,
     node: Node = None,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
@@ -70,12 +71,15 @@ def put(
     expected = _expected(if_value, if_revision, if_absent)
     if lease is not None and (if_absent or expected is not None):
         raise ConfigError("--lease has no conditions; use zraft kv txn")
+    if lease is not None and ttl is not None:
+        raise ConfigError("--lease and --ttl each say when the key goes; give one of them")
+    milliseconds(ttl, "--ttl")
     number = None if lease is None else txntext.lease_number(lease)
     with _client(config_file, timeout, node) as client:
         if if_absent or expected is not None:
-            revision = _compare_and_set(client, key, expected, raw)
+            revision = _compare_and_set(client, key, expected, raw, ttl)
         else:
-            revision = client.kv.put(_raw(key), raw, lease=number)
+            revision = client.kv.put(_raw(key), raw, lease=number, ttl_s=ttl)
     print(json.dumps({**field("key", _raw(key)), "revision": revision}) if as_json else revision)
 
 
@@ -87,6 +91,32 @@ def _value_from_input() -> bytes:
             f"the value has more than {VALUE_BYTES_HIGHEST:,} bytes, the highest limit (limits.value_bytes_max)"
         )
     return value
+
+
+@app.command()
+def increment(
+    key: Key,
+    amount: Annotated[int | None, typer.Argument(metavar="[N]", help="The same as --by.")] = None,
+    *,
+    by: Annotated[int | None, typer.Option("--by", metavar="N", help="What to add; default: 1.")] = None,
+    ttl: Annotated[
+        float | None, typer.Option("--ttl", metavar="SECONDS", help="Delete it this long after its creation.")
+    ] = None,
+    config_file: ConfigFile = None,
+    timeout: Timeout = 5.0,
+    as_json: AsJson = False,
+) -> None:
+    """Add to the number in KEY and print the sum.
+
+    The value is decimal text, and a missing key counts as 0. It is atomic, and happens exactly once.
+    """
+    given = [each for each in (amount, by) if each is not None]
+    if len(given) > 1:
+        raise ConfigError("N and --by: give one of them")
+    milliseconds(ttl, "--ttl")
+    with _client(config_file, timeout, None) as client:
+        total = client.kv.increment(_raw(key), next(iter(given), 1), ttl)
+    print(json.dumps({**field("key", _raw(key)), "value": total}) if as_json else total)
 
 
 @app.command()
@@ -201,7 +231,9 @@ def import_file(
     named: Annotated[
         Format | None, typer.Option("--format", metavar="FORMAT", help="zraft, etcd or consul; default: as it looks.")
     ] = None,
-    leased: Annotated[bool, typer.Option("--leased", help="Also keys that had a lease; they stay for good.")] = False,
+    leased: Annotated[
+        bool, typer.Option("--leased", help="Also keys with a lease or TTL; they stay for good.")
+    ] = False,
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
     as_json: AsJson = False,
@@ -334,8 +366,10 @@ def _expected(value: str | None, revision: int | None, absent: bool = False) -> 
     return revision if value is None else _raw(value)
 
 
-def _compare_and_set(client: Client, key: str, expected: bytes | int | None, value: bytes | None) -> int:
-    revision = client.kv.compare_and_set(_raw(key), expected, value)
+def _compare_and_set(
+    client: Client, key: str, expected: bytes | int | None, value: bytes | None, ttl_s: float | None = None
+) -> int:
+    revision = client.kv.compare_and_set(_raw(key), expected, value, ttl_s=ttl_s)
     if revision is None:
         name = printable(_raw(key))
         raise NotFound(f"{name}: not as expected, so it was not changed; zraft kv get {name} --json shows its value")

@@ -47,7 +47,7 @@ class Contents(NamedTuple):
     values: dict[bytes, bytes]
     """By their keys, in the order of the file."""
     leased: set[bytes]
-    """The keys that had a lease."""
+    """The keys that had a lease or a TTL."""
     flagged: int
     """How many keys had flags of Consul, for which the store has no place."""
 
@@ -60,6 +60,7 @@ class _Entry(msgspec.Struct, gc=False):
     value: str | None = None
     value_base64: str | None = None
     lease: int | str = 0
+    deadline_ms: int = 0
     flags: int | None = None
 
 
@@ -85,6 +86,7 @@ def shown(entry: KeyValue) -> dict[str, Any]:
         "mod_revision": entry.mod_revision,
         "version": entry.version,
         **({"lease": f"{entry.lease:x}"} if entry.lease else {}),
+        **({"deadline_ms": entry.deadline_ms} if entry.deadline_ms else {}),
     }
 
 
@@ -124,7 +126,7 @@ def read(file: BinaryIO, limits: Limits, named: Format | None = None) -> Content
             raise ConfigError(f"{where}: {why}")
         if values.setdefault(key, value) != value:
             raise ConfigError(f"{where}: an earlier entry gives this key another value; remove one of them")
-        if entry.lease:
+        if entry.lease or entry.deadline_ms:
             leased.add(key)
         flagged += bool(entry.flags)
         has_values |= entry.value is not None

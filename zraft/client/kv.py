@@ -8,7 +8,19 @@ from zraft.client.caller import Caller
 from zraft.client.operations import Program, described, operation, read_nothing, steps, submitting
 from zraft.client.pages import Pages
 from zraft.client.session import Call, NextQuery
-from zraft.client.transactions import Compare, Numbered, Put, Step, checked, encoded, end_of_prefix, number, raw
+from zraft.client.transactions import (
+    Compare,
+    Numbered,
+    Put,
+    Step,
+    checked,
+    encoded,
+    end_of_prefix,
+    expiring,
+    milliseconds,
+    number,
+    raw,
+)
 from zraft.client.watches import Backlog, Watch, revision_call
 from zraft.errors import EmptyKey, InvalidRequest, TooLarge
 from zraft.machines.kv import commands
@@ -45,15 +57,23 @@ class KeyValueClient:
         self._caller = client
 
     @operation
-    def put(self, key: str | bytes, value: bytes, *, lease: Numbered | int | None = None) -> Call[int]:
+    def put(
+        self, key: str | bytes, value: bytes, *, lease: Numbered | int | None = None, ttl_s: float | None = None
+    ) -> Call[int]:
         """Set `key` to `value`; return the store's revision, which rises by one with each change.
 
-        With a `lease`, the key is removed when that ends. Without one, the key is detached from its lease.
+        With a `lease`, the key is removed when that ends; with `ttl_s`, after that time, whatever this client does. Each put
+        replaces the lease and the TTL that the key had.
         """
         if lease is not None:
+            if ttl_s is not None:
+                raise InvalidRequest("lease= and ttl_s= each say when the key goes; give one of them")
             return Call(_MACHINE, encoded((), [Put(key, value, lease)], ()), _read_revision)
         _check_value(value)
-        return Call(_MACHINE, _encode(commands.Put(self._checked_key(key, value), value)), commands.decode_revision)
+        write = _encode(commands.Put(self._checked_key(key, value), value))
+        return Call(
+            _MACHINE, write if ttl_s is None else expiring(milliseconds(ttl_s), write), commands.decode_revision
+        )
 
     submit_put = submitting(put)
 
@@ -61,6 +81,26 @@ class KeyValueClient:
         """Submit many puts, in order; none of them if one is invalid."""
         puts = [described(self.put)(key, value) for key, value in entries]
         return [self._caller.submit(put) for put in puts]
+
+    @operation
+    def increment(self, key: str | bytes, by: int = 1, ttl_s: float | None = None) -> Call[int]:
+        """Add `by` to the number that `key` has as decimal text, and return the sum; atomic, and exactly once.
+
+        A missing key counts as 0, and gets `ttl_s`. A key that exists keeps its TTL and its lease.
+        """
+        if isinstance(by, bool) or not isinstance(by, int) or int(by) not in commands.COUNTS:
+            raise InvalidRequest(f"by must be a whole number of 64 bits with a sign, not {by!r}")
+        command = commands.Increment(self._checked_key(key, b""), int(by), milliseconds(ttl_s))
+        return Call(_MACHINE, _encode(command), commands.decode_revision)
+
+    submit_increment = submitting(increment)
+
+    @operation
+    def time_left(self, key: str | bytes) -> Call[float | None]:
+        """Return the seconds until the TTL of `key` ends; None if it has no TTL, or is missing. This costs as much as a put."""
+        return Call(_MACHINE, _encode(commands.TimeLeft(raw(key))), _read_seconds)
+
+    submit_time_left = submitting(time_left)
 
     @operation
     def get(self, key: str | bytes, *, from_follower: bool = False, stale: bool = False) -> Call[bytes | None]:
@@ -93,7 +133,9 @@ class KeyValueClient:
     submit_delete = submitting(delete)
 
     @operation
-    def compare_and_set(self, key: str | bytes, expected: bytes | int | None, value: bytes | None) -> Call[int | None]:
+    def compare_and_set(
+        self, key: str | bytes, expected: bytes | int | None, value: bytes | None, *, ttl_s: float | None = None
+    ) -> Call[int | None]:
         """Set `key` to `value` if it is as expected, atomically.
 
         Parameters
@@ -103,6 +145,8 @@ class KeyValueClient:
             detects a change that was reverted. None: the key must not exist.
         value
             The new value; None removes the key.
+        ttl_s
+            As for `put`.
 
         Returns
         -------
@@ -121,7 +165,8 @@ class KeyValueClient:
         if value is not None:
             _check_value(value)
         command = commands.CompareAndSet(raw(key) if value is None else self._checked_key(key, value), expected, value)
-        return Call(_MACHINE, _encode(command), commands.decode_swapped)
+        write = _encode(command)
+        return Call(_MACHINE, write if ttl_s is None else expiring(milliseconds(ttl_s), write), commands.decode_swapped)
 
     submit_compare_and_set = submitting(compare_and_set)
 
@@ -278,6 +323,11 @@ def _read_value(result: bytes) -> bytes | None:
 
 def _read_revision(result: bytes) -> int:
     return commands.decode_transaction(result).revision
+
+
+def _read_seconds(result: bytes) -> float | None:
+    left_ms = commands.decode_swapped(result)
+    return None if left_ms is None else left_ms / 1_000
 
 
 def _read_existed(result: bytes) -> bool:

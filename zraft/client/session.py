@@ -816,9 +816,8 @@ def _fail_all(calls: list[Call[Any]], make_error: Callable[[], ZraftError]) -> N
 def _refusal_error(code: int, reason: str, node: NodeId | None) -> ZraftError:
     """Return the error for a refusal. Newer nodes name the members that lag; an older one does not know that it does."""
     if reason in (UNKNOWN_COMMAND, UNKNOWN_QUERY) and node is not None:
-        reason += (
-            f", or {node} runs an older version; this needs zraft 0.2 or later on all nodes: see zraft status {node}"
-        )
+        newer = "; a TTL, increment and once need 0.11" if reason == UNKNOWN_COMMAND else ""
+        reason += f", or {node} runs an older version{newer}; this needs zraft 0.2 or later on all nodes: see zraft status {node}"
     if code == Answer.COMPACTED:
         oldest = reason.rpartition(" ")[2]
         return Compacted(reason, int(oldest) if oldest.isdecimal() else 0)

@@ -1,7 +1,7 @@
 """What a program writes for `Client.kv.transaction`: conditions and operations."""
 
 from collections.abc import Iterable
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, cast
 
 import msgspec
 
@@ -151,6 +151,20 @@ def number_of(lease: Numbered | int | None) -> int:
 def encoded(when: Iterable[Compare], then: Iterable[Step], otherwise: Iterable[Step]) -> bytes:
     """Return the command for a transaction; raise `InvalidRequest` if a part of it is wrong."""
     return commands.encode(_transaction(when, then, otherwise))
+
+
+def milliseconds(seconds: float | None, name: str = "ttl_s") -> int:
+    """Return a TTL as the store takes it; 0 for None."""
+    if seconds is None:
+        return 0
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 < seconds <= commands.LEASE_S_MAX:
+        raise InvalidRequest(f"{name} must be seconds above 0, and at most {commands.LEASE_S_MAX:,}, not {seconds!r}")
+    return max(1, round(seconds * 1_000))
+
+
+def expiring(ttl_ms: int, write: bytes) -> bytes:
+    """Return an encoded put, compare-and-set or transaction as a command whose keys get a TTL."""
+    return commands.encode(commands.Expiring(ttl_ms, cast(Any, msgspec.Raw(write))))
 
 
 def _transaction(

@@ -19,7 +19,7 @@ level  version  data format  what begins with it
 3      0.6.0    4            a quota; larger transactions; deferred commands; refusals with codes
 4      0.8.0    5            keys of clients and tokens; owners of sessions and leases
 5      0.9.0    6            users' machines come into force; their failures have a code; str and None as results
-6      0.11.0   7            the exact codec for `Replicated` classes, and their `handover`; moves; users of leases
+6      0.11.0   7            exact codec and `handover` of classes; moves; users of leases; TTLs; increment
 =====  =======  ===========  ===========================================================================
 
 A log is replayed at the levels at which it was written. So the rules of each level stay, with the texts of their refusals.
@@ -43,7 +43,7 @@ WHOLE_TRANSACTIONS = TOPIC_TEXTS = 2
 QUOTA = DEFERRING = CODES = 3
 KEYS = 4
 OWN_MACHINES = 5
-MOVES = USERS = 6
+MOVES = USERS = DEADLINES = 6
 """The level at which each of these begins."""
 MACHINES_FROM = {"zraft/keys": KEYS}
 """The level at which a newer machine begins. Below it, the machine is in no entry, snapshot or comparison of states."""

@@ -30,6 +30,8 @@ _NEEDS = {
 }
 """The answers that a higher level may change: that level, and the words that say so."""
 _INVALID, _NOT_IN_FORCE = bytes([Answer.INVALID]), NOT_IN_FORCE.encode()
+_NEEDS_LATER = {_INVALID + kv.UNKNOWN_COMMAND.encode(): (featurelevel.DEADLINES, ", or one that needs zraft 0.11")}
+"""The same above level 0."""
 START_MS = 5_000
 """How long the first commands of a user's machine wait for members that have not answered: these may be starting."""
 HEARTBEATS_AWAITED = 3
@@ -196,8 +198,9 @@ class LevelRaiser:
             return result
         if self.is_open(now):
             return Result(Outcome.REFUSED, message=AGREEING)
+        needs = _NEEDS | _NEEDS_LATER if self._machines.feature_level else _NEEDS
         answers = [
-            answer + self._reason(*_NEEDS[answer]).encode() if answer in _NEEDS else answer for answer in result.value
+            answer + self._reason(*needs[answer]).encode() if answer in needs else answer for answer in result.value
         ]
         return Result(result.outcome, answers, result.message)
 

@@ -110,10 +110,14 @@ STORE: dict[type, Rule] = {
     kv.Transaction: WRITING,
     kv.Grant: WRITING,
     kv.Revoke: WRITING,
+    kv.Expiring: WRITING,
+    kv.Increment: WRITING,
+    kv.TimeLeft: WRITING,
     kv.Compact: Rule(ADMIN, "compact the history of the store"),
-    kv.SetLimits: UNLISTED,  # The store takes these four only from the leader.
+    kv.SetLimits: UNLISTED,  # The store takes these five only from the leader.
     kv.SetHistoryLimit: UNLISTED,
     kv.SetQuota: UNLISTED,
     kv.Sweep: UNLISTED,
+    kv.Expire: UNLISTED,
 }
 """The commands and queries of the key-value store. In each other machine, all commands have one rule, and all queries."""

@@ -2,7 +2,7 @@
 
 1. `commands`: its commands and queries, and their results.
 2. `store`: the state machine.
-3. `keyspace`: the entries, in the order of their keys (`sortedkeys`), and with their leases.
+3. `keyspace`: the entries, in the order of their keys (`sortedkeys`), and with their leases and `deadlines`.
 
 From feature level 1 on, there are also:
 

@@ -6,10 +6,9 @@ from itertools import accumulate, islice
 
 import msgspec
 
-from zraft.machines.kv import commands
 from zraft.machines.kv.commands import PAGE_BYTES_MAX, KeyValue, WatchRest
 from zraft.machines.kv.history import Change
-from zraft.machines.kv.keyspace import KeySpace
+from zraft.machines.kv.keyspace import KeySpace, with_lease_field
 from zraft.machines.kv.rangeindex import is_in
 from zraft.machines.work import SLICE_ITEMS, Work
 
@@ -89,7 +88,7 @@ def _part(changes: list[_Change], revision: int, term: int) -> News:
 
 def _change(change: Change, revision: int, wants_previous: bool) -> _Change:
     key, before, after = change
-    shown = after if after is not None else commands.encode(KeyValue(key, b"", 0, revision, 0))
+    shown = after if after is not None else with_lease_field(KeyValue(key, b"", 0, revision, 0))
     fits = len(shown) + len(before or b"") <= NEWS_BYTES_MAX
     return _Change(
         msgspec.Raw(shown), after is None, msgspec.Raw(before) if wants_previous and before and fits else None

@@ -23,7 +23,14 @@ These need feature level 1 (`zraft.machines.featurelevel`); their results carry 
 
 `SetQuota` needs feature level 3. Its result is nil, and only the leader may send it.
 
-From feature level 6 on, a command or query may name the `User` of a gateway for whom it is sent.
+From feature level 6 on, a command or query may name the `User` of a gateway for whom it is sent. And there are:
+
+====================  ==============================================================
+`Expiring`            the result of its write
+`Increment`           the new number
+`TimeLeft`            milliseconds, or nil if the key is missing or has no TTL
+`Expire`              nil; only the leader may send it
+====================  ==============================================================
 
 Every node keeps the results of commands with the session, so they must stay small. The first four hold no values, and
 `zraft.machines.kv.rehearsal` limits what a transaction reads.
@@ -107,7 +114,7 @@ class List(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1, forbid
 
 
 class KeyValue(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One entry of the store. Without a lease it is encoded as version 0.1.0 does, without the last field."""
+    """One entry of the store. The store leaves out the last fields where they are 0, as older versions do."""
 
     key: bytes
     value: bytes
@@ -119,6 +126,8 @@ class KeyValue(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """How often the value was set since the key was created, including the first time."""
     lease: int = 0
     """The lease to which it is attached; 0 for none."""
+    deadline_ms: int = 0
+    """The cluster time at which its TTL ends; 0 for none."""
 
 
 class Deleted(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -468,6 +477,36 @@ class _ForUser(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=13, f
     asked: msgspec.Raw
 
 
+class Expiring(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=14, forbid_unknown_fields=True):
+    """Carries out a write, and gives the keys that it sets a TTL."""
+
+    ttl_ms: Annotated[int, msgspec.Meta(ge=0, le=LEASE_S_MAX * 1_000)]
+    """0 for none."""
+    write: Put | CompareAndSet | Transaction
+
+
+class Increment(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=15, forbid_unknown_fields=True):
+    """Adds to the decimal number that is the value of a key; a missing key counts as 0. Its lease and its TTL stay."""
+
+    key: bytes
+    by: Annotated[int, msgspec.Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
+    ttl_ms: Annotated[int, msgspec.Meta(ge=0, le=LEASE_S_MAX * 1_000)]
+    """For a key that this creates; 0 for none."""
+
+
+class TimeLeft(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=16, forbid_unknown_fields=True):
+    """Asks how long a key still lasts. It is a command, since only those have the cluster's time."""
+
+    key: bytes
+
+
+class Expire(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=17, forbid_unknown_fields=True):
+    """Removes some keys whose TTL has ended, in one revision."""
+
+
+COUNTS = range(-(1 << 63), 1 << 63)
+"""The numbers of an `Increment`."""
+
 Command = (
     Put
     | Delete
@@ -480,6 +519,10 @@ Command = (
     | SetHistoryLimit
     | Sweep
     | SetQuota
+    | Expiring
+    | Increment
+    | TimeLeft
+    | Expire
 )
 Query = Get | List | Range | ListLeases
 """Put, Delete, CompareAndSet, SetLimits, Get and List work at every feature level. All others need level 1."""
@@ -524,6 +567,11 @@ def without_user(data: bytes) -> tuple[User | None, bytes]:
     return whole.user, bytes(whole.asked)
 
 
+def once_key(name: bytes) -> bytes:
+    """Return the key that records the success of `once`. It has no slash, so it is in the line of no lock."""
+    return b"zraft.once." + name.replace(b"%", b"%25").replace(b"/", b"%2F")
+
+
 def end_of_prefix(prefix: bytes) -> bytes:
     """Return the first key after all that begin with `prefix`; empty if there is no such key."""
     kept = prefix.rstrip(b"\xff")
@@ -562,6 +610,12 @@ def describe(command: bytes) -> str:
         decoded = decode_command(without_user(command)[1])
     except (msgspec.MsgspecError, ValueError, RecursionError):
         return f"not a command of kv ({len(command)} B)"
+    if isinstance(decoded, Expiring):
+        return _describe_decoded(decoded.write) + (f" for {decoded.ttl_ms} ms" if decoded.ttl_ms else "")
+    return _describe_decoded(decoded)
+
+
+def _describe_decoded(decoded: Command) -> str:
     if isinstance(decoded, Put):
         return f"put {_shown(decoded.key)}=..({len(decoded.value)} B)"
     if isinstance(decoded, Delete):
@@ -591,6 +645,12 @@ def _describe_newer(command: Command) -> str:
             text = f"limit the history to {bytes_max} B"
         case SetQuota(bytes_max=bytes_max):
             text = f"limit the store to {bytes_max} B"
+        case Increment(key=key):
+            text = f"increment {_shown(key)}"
+        case TimeLeft(key=key):
+            text = f"ask for the TTL of {_shown(key)}"
+        case Expire():
+            text = "remove keys whose TTL has ended"
     return text
 
 

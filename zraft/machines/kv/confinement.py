@@ -6,6 +6,8 @@ A command is checked when it is applied. Only then is it known whose lease a num
 commands of its batch alone. All branches of a transaction are checked, whichever would run.
 
 A sender without a prefix may use every lease: it could remove the entries of each anyway.
+
+The record of a `once` lies outside all prefixes. A sender may use it if the name of the `once` lies under its prefix.
 """
 
 from collections.abc import Mapping
@@ -20,6 +22,7 @@ from zraft.machines.kv.commands import (
     CompareAndSet,
     Delete,
     Get,
+    Increment,
     KeepAlive,
     List,
     Operation,
@@ -27,6 +30,7 @@ from zraft.machines.kv.commands import (
     Query,
     Range,
     Revoke,
+    TimeLeft,
     Transaction,
     User,
     Write,
@@ -43,6 +47,8 @@ class Bounds(NamedTuple):
 
     sender: Key | User
     prefixes: tuple[bytes, ...]
+    has_once: bool = True
+    """False below feature level 6."""
 
     def __str__(self) -> str:
         return f"the {'user' if isinstance(self.sender, User) else 'key'} {self.sender.name}"
@@ -58,7 +64,9 @@ def bounds_of(key: Key | None, user: User | None) -> list[Bounds]:
     return [*found, Bounds(user, user.prefixes)] if user is not None and user.prefixes else found
 
 
-def check(asked: Command | Query, key: Key | None, user: User | None, leases: Mapping[int, Lease]) -> Work[None]:
+def check(
+    asked: Command | Query, key: Key | None, user: User | None, leases: Mapping[int, Lease], *, has_once: bool = True
+) -> Work[None]:
     """Raise `AccessDenied` unless key and user may send this. `ListLeases` passes: its answer has only what they may see."""
     rule = rights.STORE[type(asked)]
     if key is not None and (refusal := rule.refusal(key)):
@@ -66,12 +74,12 @@ def check(asked: Command | Query, key: Key | None, user: User | None, leases: Ma
     for bounds in bounds_of(key, user) if asked != commands.REVISION else ():
         if not rule.with_prefix:
             raise AccessDenied(f"{bounds} has a prefix, and may not {rule.what}")
-        yield from _check_within(asked, bounds, leases)
+        yield from _check_within(asked, bounds._replace(has_once=has_once), leases)
 
 
 def _check_within(asked: Command | Query, bounds: Bounds, leases: Mapping[int, Lease]) -> Work[None]:
     match asked:
-        case Put() | Delete() | CompareAndSet() | Get():
+        case Put() | Delete() | CompareAndSet() | Get() | Increment() | TimeLeft():
             check_range(bounds, asked.key)
         case List():
             check_range(bounds, asked.prefix, commands.end_of_prefix(asked.prefix))
@@ -139,6 +147,8 @@ def _check_transaction(transaction: Transaction, bounds: Bounds, leases: Mapping
 def check_range(bounds: Bounds, start: bytes, end: bytes | None = None) -> None:
     """Raise `AccessDenied` unless a range lies under one of the prefixes."""
     if any(commands.lies_under(prefix, start, end) for prefix in bounds.prefixes):
+        return
+    if bounds.has_once and end is None and start.startswith(tuple(map(commands.once_key, bounds.prefixes))):
         return
     shown = printable(start[:_SHOWN_MAX])
     asked = (

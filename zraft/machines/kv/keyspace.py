@@ -10,6 +10,7 @@ import msgspec
 
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import KeyValue, Put
+from zraft.machines.kv.deadlines import Deadlines
 from zraft.machines.kv.history import Change, History
 from zraft.machines.kv.sortedkeys import SortedKeys
 from zraft.machines.machine import Lease
@@ -19,6 +20,8 @@ KEY_BYTES, LEASED_BYTES, LEASE_BYTES = 200, 100, 700
 
 Replicas decide by these numbers, so they are fixed. The key counts twice: it is in the entry, and in the dict of entries.
 """
+DEADLINE_BYTES = 60
+"""What it counts for a TTL, besides the key a third time."""
 _SHORT_RAW, _MEDIUM_RAW = 2 + 0xFF, 3 + 0xFFFF
 """The longest encodings of bytes that have a header of two bytes in msgpack, and of three. Longer ones have five."""
 
@@ -32,6 +35,7 @@ class Kept(msgspec.Struct, frozen=True, array_like=True, gc=False):
     mod_revision: int
     version: int
     lease: int = 0
+    deadline_ms: int = 0
 
 
 _encode = commands.encode
@@ -58,6 +62,7 @@ class KeySpace:
         self.entries: dict[bytes, bytes] = {}
         """The encoded `KeyValue` of each key."""
         self.keys = SortedKeys()
+        self.deadlines = Deadlines()
         self.history: History | None = None
         self.leases: dict[int, Lease] = {}
         """In the order in which they were granted."""
@@ -66,9 +71,9 @@ class KeySpace:
 
     # -- changes -----------------------------------------------------------------------------------------------------------
 
-    def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
+    def put(self, key: bytes, value: bytes, lease: int = 0, deadline_ms: int = 0) -> None:
         """Set a key in the next revision."""
-        change = self._replace(key, value, lease, self.revision + 1)
+        change = self._replace(key, value, lease, self.revision + 1, deadline_ms)
         if self.history is not None:
             self.history.add(change)
 
@@ -80,7 +85,7 @@ class KeySpace:
         if self.history is not None:
             self.history.add_puts(changes)
 
-    def _replace(self, key: bytes, value: bytes, lease: int, revision: int) -> Change:
+    def _replace(self, key: bytes, value: bytes, lease: int, revision: int, deadline_ms: int = 0) -> Change:
         old = self.entries.get(key)
         if old is None:
             self.keys.add(key)
@@ -93,10 +98,17 @@ class KeySpace:
             if kept.lease:
                 self.leases[kept.lease].keys.discard(key)
                 self.used_bytes -= LEASED_BYTES
+            if kept.deadline_ms:
+                self.deadlines.remove(kept.deadline_ms, key)
+                self.used_bytes -= len(key) + DEADLINE_BYTES
         if lease:
             self.leases[lease].keys.add(key)
             self.used_bytes += LEASED_BYTES
-            entry = _encode(KeyValue(key, value, created, revision, version, lease))
+        if deadline_ms:
+            self.deadlines.add(deadline_ms, key)
+            self.used_bytes += len(key) + DEADLINE_BYTES
+        if lease or deadline_ms:
+            entry = encoded(KeyValue(key, value, created, revision, version, lease, deadline_ms))
         else:
             entry = _encode((key, value, created, revision, version))  # As `encoded` does.
         self.entries[key] = entry
@@ -109,7 +121,9 @@ class KeySpace:
             return None
         self.keys.remove(key)
         kept = decode_kept(old)
-        self.used_bytes -= size_of_entry(key, value_bytes(kept), kept.lease)
+        self.used_bytes -= size_of_entry(key, value_bytes(kept), kept.lease, kept.deadline_ms)
+        if kept.deadline_ms:
+            self.deadlines.remove(kept.deadline_ms, key)
         if kept.lease:
             self.leases[kept.lease].keys.discard(key)
         if self.history is not None:
@@ -160,17 +174,19 @@ class KeySpace:
         if entry is None:
             return 0
         kept = decode_kept(entry)
-        return size_of_entry(key, value_bytes(kept), kept.lease)
+        return size_of_entry(key, value_bytes(kept), kept.lease, kept.deadline_ms)
 
     # -- snapshots ---------------------------------------------------------------------------------------------------------
 
     def restore(self, revision: int, entries: Iterable[KeyValue]) -> None:
         """Replace everything by these entries, without history and leases."""
-        self.revision, self.history, self.leases = revision, None, {}
+        self.revision, self.history, self.leases, self.deadlines = revision, None, {}, Deadlines()
         self.entries, self.keys, self.used_bytes = {}, SortedKeys(), 0  # Frees the old state before the new one comes.
         for entry in entries:
             self.entries[entry.key] = encoded(entry)
-            self.used_bytes += size_of_entry(entry.key, len(entry.value), entry.lease)
+            self.used_bytes += size_of_entry(entry.key, len(entry.value), entry.lease, entry.deadline_ms)
+            if entry.deadline_ms:
+                self.deadlines.add(entry.deadline_ms, entry.key)
         self.keys = SortedKeys(self.entries)
 
     def attach(self) -> None:
@@ -182,9 +198,10 @@ class KeySpace:
                     self.leases[lease].keys.add(key)
 
 
-def size_of_entry(key: bytes, value_length: int, lease: int) -> int:
+def size_of_entry(key: bytes, value_length: int, lease: int, deadline_ms: int = 0) -> int:
     """Return what an entry counts for the quota."""
-    return 2 * len(key) + value_length + (KEY_BYTES + LEASED_BYTES if lease else KEY_BYTES)
+    size = 2 * len(key) + value_length + (KEY_BYTES + LEASED_BYTES if lease else KEY_BYTES)
+    return size + len(key) + DEADLINE_BYTES if deadline_ms else size
 
 
 def value_bytes(kept: Kept) -> int:
@@ -194,7 +211,12 @@ def value_bytes(kept: Kept) -> int:
 
 
 def encoded(entry: KeyValue) -> bytes:
-    """Return an entry as the store keeps it. One that has no lease lacks that field, as in version 0.1.0."""
-    if entry.lease:
-        return _encode(entry)
+    """Return an entry as the store keeps it: without the fields that older versions lack, unless it needs them."""
+    if entry.lease or entry.deadline_ms:
+        return with_lease_field(entry)
     return _encode((entry.key, entry.value, entry.create_revision, entry.mod_revision, entry.version))
+
+
+def with_lease_field(entry: KeyValue | Kept) -> bytes:
+    """Do the same, but keep a lease of 0. Nodes compare the answers of transactions, so these bytes must stay."""
+    return _encode(entry if entry.deadline_ms else msgspec.structs.astuple(entry)[:-1])

@@ -11,7 +11,7 @@ import msgspec
 from zraft.errors import Compacted, FutureRevision, TooLarge
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import PAGE_BYTES_MAX, Field, Range
-from zraft.machines.kv.keyspace import Kept, KeySpace, decode_kept
+from zraft.machines.kv.keyspace import Kept, KeySpace, decode_kept, with_lease_field
 from zraft.machines.kv.views import View, view_at
 from zraft.machines.work import SLICE_ITEMS, Work, sliced
 
@@ -123,7 +123,7 @@ def _shown(entry: bytes, query: Range) -> msgspec.Raw | None:
     kept = decode_kept(entry)
     if not _is_wanted(kept, query):
         return None
-    return msgspec.Raw(commands.encode(_without_value(kept)) if query.keys_only else entry)
+    return msgspec.Raw(with_lease_field(_without_value(kept)) if query.keys_only else entry)
 
 
 def _is_wanted(kept: Kept, query: Range) -> bool:
@@ -135,7 +135,7 @@ def _lies_in(revision: int, bounds: tuple[int, int]) -> bool:
 
 
 def _without_value(kept: Kept) -> Kept:
-    return Kept(kept.key, _EMPTY, kept.create_revision, kept.mod_revision, kept.version, kept.lease)
+    return Kept(kept.key, _EMPTY, kept.create_revision, kept.mod_revision, kept.version, kept.lease, kept.deadline_ms)
 
 
 def _sorted(view: View, query: Range) -> Work[Iterator[Kept]]:
@@ -165,7 +165,7 @@ def _first_of(found: Iterable[Kept], query: Range, bytes_max: int) -> Work[tuple
         for kept in part:
             if size >= bytes_max or (query.limit and len(entries) == query.limit):
                 return entries, True
-            entries.append(msgspec.Raw(commands.encode(_without_value(kept) if query.keys_only else kept)))
+            entries.append(msgspec.Raw(with_lease_field(_without_value(kept) if query.keys_only else kept)))
             size += len(entries[-1])
         yield
     return entries, False

@@ -45,20 +45,20 @@ def check_changed(count: int) -> None:
         raise TooLarge(f"this would change {count:,} keys; {CHANGES_MAX:,} at a time")
 
 
-def kept_by(step: Write, old: bytes | None) -> tuple[bytes, int]:
-    """Return the value and the lease that a write leaves."""
+def kept_by(step: Write, old: bytes | None, deadline_ms: int) -> tuple[bytes, int, int]:
+    """Return the value, the lease and the deadline that a write leaves. One that keeps the lease keeps the deadline too."""
     if old is None or not (step.keep_value or step.keep_lease):
-        return step.value, step.lease
+        return step.value, step.lease, deadline_ms
     kept = decode_kept(old)
     value = ranges.field_of(Field.VALUE)(kept) if step.keep_value else step.value
-    return value, kept.lease if step.keep_lease else step.lease
+    return (value, kept.lease, kept.deadline_ms) if step.keep_lease else (value, step.lease, deadline_ms)
 
 
 class Rehearsal:
     """Adds up the costs of one transaction. Each method raises an error as soon as a limit is exceeded."""
 
-    def __init__(self, space: KeySpace, level: int) -> None:
-        self._space = space
+    def __init__(self, space: KeySpace, level: int, deadline_ms: int = 0) -> None:
+        self._space, self._deadline_ms = space, deadline_ms
         self._has_quota = level >= QUOTA
         self._keys_max = EXAMINED_MAX if self._has_quota else KEYS_MAX
         self._bytes_max = RETURNED_BYTES_MAX if self._has_quota else READ_BYTES_MAX
@@ -123,14 +123,14 @@ class Rehearsal:
         self._change(1)
         old, revision = self._draft.entry(step.key), self._space.revision + 1
         self._read_bytes += len(old) if old and step.previous else 0
-        value, lease = kept_by(step, old)
+        value, *ends = kept_by(step, old, self._deadline_ms)
         if self._has_quota and step.keep_value:
             self.kept_bytes += len(value)
             self._look_at(len(value) // BYTES_PER_KEY)
         kept = None if old is None else decode_kept(old)
         created, version = (revision, 1) if kept is None else (kept.create_revision, kept.version + 1)
-        self._draft.write(step.key, encoded(KeyValue(step.key, value, created, revision, version, lease)))
-        self._growth += size_of_entry(step.key, len(value), lease) - self._space.size_of_key(step.key)
+        self._draft.write(step.key, encoded(KeyValue(step.key, value, created, revision, version, *ends)))
+        self._growth += size_of_entry(step.key, len(value), *ends) - self._space.size_of_key(step.key)
 
     def _remove(self, step: Remove) -> Work[None]:
         end = end_of(step.key, step.end)

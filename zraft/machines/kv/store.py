@@ -13,6 +13,7 @@ configuration than before, and must reach the same result. So the configured lim
 the leader proposes. So does the quota (`zraft.machines.quota`).
 """
 
+import re
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from random import Random
@@ -20,7 +21,7 @@ from random import Random
 import msgspec
 
 from zraft.errors import InvalidRequest, LeaseExists, TooLarge
-from zraft.machines.featurelevel import QUOTA, USERS
+from zraft.machines.featurelevel import DEADLINES, QUOTA, USERS
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv import commands, confinement, ranges, transactions
 from zraft.machines.kv.commands import (
@@ -28,8 +29,11 @@ from zraft.machines.kv.commands import (
     CompareAndSet,
     Delete,
     Deleted,
+    Expire,
+    Expiring,
     Get,
     Grant,
+    Increment,
     KeyValue,
     List,
     ListLeases,
@@ -39,6 +43,7 @@ from zraft.machines.kv.commands import (
     SetLimits,
     SetQuota,
     Sweep,
+    TimeLeft,
     Transaction,
     User,
 )
@@ -120,7 +125,11 @@ _decode_put = msgspec.msgpack.Decoder(Put).decode
 _decode_entries = msgspec.msgpack.Decoder(list[KeyValue]).decode
 _decode_rest = msgspec.msgpack.Decoder(_Rest).decode
 _NOTHING = _encode(None)
+_OF_DEADLINES = {Expiring, Increment, TimeLeft, Expire}
 _LEASES_PER_PART = 5_000
+_DECIMAL = re.compile(rb"0|-?[1-9][0-9]{0,18}")
+_TIME_LOGGED_MS = 10_000
+"""While keys have a TTL, the log gets the time this often. A cluster that was down as a whole goes on from there."""
 
 
 class KeyValueStore:
@@ -155,6 +164,8 @@ class KeyValueStore:
         self.quota.include(lambda: self.space.used_bytes)
         self._has_quota = False
         """Whether feature level 3 has begun."""
+        self._expired_ms = 0
+        """The time of the last `Expire`. Not part of the state."""
         self.effort = 0
         """Rises with the work of commands, by one for a key that is looked at; by as much on all nodes. Not part of the state."""
 
@@ -169,7 +180,7 @@ class KeyValueStore:
         return self._compacted if self.space.history is None else self.space.history.compacted
 
     def errand(self, random: Random) -> Errand | None:
-        """Return the command that sets the configured limits, if others are in force, or one that frees memory."""
+        """Return the command that sets the configured limits, if others are in force, or one that frees memory or keys."""
         if self._has_quota and self.quota.bytes_max != self._quota_configured.bytes_max:
             return Errand(0, _encode(self._quota_configured))
         if self.limits != self._configured:
@@ -177,7 +188,10 @@ class KeyValueStore:
         history = self.space.history
         if history is not None and history.bytes_max != self._history_configured.bytes_max:
             return Errand(0, _encode(self._history_configured))
-        return Errand(0, _encode(Sweep())) if history is not None and history.must_sweep else None
+        must_sweep = history is not None and history.must_sweep
+        if (deadline_ms := self.space.deadlines.next_ms) is not None:
+            return Errand(0 if must_sweep else min(deadline_ms, self._expired_ms + _TIME_LOGGED_MS), _encode(Expire()))
+        return Errand(0, _encode(Sweep())) if must_sweep else None
 
     def raise_level(self, level: int, at: Applied) -> None:
         """Begin to keep history, and from level 3 on to have a quota."""
@@ -200,20 +214,28 @@ class KeyValueStore:
             decoded = _decode_command(command)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             raise InvalidRequest(commands.UNKNOWN_COMMAND) from error
+        if type(decoded) in _OF_DEADLINES and at.feature_level < DEADLINES:
+            raise InvalidRequest(commands.UNKNOWN_COMMAND)
+        deadline_ms = 0
+        if type(decoded) is Expiring:
+            deadline_ms, decoded = _deadline(decoded.ttl_ms, at), decoded.write
         if at.key is not None or user is not None:
-            yield from confinement.check(decoded, at.key, user, self.space.leases)
+            has_once = at.feature_level >= DEADLINES
+            yield from confinement.check(decoded, at.key, user, self.space.leases, has_once=has_once)
         if type(decoded) is Put:
-            return self._put(decoded.key, decoded.value)
+            return self._put(decoded.key, decoded.value, 0, deadline_ms)
         if type(decoded) is Delete:
             return self._delete(decoded.key)
         if type(decoded) is CompareAndSet:
-            return self._compare_and_set(decoded)
+            return self._compare_and_set(decoded, deadline_ms)
+        if type(decoded) is Increment:
+            return self._increment(decoded, at)
         is_known = self._has_quota if type(decoded) is SetQuota else self.space.history is not None
         if not is_known and type(decoded) is not SetLimits:
             raise InvalidRequest(commands.UNKNOWN_COMMAND)  # As in older versions: other nodes may still be of these.
         if isinstance(decoded, SetLimits | SetHistoryLimit | SetQuota | Sweep):
             return self._apply_own(decoded, at)
-        return (yield from self._apply_newer(decoded, at, user))
+        return (yield from self._apply_newer(decoded, at, user, deadline_ms))
 
     def apply_puts(self, batch: list[bytes], prefix: bytes = b"") -> Iterable[bytes] | None:
         """Carry out commands in one pass if all are puts that certainly succeed; otherwise do nothing, and return None."""
@@ -249,10 +271,15 @@ class KeyValueStore:
             history.sweep()
         return _NOTHING
 
-    def _apply_newer(self, command: Command, at: Applied, user: User | None) -> Work[bytes]:
-        """Carry out a command of a client that needs feature level 1."""
+    def _apply_newer(self, command: Command, at: Applied, user: User | None, deadline_ms: int) -> Work[bytes]:
+        """Carry out a command that needs feature level 1, or a later one."""
+        if isinstance(command, Expire):
+            return (yield from self._expire(at))
+        if isinstance(command, TimeLeft):
+            entry = self._entry(command.key)
+            return _encode(max(0, entry.deadline_ms - at.time_ms) if entry and entry.deadline_ms else None)
         if isinstance(command, Transaction):
-            run = transactions.Run(self.space, self.limits, self.quota, at)
+            run = transactions.Run(self.space, self.limits, self.quota, at, deadline_ms)
             try:
                 return (yield from run.carry_out(command))
             finally:
@@ -267,11 +294,11 @@ class KeyValueStore:
             self._compact(command.revision)
         return _encode(commands.Done(self.space.revision, at.term, seconds))
 
-    def _put(self, key: bytes, value: bytes) -> bytes:
+    def _put(self, key: bytes, value: bytes, lease: int, deadline_ms: int) -> bytes:
         space = self.space
         commands.check_entry(key, value, self.limits.key_bytes_max, self.limits.value_bytes_max)
-        self.quota.check(size_of_entry(key, len(value), 0) - space.size_of_key(key))
-        space.put(key, value)
+        self.quota.check(size_of_entry(key, len(value), lease, deadline_ms) - space.size_of_key(key))
+        space.put(key, value, lease, deadline_ms)
         space.finish()
         return _encode(space.revision)
 
@@ -281,7 +308,7 @@ class KeyValueStore:
             self.space.finish()
         return _encode(Deleted(existed, self.space.revision))
 
-    def _compare_and_set(self, command: CompareAndSet) -> bytes:
+    def _compare_and_set(self, command: CompareAndSet, deadline_ms: int) -> bytes:
         key, value = command.key, command.value
         if value is None and command.expected is None:
             raise InvalidRequest(commands.EMPTY_CONDITION)
@@ -290,9 +317,43 @@ class KeyValueStore:
         if not _is_as_expected(self.space.entries.get(key), command.expected):
             return _encode(None)
         if value is not None:
-            return self._put(key, value)
+            return self._put(key, value, 0, deadline_ms)
         self._delete(key)
         return _encode(self.space.revision)
+
+    def _entry(self, key: bytes) -> KeyValue | None:
+        entry: KeyValue | None = commands.decode_entry(self.space.entries.get(key, _NOTHING))
+        return entry
+
+    def _increment(self, command: Increment, at: Applied) -> bytes:
+        key, entry = command.key, self._entry(command.key)
+        if entry is not None and 0 < entry.deadline_ms <= at.time_ms:  # Its `Expire` is still on the way.
+            self._delete(key)
+            entry = None
+        if entry is None:
+            entry = KeyValue(key, b"0", 0, 0, 0, 0, _deadline(command.ttl_ms, at))
+        if not _DECIMAL.fullmatch(entry.value) or int(entry.value) not in commands.COUNTS:
+            raise InvalidRequest("the value of this key is not a whole decimal number of 64 bits, such as 42 or -7")
+        if (total := int(entry.value) + command.by) not in commands.COUNTS:
+            raise TooLarge("the sum does not fit into 64 bits with a sign")
+        self._put(key, b"%d" % total, entry.lease, entry.deadline_ms)
+        return _encode(total)
+
+    def _expire(self, at: Applied) -> Work[bytes]:
+        if at.session:
+            raise InvalidRequest("only the leader removes keys whose TTL has ended")
+        space, self._expired_ms = self.space, at.time_ms
+        assert space.history is not None, "called below feature level 1"
+        due = space.deadlines.due(at.time_ms)
+        self.effort += len(due)
+        for part in sliced(due):
+            for key in part:
+                space.remove(key)
+            yield
+        if due:
+            space.finish()
+        space.history.sweep()
+        return _NOTHING
 
     def _grant(self, command: Grant, owner: str, user: str) -> int:
         if command.lease in self.space.leases:
@@ -456,6 +517,10 @@ class KeyValueStore:
                     seconds, set(), part.owners.get(number, ""), part.users.get(number, "")
                 )
             yield part
+
+
+def _deadline(ttl_ms: int, at: Applied) -> int:
+    return ttl_ms and at.time_ms + ttl_ms
 
 
 def _lease_part(leases: list[tuple[int, int, str, str]]) -> _LeasePart:

@@ -83,12 +83,14 @@ class Run:
         Those of the store.
     at
         The place of the command in the log.
+    deadline_ms
+        For the keys that it sets; 0 for none.
     """
 
-    def __init__(self, space: KeySpace, limits: SetLimits, quota: Quota, at: Applied) -> None:
-        self._space, self._limits, self._quota = space, limits, quota
+    def __init__(self, space: KeySpace, limits: SetLimits, quota: Quota, at: Applied, deadline_ms: int = 0) -> None:
+        self._space, self._limits, self._quota, self._deadline_ms = space, limits, quota, deadline_ms
         self._level, self._term = at.feature_level, at.term
-        self._rehearsal = Rehearsal(space, self._level)
+        self._rehearsal = Rehearsal(space, self._level, deadline_ms)
         self._operations = self._removed = 0
 
     @property
@@ -210,7 +212,7 @@ class Run:
 
     def _write(self, step: Write) -> _Written:
         old = self._space.entries.get(step.key)
-        self._space.put(step.key, *kept_by(step, old))
+        self._space.put(step.key, *kept_by(step, old, self._deadline_ms))
         return _Written(msgspec.Raw(old) if old is not None and step.previous else None, self._space.present_revision)
 
 
