@@ -173,6 +173,10 @@ class ClusterReplaced(Unavailable):
     """The client's cluster is gone: it was restored from a backup, or replaced. Nothing was changed; open a new client."""
 
 
+class LockLost(Unavailable):
+    """The lock of a `once` was lost inside its block. No success is recorded, so another program may repeat the work."""
+
+
 class OutcomeUnknown(ZraftError):
     """The request was sent but not answered: it was carried out once or not at all."""
 

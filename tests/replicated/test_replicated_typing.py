@@ -60,6 +60,28 @@ async def awaited(client: zraft.AsyncClient) -> None:
     await jobs.add(1)  # arg-type
     jobs.count.watch(1)  # arg-type
     jobs.add("resize")  # unused-coroutine
+
+
+def coordinate(client: zraft.Client) -> None:
+    with client.singleton("a", on_start=print, on_stop=print, grace_s=1) as job, client.once("a", keep_s=1) as first:
+        assert_type((job.is_active, job.token, first), tuple[bool, int, bool])
+    with client.semaphore("a", 2) as held:
+        assert_type((held.slot, held.token, held.lost.is_set()), tuple[int, int, bool])
+    assert_type(client.kv.increment("a", by=2, ttl_s=1) + client.kv.put("a", b"", ttl_s=1), int)
+    assert_type(client.lock("a").acquire(True) and client.lock("a").acquire(blocking=False), bool)
+    zraft.DistDict(client, cached=True)
+    client.singleton("a", on_start=1)  # arg-type
+    client.kv.increment("a", by=0.5)  # arg-type
+    client.semaphore("a")  # call-arg
+
+
+async def coordinate_awaited(client: zraft.AsyncClient) -> None:
+    async with client.singleton("a", client.kv.revision) as job, client.once("a") as first:
+        assert_type((job.is_active, job.token, first), tuple[bool, int, bool])
+    async with client.semaphore("a", 2) as held, client.lock("a") as lock:
+        assert_type((held.slot, await held.wait_lost(), await lock.wait_lost()), tuple[int, bool, bool])
+    assert_type(await client.kv.increment("a"), int)
+    job.close()  # unused-coroutine
 """
 
 

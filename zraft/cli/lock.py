@@ -9,8 +9,8 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
-from math import ceil, inf, isfinite, isnan
-from typing import Annotated
+from math import inf, isnan
+from typing import Annotated, NamedTuple
 
 import typer
 
@@ -19,13 +19,14 @@ from zraft.cli.options import ConfigFile
 from zraft.cli.streams import say
 from zraft.cli.target import client_config
 from zraft.client.client import Client
-from zraft.client.leases import RENEWALS
+from zraft.client.lockholders import ONCE
 from zraft.client.locks import Lock
+from zraft.client.locktimes import LockTimes, checked_times
 from zraft.config import Config
 from zraft.errors import ClusterReplaced, ConfigError, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
 from zraft.hooks.guard.children import kill_all_descendants
-from zraft.hooks.runner import LockTimes, Result, Runner
-from zraft.machines.kv.commands import LEASE_S_MAX, printable
+from zraft.hooks.runner import Result, Runner
+from zraft.machines.kv.commands import printable
 from zraft.system import family
 from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE
 from zraft.system.signalqueue import SignalQueue
@@ -35,6 +36,10 @@ app = typer.Typer(add_completion=False)
 FAILED, LOST = 125, 124
 FORWARDED = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2}
 """Signals that the command gets."""
+Ttl = Annotated[
+    float, typer.Option("--ttl", min=1, metavar="SECONDS", help="When others get the lock if this machine vanishes.")
+]
+Grace = Annotated[float, typer.Option("--grace", min=0, metavar="SECONDS", help="Time between SIGTERM and SIGKILL.")]
 
 
 @app.command(cls=flock.FlockCommand)
@@ -44,13 +49,8 @@ def lock(
         list[str] | None, typer.Argument(metavar="-- CMD", help="What to run, with its arguments.")
     ] = None,
     *,
-    ttl: Annotated[
-        float,
-        typer.Option("--ttl", min=1, metavar="SECONDS", help="When others get the lock if this machine vanishes."),
-    ] = 10.0,
-    grace: Annotated[
-        float, typer.Option("--grace", min=0, metavar="SECONDS", help="Time between SIGTERM and SIGKILL.")
-    ] = 3.0,
+    ttl: Ttl = 10.0,
+    grace: Grace = 3.0,
     wait: Annotated[
         float | None, typer.Option("--wait", min=0, metavar="SECONDS", help="Give up after waiting this long.")
     ] = None,
@@ -84,48 +84,63 @@ def lock(
         raise ConfigError("--wait and -w take seconds, not nan")
     if conflict_code is None and (nonblock or timeout is not None):
         conflict_code = flock.CONFLICT
-    config = client_config(config_file)
-    times = _checked_times(config, ttl, grace)
+    with (
+        guarded(command, client_config(config_file), ttl, grace) as guard,
+        released(guard.client.lock(name, ttl)) as held,
+    ):
+        began = time.monotonic()
+        if not guard.wait(held, min(waits, default=None)):
+            if conflict_code is None or verbose:
+                say(f"not free in time: key {printable(held.behind)} comes first; --wait gives it longer")
+            raise typer.Exit(LOST if conflict_code is None else conflict_code)
+        if verbose:
+            say(f"getting the lock took {time.monotonic() - began:.3f} s")
+        code = guard.run(held, spares=spares)
+    raise typer.Exit(code)
+
+
+class Guard(NamedTuple):
+    """What runs a command under a lock."""
+
+    client: Client
+    program: str
+    runner: Runner
+    times: LockTimes
+    signals: SignalQueue
+
+    def wait(self, lock: Lock, wait_s: float | None) -> bool:
+        """Return whether the lock came in time."""
+        return _wait(lock, wait_s, self.signals)
+
+    def run(self, lock: Lock, *, spares: bool = False) -> int:
+        """Run the command while the lock is held; return the exit code."""
+        return _exit_code(self.program, _run(self.runner, lock, self.times, self.signals, spares=spares))
+
+
+@contextmanager
+def guarded(command: list[str], config: Config, ttl_s: float, grace_s: float) -> Iterator[Guard]:
+    """Give the guard of a command. An error of zraft within the block ends the program with `FAILED`."""
+    times = checked_times(config, ttl_s, grace_s, ("--ttl", "--grace"))
     if shutil.which(command[0]) is None:
         raise typer.Exit(_not_runnable(command[0]))
     warnings = logging.StreamHandler()  # Of a key that keeps the lock taken for ever, even with -n.
     warnings.setFormatter(logging.Formatter("zraft: %(message)s"))
-    logging.getLogger(Lock.__module__).addHandler(warnings)
+    for logger in (Lock.__module__, f"zraft.{ONCE}"):
+        logging.getLogger(logger).addHandler(warnings)
     family.become_subreaper()  # Should the guard be killed, what it leaves behind is found here.
     runner = Runner(command, grace_ms=times.grace_ms)  # Its guard starts now, so that the command can begin at once.
     signals = SignalQueue(_awaited())  # Before the threads of the client begin.
     try:
-        with closing(runner), Client(config) as client, _released(client.lock(name, ttl)) as held:
-            began = time.monotonic()
-            if not _wait(held, min(waits, default=None), signals):
-                if conflict_code is None or verbose:
-                    say(f"not free in time: key {printable(held.behind)} comes first; --wait gives it longer")
-                raise typer.Exit(LOST if conflict_code is None else conflict_code)
-            if verbose:
-                say(f"getting the lock took {time.monotonic() - began:.3f} s")
-            code = _exit_code(command[0], _run(runner, held, times, signals, spares=spares))
+        with closing(runner), Client(config) as client:
+            yield Guard(client, command[0], runner, times, signals)
     except ZraftError as error:
         say(str(error))
         raise typer.Exit(FAILED) from error
-    raise typer.Exit(code)
 
 
 def _awaited() -> set[signal.Signals]:
     """Return the signals to wait for. One that is ignored, as SIGHUP under nohup, stays so."""
     return {signal.SIGCHLD, *(each for each in FORWARDED if signal.getsignal(each) is not signal.SIG_IGN)}
-
-
-def _checked_times(config: Config, ttl_s: float, grace_s: float) -> LockTimes:
-    """Refuse a time to live in which CMD would have to end at each change of leader."""
-    if not ttl_s <= LEASE_S_MAX or not isfinite(grace_s):
-        raise ConfigError(f"--ttl {ttl_s:g} --grace {grace_s:g}: give seconds, at most {LEASE_S_MAX:,}")
-    times = LockTimes(grace_s * 1_000, config.hooks.kill_margin_ms, config.hooks.clock_drift_max)
-    shortest = times.shortest_ttl_s(2 * config.election.timeout_upper_ms + config.heartbeat.interval_ms, RENEWALS)
-    if not 0 < shortest <= ttl_s:
-        raise ConfigError(
-            f"--ttl {ttl_s:g} is too short for --grace {grace_s:g}, a change of leader and late clocks: give {ceil(shortest * 10) / 10:.1f} or more"
-        )
-    return times
 
 
 def _not_runnable(program: str) -> int:
@@ -162,7 +177,7 @@ def _join(lock: Lock, wait_s: float | None, given_up: threading.Event) -> bool:
 
 
 @contextmanager
-def _released(lock: Lock) -> Iterator[Lock]:
+def released(lock: Lock) -> Iterator[Lock]:
     """Give the lock back after a block, if it is held."""
     try:
         yield lock

@@ -2,6 +2,7 @@
 
 import json
 import os
+import time
 from typing import Annotated, Any
 
 import typer
@@ -29,7 +30,8 @@ def locks(
 ) -> None:
     """Show who holds each lock, and who waits for it.
 
-    The rows of a name are in the order of their turns. Elections are listed too, with their values. LEFT is the time after
+    The rows of a name are in the order of their turns. Elections are listed too, with their values; singletons, semaphores and
+    onces with their kind, and since when they hold or wait. LEFT is the time after
     which a program that has vanished loses its place. Older clients, and those of etcd, tell neither host nor process.
     """
     if name == "":
@@ -39,7 +41,9 @@ def locks(
     if as_json:
         print(json.dumps([_object(each) for each in found]))
     elif found:
-        print("\n".join([*grid(_HEADERS, [_line(each) for each in found]), *_obstacles(found)]))
+        has_kinds = any(each.kind for each in found)
+        headers = (*_HEADERS[:-1], "KIND", "SINCE", _HEADERS[-1]) if has_kinds else _HEADERS
+        print("\n".join([*grid(headers, [_line(each, has_kinds) for each in found]), *_obstacles(found)]))
 
 
 def _object(each: Contender) -> dict[str, Any]:
@@ -54,13 +58,16 @@ def _object(each: Contender) -> dict[str, Any]:
         "value": each.value.decode("utf-8", "backslashreplace"),
         "key": printable(each.key),
         "behind": None if each.behind is None else printable(each.behind),
+        **({"kind": each.kind, "since_ms": each.since_ms, "slot": each.slot} if each.kind else {}),
     }
 
 
-def _line(each: Contender) -> Line:
+def _line(each: Contender, has_kinds: bool) -> Line:
     shown = _object(each)
     cells = [text_or_dash(shown[field]) for field in ("name", "state", "host", "pid", "token", "lease")]
-    return Line((*cells, duration(each.left_s), printable(each.value)))
+    since = each.since_ms and time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(each.since_ms // 1_000))
+    more = (each.role or "-", since or "-") if has_kinds else ()
+    return Line((*cells, duration(each.left_s), *more, printable(each.value)))
 
 
 def _obstacles(found: list[Contender]) -> list[str]:

@@ -12,73 +12,25 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, 
 from contextlib import aclosing, nullcontext, suppress
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Concatenate, Self, cast
+from typing import Any, Self, cast
 
-from zraft.client import onbehalf
 from zraft.client.arguments import checked
-from zraft.client.caller import Caller
+from zraft.client.awaiting import awaited, call, perform
 from zraft.client.client import Client, Machine
 from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end
 from zraft.client.locks import Election, Lock, Turn
 from zraft.client.mailbox import Mailbox
-from zraft.client.operations import Parameters, Result, Wait, Work, described
+from zraft.client.operations import Result
+from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
 from zraft.client.querywatch import Following
-from zraft.client.session import Call
 from zraft.client.watches import Backlog, Revisions, Watch
 from zraft.config import Config, Limits
 from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import Change, KeyValue
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Header, Status
-
-
-def _submitted(caller: Caller, call: Call[Result]) -> "asyncio.Future[Result]":
-    if (user := onbehalf.USER.get()) is not None:
-        onbehalf.name_user(call, user)
-    return Mailbox.here().awaitable(caller.submit(call))
-
-
-async def _perform(caller: Caller, work: Work[Result] | Wait) -> Any:
-    """Do what `Caller.perform` does, in a task. A call that is cancelled before it is sent is not sent."""
-    if isinstance(work, Call):
-        return await _submitted(caller, work)
-    if isinstance(work, Wait):
-        with suppress(TimeoutError):
-            async with asyncio.timeout(work.seconds):
-                return await asyncio.wrap_future(work.future)
-        return None
-    go_on: Any = work.send
-    outcome: Any = None
-    while True:
-        try:
-            step = go_on(outcome)
-        except StopIteration as end:
-            return end.value
-        try:
-            go_on, outcome = work.send, await _perform(caller, step)
-        except BaseException as error:  # noqa: BLE001 - the program cleans up, also if it is cancelled, and raises it again
-            go_on, outcome = work.throw, error
-
-
-async def _call(method: Callable[..., Result], /, *arguments: Any, **options: Any) -> Result:
-    """Return the result of an `operation` of a part of `Client`."""
-    return cast(Result, await _perform(cast(Any, method).__self__._caller, described(method)(*arguments, **options)))
-
-
-def _awaited(
-    blocking: Callable[Concatenate[Any, Parameters], Result],
-) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]:
-    """Return the twin of an `operation`, for a class whose `_part` has that."""
-    build = vars(blocking)["build"]
-
-    @functools.wraps(blocking)
-    async def method(self: Any, /, *arguments: Any, **options: Any) -> Any:
-        caller, work = self._part._caller, build(self._part, *arguments, **options)
-        return await (_submitted(caller, work) if isinstance(work, Call) else _perform(caller, work))
-
-    return method
 
 
 class AsyncClient:
@@ -141,9 +93,9 @@ class AsyncClient:
         """The store's revision and the term of the newest answer."""
         return self._part.header
 
-    command = _awaited(Client.command)
-    query = _awaited(Client.query)
-    locks = _awaited(Client.locks)
+    command = awaited(Client.command)
+    query = awaited(Client.query)
+    locks = awaited(Client.locks)
 
     def machine(self, kind: type[Machine], name: str | None = None) -> type[Machine]:
         """Return an object with the commands and queries of a `Replicated` class, to be awaited; see `Client.machine`.
@@ -181,6 +133,31 @@ class AsyncClient:
         """Return an election among programs: one of them leads at a time."""
         return AsyncElection(self._part.election(name, ttl_s))
 
+    def singleton(
+        self,
+        name: str | bytes,
+        on_start: Callable[[], object] | None = None,
+        on_stop: Callable[[], object] | None = None,
+        *,
+        ttl_s: float = 10.0,
+        grace_s: float = 3.0,
+    ) -> AsyncSingleton:
+        """Run `on_start` as a task in one process at a time; use it in an ``async with`` statement. See `Client.singleton`.
+
+        The task is cancelled when the work must stop. `on_stop` follows its end. Both may be plain functions too.
+        """
+        return AsyncSingleton(
+            self._part._caller, name, ttl_s, self._part._lock_times(ttl_s, grace_s), on_start=on_start, on_stop=on_stop
+        )
+
+    def once(self, name: str | bytes, keep_s: float | None = None, *, ttl_s: float = 10.0) -> AsyncOnce:
+        """Return a block for ``async with`` whose work succeeds once; see `Client.once`."""
+        return AsyncOnce(self._part.once(name, keep_s, ttl_s=ttl_s))
+
+    def semaphore(self, name: str | bytes, slots: int, ttl_s: float = 10.0) -> AsyncSemaphore:
+        """Return a lock that `slots` holders have at a time, for ``async with``; see `Client.semaphore`."""
+        return AsyncSemaphore(self._part.semaphore(name, slots, ttl_s))
+
     async def close(self) -> None:
         """Close the session, fail all calls under way and release all resources."""
         await asyncio.shield(asyncio.to_thread(self._part.close))
@@ -200,16 +177,18 @@ class AsyncKeyValueClient:
     def __init__(self, client: Client) -> None:
         self._part = client.kv
 
-    put = _awaited(KeyValueClient.put)
-    get = _awaited(KeyValueClient.get)
-    entry = _awaited(KeyValueClient.entry)
-    delete = _awaited(KeyValueClient.delete)
-    compare_and_set = _awaited(KeyValueClient.compare_and_set)
-    list = _awaited(KeyValueClient.list)
-    transaction = _awaited(KeyValueClient.transaction)
-    revision = _awaited(KeyValueClient.revision)
-    read = _awaited(KeyValueClient.read)
-    compact = _awaited(KeyValueClient.compact)
+    put = awaited(KeyValueClient.put)
+    increment = awaited(KeyValueClient.increment)
+    time_left = awaited(KeyValueClient.time_left)
+    get = awaited(KeyValueClient.get)
+    entry = awaited(KeyValueClient.entry)
+    delete = awaited(KeyValueClient.delete)
+    compare_and_set = awaited(KeyValueClient.compare_and_set)
+    list = awaited(KeyValueClient.list)
+    transaction = awaited(KeyValueClient.transaction)
+    revision = awaited(KeyValueClient.revision)
+    read = awaited(KeyValueClient.read)
+    compact = awaited(KeyValueClient.compact)
 
     def watch(
         self,
@@ -229,7 +208,7 @@ class AsyncKeyValueClient:
 
         Without `start_revision`, it begins with the first ``await``.
         """
-        watch = functools.partial(_call, self._part.watch, key, prefix=prefix, end=end, puts=puts, deletes=deletes)
+        watch = functools.partial(call, self._part.watch, key, prefix=prefix, end=end, puts=puts, deletes=deletes)
         return AsyncWatch(
             lambda: watch(
                 initial=initial, start_revision=start_revision, previous=previous, backlog=backlog, stale=stale
@@ -318,7 +297,7 @@ class AsyncWatch:
 
     async def progress(self) -> int:
         """Return a revision up to which all changes have arrived, as `Watch.progress` does."""
-        return await _call((await self._begun()).progress)
+        return await call((await self._begun()).progress)
 
     async def close(self) -> None:
         """Stop watching."""
@@ -351,14 +330,14 @@ class AsyncQueryWatch(Following[Result]):
     """The answers to a query, for ``async for``; `QueryWatch` describes them."""
 
     async def __aiter__(self) -> AsyncIterator[Result]:
-        answer = await _perform(self._caller, self._ask())
+        answer = await perform(self._caller, self._ask())
         while answer is not None:
             yield self._read(answer)
-            answer = await _perform(self._caller, self._next(answer))
+            answer = await perform(self._caller, self._next(answer))
 
     async def until(self, predicate: Callable[[Result], object], timeout_s: float | None = None) -> Result:
         """Return the first answer for which `predicate` is true, as `QueryWatch.until` does."""
-        return cast(Result, await _perform(self._caller, self._until(predicate, timeout_s)))
+        return cast(Result, await perform(self._caller, self._until(predicate, timeout_s)))
 
 
 class _AwaitedMethod(RemoteMethod):
@@ -366,7 +345,7 @@ class _AwaitedMethod(RemoteMethod):
 
     async def __call__(self, /, *arguments: Any, **options: Any) -> Any:
         """Have the cluster carry it out."""
-        return await _perform(self._caller, self._call(arguments, options))
+        return await perform(self._caller, self._call(arguments, options))
 
     def watch(self, /, *arguments: Any, **options: Any) -> Any:
         """Return the answers of a query as they change, for ``async for`` or to wait for."""
@@ -377,7 +356,7 @@ class AsyncLease:
     """A lease that is kept alive until `revoke`; `Lease` describes its attributes."""
 
     def __init__(self, client: Client, ttl_s: float) -> None:
-        self._caller, self._grant = client._caller, functools.partial(_call, client.leases.grant, ttl_s)
+        self._caller, self._grant = client._caller, functools.partial(call, client.leases.grant, ttl_s)
         self._granting = asyncio.Lock()
         self._lease: Lease | None = None
         self._is_revoked = False
@@ -420,7 +399,7 @@ class AsyncLease:
         async with self._granting:
             self._is_revoked = True
         if self._lease is not None:
-            await _perform(self._caller, awaiting_end(self._lease.submit_revoke(), is_unwinding=is_unwinding))
+            await perform(self._caller, awaiting_end(self._lease.submit_revoke(), is_unwinding=is_unwinding))
 
     async def __aenter__(self) -> Self:
         return await self._begin()
@@ -436,6 +415,8 @@ class _AsyncCandidate:
 
     def __init__(self, candidate: Lock | Election) -> None:
         self._part = candidate
+
+    wait_lost = awaited(Lock.wait_lost)
 
     @property
     def token(self) -> int:
@@ -456,11 +437,11 @@ class AsyncLock(_AsyncCandidate):
         self._blocks: dict[asyncio.Task[Any] | None, Turn | None] = {}
         """By task: the turn of the ``async with`` block that it has begun."""
 
-    acquire = _awaited(Lock.acquire)
-    release = _awaited(Lock.release)
+    acquire = awaited(Lock.acquire)
+    release = awaited(Lock.release)
 
     async def __aenter__(self) -> Self:
-        self._blocks[asyncio.current_task()] = await _call(self._part.join, b"", None, threading.Event(), in_block=True)
+        self._blocks[asyncio.current_task()] = await call(self._part.join, b"", None, threading.Event(), in_block=True)
         return self
 
     async def __aexit__(
@@ -468,18 +449,18 @@ class AsyncLock(_AsyncCandidate):
     ) -> None:
         # A generator can be closed by another task than that which has begun the block.
         turn = self._blocks.pop(asyncio.current_task(), self._part.turn)
-        await _call(self._part.end, turn, is_unwinding=error is not None)
+        await call(self._part.end, turn, is_unwinding=error is not None)
 
 
 class AsyncElection(_AsyncCandidate):
     """An election among programs; see `AsyncClient.election`. `Election` describes the methods."""
 
     _part: Election
-    campaign = _awaited(Election.campaign)
-    proclaim = _awaited(Election.proclaim)
-    resign = _awaited(Election.resign)
-    leader = _awaited(Election.leader)
-    first = _awaited(Election.first)
+    campaign = awaited(Election.campaign)
+    proclaim = awaited(Election.proclaim)
+    resign = awaited(Election.resign)
+    leader = awaited(Election.leader)
+    first = awaited(Election.first)
 
     async def observe(self) -> AsyncIterator[bytes | None]:
         """Yield the value of the program that leads, now and after each change."""
@@ -489,12 +470,12 @@ class AsyncElection(_AsyncCandidate):
 
     async def leaders(self) -> AsyncGenerator[tuple[KeyValue | None, int], None]:
         """Do the same with what `first` returns: the whole entry, and the revision at which it led."""
-        entry, revision = await _call(self._part.first)
+        entry, revision = await call(self._part.first)
         yield entry, revision
-        async with AsyncWatch(functools.partial(_call, self._part.changes, revision + 1)) as changes:
+        async with AsyncWatch(functools.partial(call, self._part.changes, revision + 1)) as changes:
             async for change in changes:
                 revision = max(revision, change.entry.mod_revision)
-                before, (entry, revision) = entry, await _call(self._part.first, revision)
+                before, (entry, revision) = entry, await call(self._part.first, revision)
                 if entry != before:
                     yield entry, revision
 
@@ -509,4 +490,4 @@ class _Awaited:
         found = getattr(self._part, name)
         if not callable(found):
             return _Awaited(found)
-        return functools.partial(_call if hasattr(found, "build") else asyncio.to_thread, found)
+        return functools.partial(call if hasattr(found, "build") else asyncio.to_thread, found)

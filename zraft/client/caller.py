@@ -9,6 +9,7 @@ these things, and then ends the threads. A lease that is kept alive counts as he
 
 import sys
 import warnings
+from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import closing
 from typing import Any, cast
@@ -31,6 +32,7 @@ class _Connected:
     def __init__(self, connection: Connection) -> None:
         connection.start()
         self.connection, self.keeper, self.watcher = connection, LeaseKeeper(connection), Watcher(connection)
+        self.closing_first: list[Callable[[], None]] = []
 
     def close(self) -> None:
         """Give back the locks, and end all threads."""
@@ -91,6 +93,16 @@ class Caller:
         return self._own().watcher
 
     @property
+    def closing_first(self) -> list[Callable[[], None]]:
+        """What `close` calls before it gives back the locks."""
+        return self._own().closing_first
+
+    @property
+    def is_open(self) -> bool:
+        """Whether `close` has not been called."""
+        return self._is_open
+
+    @property
     def timeout_s(self) -> float:
         """How long each call may take before it fails."""
         return self._newest.connection.timeout_s
@@ -143,8 +155,11 @@ class Caller:
 
     def close(self) -> None:
         """Give back the locks, fail all calls under way and release all resources of this process."""
+        own = self._by_process.get(this_process())
+        for close in () if own is None else own.closing_first.copy():
+            close()
         was_open, self._is_open = self._is_open, False
-        if was_open and (own := self._by_process.get(this_process())) is not None:
+        if was_open and own is not None:
             own.close()
 
     def __reduce__(self) -> tuple[type["Caller"], tuple[Any, ...]]:

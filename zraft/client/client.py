@@ -39,6 +39,10 @@ if TYPE_CHECKING:
     from zraft.client.escort import EscortClient
     from zraft.client.history import HistoryClient
     from zraft.client.keys import KeysClient
+    from zraft.client.locktimes import LockTimes
+    from zraft.client.patterns.once import Once
+    from zraft.client.patterns.semaphore import Semaphore
+    from zraft.client.patterns.singleton import Singleton
     from zraft.client.querywatch import QueryWatch
     from zraft.machines.replicated.base import Replicated
 
@@ -64,7 +68,8 @@ class Client:
     Parameters
     ----------
     config
-        A configuration, or the path of a configuration file. None with ZRAFT_DISCOVERY_DNS: the variables say everything.
+        A configuration, or the path of a configuration file. None: the file in ZRAFT_CONFIG, or with ZRAFT_DISCOVERY_DNS
+        only the variables.
     endpoints
         Instead of `config`: client endpoints of one or more nodes. The client learns the other nodes from them. For an
         encrypted cluster, ZRAFT_SECURITY_SECRET_FILE must be set.
@@ -89,12 +94,12 @@ class Client:
         timeout_s: float = 5.0,
         node: NodeId | None = None,
     ) -> None:
-        if config is None and endpoints is None and os.environ.get("ZRAFT_DISCOVERY_DNS"):
-            config = configuration.load(None)
+        if config is None and endpoints is None:
+            config = _of_variables()
         elif isinstance(config, str) and config.startswith(("tcp://", "ipc://")) and endpoints is None:
             endpoints, config = [config], None
         if (config is None) == (endpoints is None):
-            raise ConfigError("a client needs either config= or endpoints=")
+            raise ConfigError("a client needs either config= or endpoints=; without both, set ZRAFT_CONFIG")
         if node is not None and config is None:
             raise ConfigError("node= names a node of config=, which is not given")
         if timeout_s <= 0:
@@ -114,6 +119,7 @@ class Client:
             if error.errno in (errno.EMFILE, errno.ENFILE):
                 raise ConfigError("a client cannot open its sockets: too many open files; raise ulimit -n") from error
             raise ConfigError(f"not endpoints (tcp://host:port or ipc://path): {', '.join(seeds)}: {error}") from error
+        self._config = config
         self._mounted = {} if config is None else config.machines
         self.kv = KeyValueClient(self._caller)
         """The key-value store."""
@@ -174,6 +180,60 @@ class Client:
     def election(self, name: str | bytes, ttl_s: float = 10.0) -> Election:
         """Return an election among programs: one of them leads at a time."""
         return Election(self._caller, name, ttl_s)
+
+    def singleton(
+        self,
+        name: str | bytes,
+        on_start: Callable[[], object] | None = None,
+        on_stop: Callable[[], object] | None = None,
+        *,
+        ttl_s: float = 10.0,
+        grace_s: float = 3.0,
+    ) -> "Singleton":
+        """Have work run in one process at a time, and move when that process goes; return at once.
+
+        Parameters
+        ----------
+        on_start
+            Called in a thread when this process has its turn. It may return at once, or run until `on_stop`. If it raises,
+            another process gets its turn.
+        on_stop
+            Called `grace_s` before another process could start, and at `close` or a clean exit. If `on_start` is still running
+            then, it is called again after that.
+        ttl_s
+            When another process starts if this one vanishes.
+
+        Raises
+        ------
+        ConfigError
+            `ttl_s` is too short for `grace_s`.
+        """
+        from zraft.client.patterns import runs, singleton  # noqa: PLC0415
+
+        singleton.check_callbacks(takes_coroutines=False, on_start=on_start, on_stop=on_stop)
+        new_run = functools.partial(runs.ThreadRun, on_start, on_stop)
+        return singleton.Singleton(self._caller, name, ttl_s, self._lock_times(ttl_s, grace_s), new_run).start()
+
+    def once(self, name: str | bytes, keep_s: float | None = None, *, ttl_s: float = 10.0) -> "Once":
+        """Return a ``with`` block that gives True to the one program that is to do some work, and False once that has succeeded.
+
+        The others wait meanwhile. If the block raises, or its program dies, the next gets True. A success is forgotten after
+        `keep_s`; by default never. The block ends with `LockLost` if its lock was lost.
+        """
+        from zraft.client.patterns.once import Once  # noqa: PLC0415
+
+        return Once(self._caller, name, keep_s, ttl_s)
+
+    def semaphore(self, name: str | bytes, slots: int, ttl_s: float = 10.0) -> "Semaphore":
+        """Return a lock that `slots` holders have at a time, in the order in which they have asked; use it as `lock`."""
+        from zraft.client.patterns.semaphore import Semaphore  # noqa: PLC0415
+
+        return Semaphore(self._caller, name, slots, ttl_s)
+
+    def _lock_times(self, ttl_s: float, grace_s: float) -> "LockTimes":
+        from zraft.client.locktimes import checked_times  # noqa: PLC0415
+
+        return checked_times(self._config or Config(()), ttl_s, grace_s, ("ttl_s", "grace_s"))
 
     @operation
     def locks(self, name: str | bytes | None = None) -> Program[list[Contender]]:
@@ -305,8 +365,15 @@ class Client:
         return self._caller.topology()
 
     def close(self) -> None:
-        """Give back locks and elections, fail all calls under way and release all resources. Other leases run out.
+        """Stop singletons, give back locks and elections, fail all calls under way and release all resources. Other leases run out.
 
         If no node answers, this takes about 2 s, and the locks run out too.
         """
         self._caller.close()
+
+
+def _of_variables() -> Config | None:
+    """Return the configuration that the environment names, as a command takes it."""
+    if path := os.environ.get("ZRAFT_CONFIG"):
+        return configuration.load(path)
+    return configuration.load(None) if os.environ.get("ZRAFT_DISCOVERY_DNS") else None

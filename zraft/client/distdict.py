@@ -1,19 +1,24 @@
 """`DistDict`: a dict whose items are stored in the cluster."""
 
 import time
+import weakref
 from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, MappingView, MutableMapping, ValuesView
 from concurrent.futures import Future
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self
 
 from zraft.client.client import Client
 from zraft.client.encodings import ENCODINGS
+from zraft.client.patterns.mirror import Mirror
+from zraft.client.transactions import Delete, raw
 from zraft.config import Config
 from zraft.errors import ConfigError, Unavailable, ZraftError
-from zraft.machines.kv.commands import KEY_BYTES_HIGHEST, KeyValue
+from zraft.machines.kv.commands import KEY_BYTES_HIGHEST, KeyValue, Range, Removed
 
 if TYPE_CHECKING:
+    from zraft.client.asynchronous import AsyncClient
     from zraft.client.watches import Watch
 
 
@@ -58,6 +63,9 @@ class DistDict(MutableMapping[str, Any]):
     encoding
         How values are stored; all users of a prefix must agree. "json" is text that the shell and other languages read and
         write too. "msgpack" also holds bytes, but takes the text ``8`` for the number 56.
+    cached
+        Read all items now, follow their changes, and answer reads from memory, also during an outage. Reads see the writes of
+        this dict at once, and those of others a moment later. The atomic methods still ask the cluster.
     """
 
     MISSING = MISSING
@@ -65,39 +73,60 @@ class DistDict(MutableMapping[str, Any]):
 
     def __init__(
         self,
-        client: Client | Config | str | Path | Iterable[str],
+        client: "Client | AsyncClient | Config | str | Path | Iterable[str]",
         prefix: str = "",
         *,
         timeout_s: float = 5.0,
         encoding: Literal["msgpack", "json"] = "msgpack",
+        cached: bool = False,
     ) -> None:
         if encoding not in ENCODINGS:
             raise ConfigError(f"encoding: must be {' or '.join(map(repr, ENCODINGS))}, not {encoding!r}")
         self._encoding = ENCODINGS[encoding]
         self._own: Client | None = None
         """The client created here, which is closed with the dict."""
-        if isinstance(client, Client):
-            self._client = client
+        given: Any = getattr(client, "_part", client)  # Of an `AsyncClient`.
+        if isinstance(given, Client):
+            self._client = given
         else:
-            self._client = self._own = _open(client, timeout_s)
+            self._client = self._own = _open(given, timeout_s)
         self._kv = self._client.kv
         self._prefix = prefix
+        self._mirror: Mirror | None = None
+        try:
+            self._keep(Mirror(self._client._caller, raw(prefix)) if cached else None)
+        except BaseException:
+            self.close()
+            raise
+
+    def _keep(self, mirror: Mirror | None) -> None:
+        self._mirror = mirror
+        if mirror is not None:
+            weakref.finalize(self, mirror.close).atexit = False
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | {"_mirror": self._mirror is not None, "_encoding": self._encoding.name.lower()}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state, _encoding=ENCODINGS[state["_encoding"]])
+        self._keep(Mirror(self._client._caller, raw(self._prefix)) if state["_mirror"] else None)
 
     def __getitem__(self, key: str) -> Any:
-        entry = self._entry(key)
+        entry = self._read(key)
         if entry is None:
             raise KeyError(key)
         return self._encoding.value_of(entry)
 
     def __setitem__(self, key: str, value: Any) -> None:
-        self._kv.put(self._full_key(key), self._encoding.encode(value))
+        name, data = self._full_key(key), self._encoding.encode(value)
+        self._note(name, data, self._kv.put(name, data))
 
     def __delitem__(self, key: str) -> None:
-        if not self._is_possible(key) or not self._kv.delete(self._full_key(key)):
+        if not self._is_possible(key) or not self._delete(self._full_key(key)):
             raise KeyError(key)
 
     def __contains__(self, key: object) -> bool:
-        return isinstance(key, str) and self._entry(key) is not None
+        return isinstance(key, str) and self._read(key) is not None
 
     def __iter__(self) -> Iterator[str]:
         return iter(self.keys())
@@ -127,7 +156,7 @@ class DistDict(MutableMapping[str, Any]):
             if entry is not None:
                 return self._encoding.value_of(entry)
             name, value = self._full_key(key), self._encoding.encode(default)
-            revision = self._kv.compare_and_set(name, None, value)
+            revision = self._swap(name, None, value)
             if revision is not None:
                 return self._encoding.value_of(
                     KeyValue(name.encode("utf-8", "surrogateescape"), value, revision, revision, 1)
@@ -140,7 +169,7 @@ class DistDict(MutableMapping[str, Any]):
             if entry is None:
                 break
             value = self._encoding.value_of(entry)
-            if self._kv.compare_and_set(entry.key, entry.mod_revision, None):
+            if self._swap(entry.key, entry.mod_revision, None):
                 return value
         if default is MISSING:
             raise KeyError(key)
@@ -153,7 +182,7 @@ class DistDict(MutableMapping[str, Any]):
             if first is None:
                 break
             key, value = self._key(first), self._encoding.value_of(first)
-            if self._kv.compare_and_set(first.key, first.mod_revision, None):
+            if self._swap(first.key, first.mod_revision, None):
                 return key, value
         raise KeyError("the dict is empty")
 
@@ -171,13 +200,13 @@ class DistDict(MutableMapping[str, Any]):
         name = self._full_key(key)
         becomes = None if value is MISSING else self._encoding.encode(value)
         if expected is MISSING:
-            return self._kv.compare_and_set(name, None, becomes) is not None
+            return self._swap(name, None, becomes) is not None
         wanted = self._encoding.decode(self._encoding.encode(expected))
         for _ in self._attempts():
-            entry = self._kv.entry(name)
+            entry = self._kv.entry(name) if self._mirror is None else self._entry(key)
             if entry is None or self._encoding.value_of(entry) != wanted:
                 break
-            if self._kv.compare_and_set(name, entry.mod_revision, becomes):
+            if self._swap(name, entry.mod_revision, becomes):
                 return True
         return False
 
@@ -187,19 +216,28 @@ class DistDict(MutableMapping[str, Any]):
         If some fail, this waits for the others and then raises the first error.
         """
         entries = [(self._full_key(key), self._encoding.encode(value)) for key, value in dict(other, **more).items()]
-        self._wait_for_all(self._kv.submit_puts(entries))
+        futures = zip(self._kv.submit_puts(entries), entries, strict=True)
+        self._wait_for_all((future, partial(self._note, *entry)) for future, entry in futures)
 
     def clear(self) -> None:
         """Remove all keys of this dict concurrently. Errors are raised as by `update`."""
-        self._wait_for_all([self._kv.submit_delete(self._full_key(key)) for key in self])
+        if self._mirror is None:
+            self._wait_for_all([(self._kv.submit_delete(self._full_key(key)), None) for key in self])
+            return
+        revision = self._kv.transaction(then=[Delete(self._prefix, prefix=True)]).revision
+        self._mirror.note_empty(revision)
 
-    def _wait_for_all(self, futures: Iterable[Future[Any]]) -> None:
+    def _wait_for_all(self, futures: Iterable[tuple[Future[Any], Callable[[Any], None] | None]]) -> None:
+        """Wait for futures, and pass each result to the function beside it."""
         failures = []
-        for future in futures:
+        for future, then in futures:
             try:
-                self._client.wait(future)
+                result = self._client.wait(future)
             except ZraftError as error:
                 failures.append(error)
+            else:
+                if then is not None:
+                    then(result)
         if failures:
             raise failures[0]
 
@@ -218,7 +256,9 @@ class DistDict(MutableMapping[str, Any]):
         return DictWatch(self._kv.watch(self._full_key(key), initial=initial), self._key, self._encoding.value_of)
 
     def close(self) -> None:
-        """Close the client if it was created for this dict."""
+        """End the cache, and close the client if it was created for this dict."""
+        if self._mirror is not None:
+            self._mirror.close()
         if self._own is not None:
             self._own.close()
 
@@ -235,8 +275,42 @@ class DistDict(MutableMapping[str, Any]):
             raise TypeError(f"a key of a DistDict must be str, not {type(key).__name__}")
         return self._prefix + key
 
+    def _read(self, key: str) -> KeyValue | None:
+        """Return the entry of a key, from the cache if there is one."""
+        if self._mirror is None:
+            return self._entry(key)
+        try:
+            return self._mirror.entry(self._full_key(key).encode("utf-8", "surrogateescape"))
+        except UnicodeEncodeError:
+            return None
+
     def _entry(self, key: str) -> KeyValue | None:
-        return self._kv.entry(self._full_key(key)) if self._is_possible(key) else None
+        """Return the entry of a key, from the cluster."""
+        if not self._is_possible(key):
+            return None
+        name = self._full_key(key)
+        if self._mirror is None:
+            return self._kv.entry(name)
+        found = self._kv.read(Range(raw(name)))
+        entry = next(iter(found.entries), None)
+        self._note(name, None if entry is None else entry.value, found.revision)
+        return entry
+
+    def _delete(self, name: str) -> bool:
+        if self._mirror is None:
+            return self._kv.delete(name)
+        done = self._kv.transaction(then=[Delete(name)])
+        self._note(name, None, done.revision)
+        return any(isinstance(each, Removed) and each.count for each in done.results)
+
+    def _swap(self, name: str | bytes, expected: int | None, value: bytes | None) -> int | None:
+        if (revision := self._kv.compare_and_set(name, expected, value)) is not None:
+            self._note(name, value, revision)
+        return revision
+
+    def _note(self, name: str | bytes, value: bytes | None, revision: int) -> None:
+        if self._mirror is not None:
+            self._mirror.note(raw(name), value, revision)
 
     def _is_possible(self, key: str) -> bool:
         """Whether a store can contain this key at all. If not, reading it finds nothing, as in any mapping."""
@@ -252,7 +326,8 @@ class DistDict(MutableMapping[str, Any]):
 
     def _entries(self, prefix: str) -> list[tuple[str, KeyValue]]:
         """Return the keys without the prefix of the dict, each with its entry, in the order of the keys."""
-        return [(self._key(entry), entry) for entry in self._kv.list(self._full_key(prefix))]
+        read = self._kv.list if self._mirror is None else self._mirror.entries
+        return [(self._key(entry), entry) for entry in read(raw(self._full_key(prefix)))]
 
     def _attempts(self) -> Iterator[None]:
         """Yield for each attempt at a conditional change, until the time is up; then raise `Unavailable`."""

@@ -63,7 +63,7 @@ def _dump_json(value: Any) -> bytes:
 
 def _decode_json(data: bytes) -> Any:
     """Read UTF-8, also after a byte order mark, as some editors write it."""
-    return json.loads(data.decode("utf-8-sig"), parse_float=_finite, parse_constant=_finite)
+    return _parse_json(data.decode().removeprefix("\ufeff"))
 
 
 def _finite(text: str) -> float:
@@ -72,6 +72,7 @@ def _finite(text: str) -> float:
     return number
 
 
+_parse_json = json.JSONDecoder(parse_float=_finite, parse_constant=_finite).decode
 _SCALARS = (NoneType, bool, int, float, str)
 ENCODINGS = {
     "msgpack": Encoding(

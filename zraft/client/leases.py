@@ -15,6 +15,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import NamedTuple, Protocol, Self
 
+from zraft.client.future import Wakeup
 from zraft.client.operations import Program, Wait
 from zraft.errors import ZraftError
 from zraft.machines.kv import commands
@@ -41,6 +42,17 @@ class Loss(threading.Event):
     _lease: "weakref.ref[Lease] | None" = None
     _process = 0
     _has_run_out = False
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.waiting: set[Wakeup] = set()
+        """Rung when it is set."""
+
+    def set(self) -> None:
+        """Set it, and wake those who wait."""
+        super().set()
+        for each in self.waiting.copy():
+            each.ring()
 
     def follow(self, lease: "Lease") -> None:
         """Count as set from the time on at which this lease may have ended, and in every forked process."""

@@ -2,11 +2,13 @@
 
 A program that joins a line writes a note, JSON such as ``{"host":"web1","pid":4711}``. For a lock, that is the value of its key.
 In an election the value is the user's, so the note gets a second key, with the same lease. Other clients write no note.
+A singleton, a semaphore or a once adds its kind and the time, and writes the note again when its turn begins.
 
 The lines are found through the leases, so that keys without one cost nothing.
 """
 
 import os
+import time
 from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import Annotated, Any, NamedTuple
@@ -22,7 +24,17 @@ from zraft.client.transactions import Nested, Put, end_of_prefix, number_of, raw
 from zraft.config import Limits
 from zraft.errors import AccessDenied, InvalidRequest
 from zraft.machines.kv import commands
-from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Get, KeepAlive, KeyValue, ListLeases, Range, encode
+from zraft.machines.kv.commands import (
+    LEASE_TIMES,
+    MACHINE,
+    Get,
+    KeepAlive,
+    KeyValue,
+    ListLeases,
+    Range,
+    encode,
+    printable,
+)
 from zraft.wire.requests import From
 
 VALUE_SHOWN_MAX = 1_024
@@ -30,6 +42,8 @@ VALUE_SHOWN_MAX = 1_024
 _NOTE_KEY = b"zraft.candidate.%x"
 """It has no slash, so it is in no line."""
 _IN_FLIGHT = 256
+_KIND_SHOWN_MAX = 20
+SINGLETON, SEMAPHORE, ONCE = "singleton", "semaphore", "once"
 
 
 class Contender(NamedTuple):
@@ -37,7 +51,7 @@ class Contender(NamedTuple):
 
     name: bytes
     behind: bytes | None
-    """The key before its own; None for the holder. It may be no contender's: each key below ``name/`` keeps the lock taken."""
+    """The key before its own; None for the first. It may be no contender's: each key below ``name/`` keeps the lock taken."""
     host: str | None
     pid: int | None
     """Both are None if its client has not told them."""
@@ -47,11 +61,22 @@ class Contender(NamedTuple):
     """How long its lease lasts, unless it is kept alive."""
     value: bytes
     """The first `VALUE_SHOWN_MAX` bytes of its value in an election; empty for a lock."""
+    kind: str = ""
+    """``singleton``, ``semaphore`` or ``once``; empty for a lock or an election."""
+    since_ms: int | None = None
+    """With a kind: since when it holds, or waits, by the wall clock of its host."""
+    slot: int | None = None
+    """The slot that it has in a semaphore."""
 
     @property
     def holds(self) -> bool:
         """Whether it has its turn."""
-        return self.behind is None
+        return self.behind is None or self.slot is not None
+
+    @property
+    def role(self) -> str:
+        """Its kind and slot, for people."""
+        return printable(self.kind.encode()[:_KIND_SHOWN_MAX]) + ("" if self.slot is None else f"[{self.slot}]")
 
     @property
     def key(self) -> bytes:
@@ -59,9 +84,24 @@ class Contender(NamedTuple):
         return b"%b/%x" % (self.name, self.lease)
 
 
-class _Note(msgspec.Struct):
+class Note(msgspec.Struct, omit_defaults=True):
+    """What a program writes about itself."""
+
     host: str
     pid: Annotated[int, msgspec.Meta(ge=1)]
+    kind: str = ""
+    since_ms: Annotated[int, msgspec.Meta(ge=0, le=1 << 46)] | None = None
+    slots: int = 0
+    slot: int | None = None
+    token: int = 0
+    """In the record of a once."""
+
+
+def own_note(kind: str = "", *, slots: int = 0, slot: int | None = None, token: int = 0) -> bytes:
+    """Return the note of this process."""
+    host = os.fsencode(os.uname().nodename).decode("utf-8", "replace")
+    since_ms = time.time_ns() // 1_000_000 if kind else None
+    return msgspec.json.encode(Note(host, os.getpid(), kind, since_ms, slots, slot, token))
 
 
 def with_note(joining: Nested, limits: Limits | None, *, is_lock: bool) -> Nested:
@@ -69,8 +109,7 @@ def with_note(joining: Nested, limits: Limits | None, *, is_lock: bool) -> Neste
     (own,) = joining.then
     assert isinstance(own, Put), "it writes the key of the program"
     key = own.key if is_lock else _NOTE_KEY % number_of(own.lease)
-    host = os.fsencode(os.uname().nodename).decode("utf-8", "replace")
-    note = Put(key, msgspec.json.encode(_Note(host, os.getpid())), own.lease)
+    note = Put(key, own_note(), own.lease)
     if limits is not None and (len(key) > limits.key_bytes_max or len(note.value) > limits.value_bytes_max):
         return joining
     return Nested(joining.when, [note] if is_lock else [own, note], joining.otherwise)
@@ -139,17 +178,19 @@ def _times_left(caller: Caller, leases: list[int]) -> Program[list[int]]:
 
 
 def _contender(entry: KeyValue, behind: bytes | None, value: bytes, second: bytes, left_ms: int) -> Contender:
-    note = _read_note(second or value)
+    note = read_note(second or value)
     host, pid = (None, None) if note is None else (note.host, note.pid)
     if note is not None and not second:
         value = b""
     name, left_s = _name_of(entry.key, entry.lease), max(0, left_ms) / 1_000
-    return Contender(name, behind, host, pid, entry.create_revision, entry.lease, left_s, value)
+    more = ("", None, None) if note is None else (note.kind, note.since_ms, note.slot)
+    return Contender(name, behind, host, pid, entry.create_revision, entry.lease, left_s, value, *more)
 
 
-def _read_note(data: bytes) -> _Note | None:
+def read_note(data: bytes) -> Note | None:
+    """Return the note in a value; None if it is none."""
     try:
-        return msgspec.json.decode(data, type=_Note)
+        return msgspec.json.decode(data, type=Note)
     except (msgspec.MsgspecError, ValueError, RecursionError):
         return None
 

@@ -28,7 +28,7 @@ from zraft.client.future import Wakeup
 from zraft.client.kv import KeyValueClient
 from zraft.client.leaseclient import LeaseClient
 from zraft.client.leases import Lease, Loss, awaiting_end
-from zraft.client.lockholders import with_note
+from zraft.client.lockholders import own_note, with_note
 from zraft.client.operations import Program, Wait, operation, steps
 from zraft.client.transactions import Compare, Get, Nested, Put, end_of_prefix, raw
 from zraft.client.watches import Watch
@@ -126,7 +126,7 @@ class Place(ABC):
     @contextmanager
     def watch_before(self, wake: Callable[[], None]) -> Iterator[None]:
         """Watch the key before this one during a block, and call `wake` when it may have gone, or when the lease is lost."""
-        changes = self._watch(self.behind, self._looked_at + 1)
+        changes = self._watch_ahead(self._looked_at + 1)
 
         def look_at_lease() -> None:
             if self.lease.lost.is_set():
@@ -139,7 +139,7 @@ class Place(ABC):
                 wake()
                 return
             with suppress(Compacted, ClusterReplaced, AccessDenied):  # If that happens just now, this is called again.
-                if _shows_removal(changes):
+                if self._may_be_turn(changes):
                     wake()
 
         changes.on_change, self.lease.on_news = look, look_at_lease
@@ -150,6 +150,12 @@ class Place(ABC):
         finally:
             changes.on_change = self.lease.on_news = None
             changes.close()
+
+    def _watch_ahead(self, revision: int) -> Watch:
+        return self._watch(self.behind, revision)
+
+    def _may_be_turn(self, changes: Watch) -> bool:
+        return _shows_removal(changes)
 
     def leave(self) -> Future[None] | None:
         """Begin to leave the line without a turn; return what `Lease.submit_revoke` returns."""
@@ -230,6 +236,16 @@ def _shows_removal(changes: Watch) -> bool:
     return False
 
 
+def waiting_time(timeout_s: float | None, timeout: float | None, blocking: bool) -> float | None:
+    """Return how long the arguments of `Lock.acquire` say to wait; None for no limit."""
+    if isinstance(timeout_s, bool):
+        timeout_s, blocking = None, blocking and timeout_s
+    given = [each for each in (timeout_s, None if timeout == -1 else timeout) if each is not None]
+    if len(given) + (not blocking) > 1:
+        raise InvalidRequest("acquire takes one of timeout_s, timeout and blocking=False")
+    return next(iter(given), None) if blocking else 0.0
+
+
 class _Attempt:
     """One call that wants a turn, until `until` on the monotonic clock, or until `given_up` is set."""
 
@@ -259,6 +275,7 @@ class Turn(Place):
         self._caller, self._kv = caller, KeyValueClient(caller)
         self._stranger = b""
         """The last key that it has warned of."""
+        self.log = _log
 
     def wait(self, attempt: _Attempt) -> Program[bool]:
         """Wait until all who came before have gone; return False if the attempt ends first.
@@ -271,7 +288,7 @@ class Turn(Place):
         while not self.has_turn((yield from steps(self._kv.read)(self.looking())), boot_ms()):
             if not re.fullmatch(rb"[0-9a-f]+", self.behind.removeprefix(self.line)) and self.behind != self._stranger:
                 self._stranger = self.behind
-                _log.warning(_STRANGER, printable(self.line[:-1]), printable(self.behind), printable(self.line))
+                self.log.warning(_STRANGER, printable(self.line[:-1]), printable(self.behind), printable(self.line))
             if not attempt.prepare_sleep():
                 return False
             with self.watch_before(attempt.woken.ring):
@@ -281,6 +298,10 @@ class Turn(Place):
             self._caller.connection.check_open()
             self.check_lease(boot_ms())
         return True
+
+    def note(self, kind: str, *, holds: bool) -> bytes:
+        """Return the value of its key, for a lock of a kind."""
+        return own_note(kind)
 
     def _watch(self, key: bytes, revision: int) -> Watch:
         return self._caller.watcher.watch(key, key + b"\0", revision, previous=False)
@@ -314,15 +335,16 @@ class _Candidate:
         Set when the turn is over, also without `release` or `resign`: end at once what it protects.
     """
 
-    def __init__(self, caller: Caller, name: str | bytes, ttl_s: float) -> None:
+    def __init__(self, caller: Caller, name: str | bytes, ttl_s: float, *, kind: str = "") -> None:
         if not raw(name):
             raise InvalidRequest("the name is empty")
         self._caller, self._name, self._ttl_s = caller, name, ttl_s
+        self._kind = kind
         self._kv = KeyValueClient(caller)
         self._by_process: dict[int, tuple[deque[_Attempt], dict[Turn, _Attempt]]] = {}
         """A forked process has neither the turn of its parent, nor the calls that wait there."""
         self.token = 0
-        self.lost: threading.Event = Loss()
+        self.lost = Loss()
         self.has_joined = False
         """Whether this program has been in the line."""
         self.behind = b""
@@ -357,6 +379,18 @@ class _Candidate:
         finally:
             if turn is None:
                 self._give_place(attempt)
+
+    @operation
+    def wait_lost(self, timeout_s: float | None = None) -> Program[bool]:
+        """Wait until `lost` is set; return False if the time is over first."""
+        lost, woken = self.lost, Wakeup()
+        lost.waiting.add(woken)
+        try:
+            if not lost.is_set():
+                yield Wait(woken, timeout_s)
+        finally:
+            lost.waiting.discard(woken)
+        return lost.is_set()
 
     def give_up(self, given_up: threading.Event) -> None:
         """End the waiting of the call of `join` that has this event."""
@@ -396,12 +430,17 @@ class _Candidate:
     def _wait_in_line(self, value: bytes, attempt: _Attempt) -> Program[Turn | None]:
         if self.lost.is_set():
             self.lost = Loss()
-        turn = Turn(self._caller, self._name, (yield from steps(LeaseClient(self._caller).grant)(self._ttl_s)))
+        turn = self._new_turn((yield from steps(LeaseClient(self._caller).grant)(self._ttl_s)))
+        if self._kind:  # That logger has no `NullHandler`, so a line that is blocked for ever shows without any setup.
+            turn.log = logging.getLogger(f"zraft.{self._kind}")
         try:
             self._caller.keeper.before_joining(turn.lease, raw(self._name))
-            turn.joined((yield from self._join_line(turn.joining(value))))
+            turn.joined((yield from self._join_line(turn, value)))
             self.has_joined = True
             if (yield from turn.wait(attempt)):
+                if self._kind:
+                    noted = yield from self._transact(proclaiming(turn, turn.note(self._kind, holds=True)))
+                    turn.check_lease(boot_ms(), has_key=noted.succeeded)
                 turn.lease.report_loss_to(self.lost)
                 self.token, self._turns[turn] = turn.token, attempt
                 return turn
@@ -412,7 +451,13 @@ class _Candidate:
         yield from awaiting_end(turn.leave())
         return None
 
-    def _join_line(self, joining: Nested) -> Program[TransactionResult]:
+    def _new_turn(self, lease: Lease) -> Turn:
+        return Turn(self._caller, self._name, lease)
+
+    def _join_line(self, turn: Turn, value: bytes) -> Program[TransactionResult]:
+        if self._kind:
+            return (yield from self._transact(turn.joining(turn.note(self._kind, holds=False))))
+        joining = turn.joining(value)
         try:
             return (yield from self._transact(with_note(joining, self._caller.limits, is_lock=isinstance(self, Lock))))
         except AccessDenied:
@@ -430,18 +475,22 @@ class _Candidate:
 class Lock(_Candidate):
     """A lock that one program holds at a time; see `Client.lock`."""
 
-    def __init__(self, caller: Caller, name: str | bytes, ttl_s: float) -> None:
-        super().__init__(caller, name, ttl_s)
+    def __init__(self, caller: Caller, name: str | bytes, ttl_s: float, *, kind: str = "") -> None:
+        super().__init__(caller, name, ttl_s, kind=kind)
         self._blocks: dict[int, Turn | None] = {}
         """By thread: the turn of the ``with`` block that it has begun."""
 
     @operation
-    def acquire(self, timeout_s: float | None = None) -> Program[bool]:
+    def acquire(
+        self, timeout_s: float | None = None, timeout: float | None = None, *, blocking: bool = True
+    ) -> Program[bool]:
         """Wait for the lock; return False if it was not free in time.
+
+        It also takes the arguments of `threading.Lock`: ``acquire(False)``, ``acquire(True, 5)``, `blocking` and `timeout`.
 
         The time does not count while no node answers: then it raises an error after the time that each call may take.
         """
-        return self._take_turn(b"", timeout_s)
+        return self._take_turn(b"", waiting_time(timeout_s, timeout, blocking))
 
     @operation
     def release(self) -> Program[None]:

@@ -67,4 +67,5 @@ def _place(each: Contender) -> dict[str, Any]:
         "token": each.token,
         "lease": f"{each.lease:x}",
         "value": value["text"] + ("…" if value["is_cut"] else ""),
+        **({"kind": each.role, "since_ms": each.since_ms} if each.kind else {}),
     }

@@ -24,26 +24,6 @@ _EXIT_S = 1.0
 """How long `Runner.close` waits after SIGKILL. The guard goes on alone with a process that it may not kill."""
 
 
-class LockTimes(NamedTuple):
-    """When the command of a lock must end. The margin and the drift are those of leader scripts."""
-
-    grace_ms: float
-    margin_ms: float
-    drift: float
-
-    def certain_ms(self, ttl_s: float) -> float:
-        """Return how long a lease certainly lasts if the rates of both clocks are wrong."""
-        return ttl_s * 1_000 * (1 - self.drift) / (1 + self.drift)
-
-    def until_ms(self, confirmed_ms: float, ttl_s: float) -> float:
-        """Return when nothing may be left of the command, if the last confirmed keep-alive was sent at `confirmed_ms`."""
-        return confirmed_ms + self.certain_ms(ttl_s) - self.margin_ms
-
-    def shortest_ttl_s(self, outage_ms: float, renewals: int) -> float:
-        """Return the time to live with which the command outlasts an outage that begins just before a keep-alive."""
-        return (self.grace_ms + self.margin_ms + outage_ms) / (self.certain_ms(1) - 1_000 / renewals)
-
-
 class Result(NamedTuple):
     """How a run has ended."""
 

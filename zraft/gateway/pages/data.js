@@ -77,9 +77,10 @@ function drawLock({name, taken_by: takenBy, places, count}) {
   return make('li', {}, make('code', {class: 'name'}, name), make('ol', {}, ...line));
 }
 
-function drawPlace({holds, host, pid, token, lease, value}) {
+function drawPlace({holds, host, pid, token, lease, value, kind, since_ms: sinceMs}) {
+  const since = sinceMs ? ` since ${new Date(sinceMs).toISOString().slice(0, 19).replace('T', ' ')} UTC` : '';
   const who = host === null ? `lease ${lease}` : `${host}, pid ${pid}`;
-  return placeOf(holds ? 'holds' : 'waits', make('bdi', {}, who), ' ', make('span', {class: 'aside'}, `token ${token}`),
+  return placeOf(holds ? 'holds' : 'waits', make('bdi', {}, who), ' ', make('span', {class: 'aside'}, `${kind ? `${kind}${since}, ` : ''}token ${token}`),
     ...(value ? [make('code', {class: 'value'}, value)] : []));
 }
 

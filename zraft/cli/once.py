@@ -1,0 +1,56 @@
+"""``zraft once``: runs a command until it has succeeded once for a name."""
+
+import os
+from typing import Annotated
+
+import typer
+
+from zraft.cli.lock import LOST, Grace, Ttl, guarded, released
+from zraft.cli.options import ConfigFile
+from zraft.cli.streams import say
+from zraft.cli.target import client_config
+from zraft.client.transactions import milliseconds
+from zraft.errors import ConfigError, LockLost
+
+app = typer.Typer(add_completion=False)
+
+
+@app.command()
+def once(
+    name: Annotated[str, typer.Argument(metavar="NAME", help="What is to be done once.")],
+    command: Annotated[list[str], typer.Argument(metavar="-- CMD", help="What to run, with its arguments.")],
+    *,
+    keep: Annotated[
+        float | None,
+        typer.Option("--keep", metavar="SECONDS", help="Forget a success after this time; default: never."),
+    ] = None,
+    ttl: Ttl = 10.0,
+    grace: Grace = 3.0,
+    config_file: ConfigFile = None,
+) -> None:
+    """Run CMD unless it has succeeded for NAME before.
+
+    One host runs CMD, under the guard of zraft lock, and the others wait. If CMD exits with 0, that is recorded and the others
+    exit. Otherwise the next one runs CMD. A host that dies between CMD and the record has the work repeated.
+
+    Exit codes: 0 it was done before; else as for zraft lock.
+    """
+    if not name:
+        raise ConfigError("NAME: is empty; name what is to be done once")
+    milliseconds(keep, "--keep")
+    with guarded(command, client_config(config_file), ttl, grace) as guard:
+        work = guard.client.once(os.fsencode(name), keep, ttl_s=ttl)
+        if work.is_done():
+            return
+        with released(work.lock) as held:
+            guard.wait(held, None)
+            if work.is_done():
+                return
+            if code := guard.run(held):
+                raise typer.Exit(code)
+            assert held.turn is not None, "the lock is held"
+            try:
+                work.record(held.turn)
+            except LockLost as error:
+                say(str(error))
+                raise typer.Exit(LOST) from error

@@ -1,0 +1,150 @@
+"""`Mirror`: the entries under a prefix, in memory, for a cached `DistDict`.
+
+A thread follows a watch. What this process writes or reads by itself is noted at once, with its revision; the watch then skips what
+is older for that key. So a key never goes back to an earlier value.
+"""
+
+import logging
+import threading
+from collections.abc import Iterable
+
+from zraft.client.caller import Caller
+from zraft.client.kv import KeyValueClient
+from zraft.client.transactions import end_of_prefix
+from zraft.client.watches import Watch
+from zraft.errors import AccessDenied, ClusterReplaced, Compacted, Unavailable, ZraftError
+from zraft.machines.kv.commands import KeyValue, Range, printable
+from zraft.system.host import halt_unless, this_process
+
+RETRY_S = 0.5
+_log = logging.getLogger(__name__)
+
+
+class Mirror:
+    """Reads the entries, and follows them from then on. A forked process does the same at its first read."""
+
+    def __init__(self, caller: Caller, prefix: bytes) -> None:
+        self._caller, self._kv, self._prefix = caller, KeyValueClient(caller), prefix
+        self._entries: dict[bytes, KeyValue] = {}
+        self._ahead: dict[bytes, int] = {}
+        """The keys of which more is known than the watch has told, each with that revision."""
+        self._process = 0
+        """The one that follows."""
+        self._revision = 0
+        """All changes up to here are known."""
+        self._failure: ZraftError | None = None
+        """Why it follows no more."""
+        self._lock = threading.RLock()
+        self._locks = {this_process(): self._lock}
+        """A thread of the parent may have held its lock at a fork."""
+        self._load()
+        self._begin()
+
+    def entry(self, key: bytes) -> KeyValue | None:
+        """Return the entry of a key."""
+        if self._process != this_process() or self._failure is not None:
+            self._check()
+        with self._lock:
+            return self._entries.get(key)
+
+    def entries(self, prefix: bytes) -> list[KeyValue]:
+        """Return the entries under a prefix, by key."""
+        self._check()
+        with self._lock:
+            entries = self._entries.copy()
+        return [entries[key] for key in sorted(entries) if key.startswith(prefix)]
+
+    def note(self, key: bytes, value: bytes | None, revision: int) -> None:
+        """Note that a key had this value at a revision; None if it was missing."""
+        if self._process != this_process():
+            self._check()
+        with self._lock:
+            if revision > max(self._revision, self._ahead.get(key, 0)):
+                self._ahead[key] = revision
+                self._set(key, None if value is None else KeyValue(key, value, 0, revision, 0))
+
+    def note_empty(self, revision: int) -> None:
+        """Note that there was no entry at a revision."""
+        self._check()
+        self._replace([], revision)
+
+    def close(self) -> None:
+        """Stop following."""
+        self._failure = self._failure or Unavailable("this dict or its client is closed")
+        if self._process == this_process():
+            self._closed.set()
+            if (watch := self._watch) is not None:
+                watch.close()
+
+    def _check(self) -> None:
+        if self._failure is not None:
+            raise type(self._failure)(str(self._failure))
+        if self._process != this_process():
+            self._lock = self._locks.setdefault(this_process(), threading.RLock())
+            try:
+                self._load()
+            except Unavailable as error:
+                _log.warning("the cache of %s is as it was at the fork: %s", printable(self._prefix), error)
+            self._begin()
+
+    def _begin(self) -> None:
+        with self._lock:
+            if self._process != this_process():
+                self._closed, self._process = threading.Event(), this_process()
+                self._watch: Watch | None = None
+                threading.Thread(target=self._run, args=(self._process,), name="zraft-cache", daemon=True).start()
+
+    def _load(self) -> None:
+        found = self._kv.read(Range(self._prefix or b"\0", end_of_prefix(self._prefix)))
+        self._replace(found.entries, found.revision)
+
+    def _replace(self, found: list[KeyValue], revision: int) -> None:
+        entries = {entry.key: entry for entry in found}
+        with self._lock:
+            self._take(((key, entries.get(key)) for key in {*self._entries, *entries}), revision)
+
+    def _take(self, changes: Iterable[tuple[bytes, KeyValue | None]], revision: int) -> None:
+        """Take what keys are at a revision, unless more is known."""
+        if revision <= self._revision:
+            return
+        for key, entry in changes:
+            if self._ahead.get(key, 0) <= revision:
+                self._set(key, entry)
+        self._revision = revision
+        self._ahead = {key: ahead for key, ahead in self._ahead.items() if ahead > revision}
+
+    def _set(self, key: bytes, entry: KeyValue | None) -> None:
+        if entry is None:
+            self._entries.pop(key, None)
+        else:
+            self._entries[key] = entry
+
+    def _run(self, process: int) -> None:
+        must_load = False
+        while not self._closed.is_set() and self._caller.is_open:
+            try:
+                if must_load:
+                    self._load()
+                self._follow(process)
+            except (ClusterReplaced, AccessDenied) as error:
+                self._failure = error
+                break
+            except ZraftError as error:
+                _log.info("the cache of %s is read again: %s", printable(self._prefix), error)
+                self._closed.wait(0 if isinstance(error, Compacted) and not must_load else RETRY_S)
+            halt_unless(process)
+            must_load = True
+        self.close()
+
+    def _follow(self, process: int) -> None:
+        arrived = threading.Event()
+        with self._kv.watch(prefix=self._prefix, start_revision=self._revision + 1, stale=True) as watch:
+            self._watch, watch.on_change = watch, arrived.set
+            while not self._closed.is_set():
+                arrived.clear()
+                changes, revision = watch.take_revisions()
+                with self._lock:
+                    self._take(((each.entry.key, None if each.removed else each.entry) for each in changes), revision)
+                if not changes:
+                    arrived.wait()
+                halt_unless(process)

@@ -1,0 +1,133 @@
+"""`Once`: work that succeeds a single time for each name.
+
+Whoever has the lock of that name, and finds no record, does the work. The record is written by a transaction that needs the lock.
+"""
+
+import threading
+from contextvars import ContextVar
+from types import TracebackType
+from typing import NoReturn
+
+from zraft.client.caller import Caller
+from zraft.client.kv import KeyValueClient
+from zraft.client.lockholders import ONCE, own_note
+from zraft.client.locks import Lock, Turn
+from zraft.client.operations import Program, operation, steps
+from zraft.client.session import Call
+from zraft.client.transactions import Compare, Get, Nested, Put, encoded, expiring, milliseconds, raw
+from zraft.errors import LockLost, OutcomeUnknown, SessionExpired, Unavailable
+from zraft.machines.kv import commands
+from zraft.machines.kv.commands import Read, TransactionResult, printable
+
+_BLOCKS: ContextVar[tuple[tuple["Once", Turn | None], ...]] = ContextVar("once", default=())
+"""The blocks that this thread or task is in, each with its turn."""
+
+
+class Once:
+    """A block whose work succeeds once; see `Client.once`.
+
+    Attributes
+    ----------
+    lock : Lock
+        Held during the block that has got True.
+    """
+
+    def __init__(self, caller: Caller, name: str | bytes, keep_s: float | None, ttl_s: float) -> None:
+        self.lock = Lock(caller, name, ttl_s, kind=ONCE)
+        self._caller, self._name, self._keep_ms = caller, printable(raw(name)), milliseconds(keep_s, "keep_s")
+        self._key = commands.once_key(raw(name))
+
+    @property
+    def token(self) -> int:
+        """The fencing token."""
+        return self.lock.token
+
+    @property
+    def lost(self) -> threading.Event:
+        """Set when another may have begun the work."""
+        return self.lock.lost
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError("once decides at the beginning of its block; write: with client.once(name) as first")
+
+    def __enter__(self) -> bool:
+        return self.enter()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self.exit(has_failed=error is not None)
+
+    @operation
+    def is_done(self) -> Program[bool]:
+        """Return whether a success is recorded. If none could be, the error comes here, before the work."""
+        if (limits := self._caller.limits) is not None:
+            commands.check_entry(self._key, own_note(ONCE), limits.key_bytes_max, limits.value_bytes_max)
+        if (yield from steps(KeyValueClient(self._caller).get)(self._key)) is not None:
+            return True
+        return not (yield self._transaction(Nested([self._is_missing]))).succeeded
+
+    @operation
+    def enter(self) -> Program[bool]:
+        """Begin a block; return whether it is to do the work."""
+        turn = None
+        if not (yield from steps(self.is_done)()):
+            turn = yield from steps(self.lock.join)(b"", None, threading.Event(), in_block=True)
+            try:
+                is_done = yield from steps(self.is_done)()
+            except BaseException:
+                yield from steps(self.lock.end)(turn, is_unwinding=True)
+                raise
+            if is_done:
+                yield from steps(self.lock.end)(turn, is_unwinding=True)
+                turn = None
+        _BLOCKS.set((*_BLOCKS.get(), (self, turn)))
+        return turn is not None
+
+    @operation
+    def exit(self, *, has_failed: bool) -> Program[None]:
+        """End a block. The outcome of the work does not depend on whether the lock can be given back just now."""
+        blocks = _BLOCKS.get()
+        # A generator can be closed by another thread or task than that which has begun the block.
+        own = next((each for each in reversed(blocks) if each[0] is self), (self, self.lock.turn))
+        _BLOCKS.set(tuple(each for each in blocks if each is not own))
+        try:
+            if own[1] is not None and not has_failed:
+                yield from steps(self.record)(own[1])
+        finally:
+            yield from steps(self.lock.end)(own[1], is_unwinding=True)
+
+    @operation
+    def record(self, turn: Turn) -> Program[None]:
+        """Record the success; go on trying while the lock lasts.
+
+        Raises
+        ------
+        LockLost
+            The lock was lost, and nothing is recorded.
+        OutcomeUnknown
+            It was lost, and the record may have been written before.
+        """
+        value = own_note(ONCE, token=turn.token)
+        holds = Compare(turn.key, "create_revision", "=", turn.token)
+        recording, may_be_written = Nested([holds, self._is_missing], [Put(self._key, value)], [Get(self._key)]), False
+        lost = LockLost(f"the lock of once {self._name} was lost during the work, so another may repeat that")
+        while True:
+            try:
+                result: TransactionResult = yield self._transaction(recording)
+            except (Unavailable, OutcomeUnknown, SessionExpired) as error:
+                may_be_written |= not isinstance(error, Unavailable)
+                if not turn.lease.lost.is_set():
+                    continue
+                raise (OutcomeUnknown(f"{lost}, unless it was recorded") if may_be_written else lost) from error
+            found = [entry.value for each in result.results if isinstance(each, Read) for entry in each.found.entries]
+            if result.succeeded or found == [value]:
+                return
+            raise lost
+
+    @property
+    def _is_missing(self) -> Compare:
+        return Compare(self._key, "version", "=", 0)
+
+    def _transaction(self, parts: Nested) -> Call[TransactionResult]:
+        return Call(commands.MACHINE, expiring(self._keep_ms, encoded(*parts)), commands.decode_transaction)
