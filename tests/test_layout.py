@@ -68,15 +68,15 @@ RAFT_ORDER = [
 
 ROOT_MODULES = {"errors", "text", "files", "keys", "logwriter", "namedfiles", "signals", "system"}
 """Every package may import these; they import nothing of zraft but `errors`, `system` and `namedfiles`."""
-ABOVE_ALL = {"", "__main__", "requests", "events", "linux"}
-"""The public names, `python -m zraft`, and the modules kept for programs that import them by their old names."""
+ABOVE_ALL = {"", "__main__", "requests", "events", "linux", "pytest_plugin"}
+"""The public names, `python -m zraft`, the plugin of pytest, and the modules kept for programs that import them by their old names."""
 LAYERS = [
     {"raft"},
     {"wire", "config"},
     {"storage", "hooks", "machines", "discovery"},
     {"replica", "client"},
-    {"node", "simulation", "cluster", "testing"},
-    {"monitor"},
+    {"node", "simulation", "cluster", "contrib"},
+    {"monitor", "testing"},
     {"gateway"},
     {"cli"},
 ]
@@ -96,7 +96,8 @@ MAY_IMPORT = {
     "client": "raft.types config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex"
     " machines.replicated",
     "cluster": "raft.types config wire storage machines hooks client",
-    "testing": "raft.types machines client",
+    "contrib": "machines.*.commands client",
+    "testing": "raft.types config machines client cluster.embedded",
     "monitor": "raft.types config wire discovery client cluster",
     "gateway": "raft.types config wire machines.*.commands machines.*.records client cluster monitor",
     "cli": "raft.types config wire storage machines hooks discovery replica node simulation client cluster monitor gateway",

@@ -18,7 +18,8 @@ To understand the code, read the packages in this order. Each has a docstring wi
 11. `monitor`: what a person who watches a cluster sees, as a function of its events.
 12. `gateway`: HTTP for a cluster: page, API, metrics and probes.
 13. `cli`: the command ``zraft``.
-14. `testing`: for the tests of users' programs.
+14. `testing`: for the tests of users' programs, with `pytest_plugin`.
+15. `contrib`: for Celery and other frameworks.
 
 `config` has all options and their defaults. The modules next to this one (`errors`, `text`, `files`, `keys`, `logwriter`,
 `namedfiles`, `signals`) are small tools for all packages. Only `system` knows the operating system.

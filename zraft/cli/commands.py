@@ -33,8 +33,10 @@ SECTIONS = {
     "Data": {
         "kv": "Read and write the key-value store.",
         "lock": "Run CMD while no other machine runs one for NAME.",
+        "once": "Run CMD unless it has succeeded for NAME before.",
         "locks": "Show who holds each lock, and who waits for it.",
         "lease": "Delete keys when the program that wrote them is gone.",
+        "machine": "List replicated classes, and call their methods.",
         "catalog": "Manage a catalog of brokers, topics and partitions.",
         "log": "Print the replicated log, or check it for damage.",
         "snapshot": "Back up a cluster, and restore it.",

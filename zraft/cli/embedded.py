@@ -49,7 +49,9 @@ def _run(order: Order) -> int:
     with logsinks.saying_end():
         settings = msgspec.structs.replace(settings, machines=_as_in_parent(order))
         listening = config.listening(settings, order.node)
-        return server.run(settings, order.node, listening=listening, on_ready=partial(_report, order, Report()))
+        return server.run(
+            settings, order.node, listening=listening, on_ready=partial(_report, order, Report()), resets=order.resets
+        )
 
 
 def _as_in_parent(order: Order) -> dict[str, str]:

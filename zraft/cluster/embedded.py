@@ -57,6 +57,7 @@ class Order(msgspec.Struct):
     """The modules of the machines and their packages, if the program has loaded them: a file, or the directories of a namespace."""
     main_module: str | None
     """The name of `MAIN`, if the program was started with ``python -m``."""
+    resets: bool
 
 
 class Report(msgspec.Struct):
@@ -115,11 +116,11 @@ class ChildNode:
     A node that fails is not restarted. The logger ``zraft`` gets the reason at once, and `wait` and `stop` raise it.
     """
 
-    def __init__(self, config: Config, node: NodeId, timeout_s: float) -> None:
+    def __init__(self, config: Config, node: NodeId, timeout_s: float, *, resets: bool = False) -> None:
         self.config = config
         """The configuration; a `Client` takes it too."""
         self.id = node
-        self._timeout_s = timeout_s
+        self._timeout_s, self._resets = timeout_s, resets
         self._child: _Child | None = None
 
     @property
@@ -191,7 +192,7 @@ class ChildNode:
     def _spawn(self) -> "_Child":
         if self.pid is not None:
             raise ConfigError(f"{self.id} is already running (pid {self.pid})")
-        self._child = _Child(self.config, self.id)
+        self._child = _Child(self.config, self.id, self._resets)
         return self._child
 
     def _await_start(self, child: "_Child") -> None:
@@ -209,7 +210,7 @@ class ChildNode:
 class _Child:
     """One process of a node, and the thread that reads its reports and collects it."""
 
-    def __init__(self, config: Config, node: NodeId) -> None:
+    def __init__(self, config: Config, node: NodeId, resets: bool) -> None:
         self.parent = os.getpid()
         self.log = Path(config.log.directory) / f"{node}.log"
         self.is_up = False
@@ -221,7 +222,7 @@ class _Child:
         self._failure: ZraftError | None = None
         reading, writing = os.pipe()
         try:
-            order = json.dumps(msgspec.to_builtins(_order(config, node, writing))).encode()
+            order = json.dumps(msgspec.to_builtins(_order(config, node, writing, resets))).encode()
             self._popen = subprocess.Popen(  # noqa: S603
                 [sys.executable, "-P", "-u", "-c", _BOOT, "zraft", "node", node],
                 env={
@@ -295,13 +296,13 @@ class _Child:
         return ZraftError(f"{self._node} has ended: {describe_exit(code, '')}; see {self.log}")
 
 
-def _order(config: Config, node: NodeId, reports: int) -> Order:
+def _order(config: Config, node: NodeId, reports: int, resets: bool) -> Order:
     spec = getattr(sys.modules[MAIN], "__spec__", None)
     path = [os.path.abspath(each) for each in sys.path if isinstance(each, str)]
     standard = sysconfig.get_path("stdlib")
     first_path = sorted(path, key=lambda each: each not in (standard, os.path.join(standard, "lib-dynload")))
     module = spec.name if spec is not None and spec.name != MAIN else None
-    return Order(config, node, os.getpid(), reports, first_path, path, _loaded_modules(config), module)
+    return Order(config, node, os.getpid(), reports, first_path, path, _loaded_modules(config), module, resets)
 
 
 def _loaded_modules(config: Config) -> dict[str, str | list[str]]:

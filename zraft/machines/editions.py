@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from zraft.errors import UnfitMachine
-from zraft.machines import featurelevel
+from zraft.machines import featurelevel, reset
 from zraft.machines.chunks import restore
 from zraft.machines.failures import refusal_answer
 from zraft.machines.machine import Observer, StateMachine, not_in_force
@@ -119,6 +119,7 @@ class OwnMachines:
         return {
             name: MachineView(each.version, self.version(name) if name in self.in_force else None)
             for name, each in self.offered.items()
+            if name != reset.MACHINE
         }
 
     def add(self, editions: Editions, before: int, level: int) -> None:

@@ -13,7 +13,7 @@ import msgspec
 
 from zraft.config import Config
 from zraft.errors import ConfigError, UnfitMachine
-from zraft.machines import featurelevel, handover, mountcheck
+from zraft.machines import featurelevel, handover, mountcheck, reset
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.escort import commands as escort
@@ -46,9 +46,11 @@ DESCRIBERS: Mapping[str, Callable[[bytes], str]] = {
 
 
 def mount(
-    config: Config, warn: Callable[[str], None] = lambda line: None
+    config: Config, warn: Callable[[str], None] = lambda line: None, *, resets: bool = False
 ) -> tuple[dict[str, StateMachine], dict[str, Callable[[bytes], str]]]:
     """Return all state machines of a cluster by name, empty, and the describers of those that have one.
+
+    With `resets`, the machine of `reset` is among them.
 
     Raises
     ------
@@ -58,6 +60,8 @@ def mount(
     machines = builtin_machines(**msgspec.structs.asdict(config.limits))
     configured = configured_machines(config, machines, warn)
     described = {name: describe for name, each in configured.items() if (describe := describer(each)) is not None}
+    if resets:
+        machines[reset.MACHINE] = reset.Reset([machines[catalog.MACHINE], *configured.values()])
     return machines | configured, {**DESCRIBERS, **described}
 
 

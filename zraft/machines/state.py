@@ -43,6 +43,7 @@ from zraft.machines.machine import (
     StateMachine,
 )
 from zraft.machines.quota import Quota
+from zraft.machines.replicated import shell
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.sessiontable import KEPT_BYTES_MAX, Session, SessionTable
 from zraft.machines.snapshotformat import SnapshotHead, read_snapshot, restore_machine, snapshot_of, write_snapshot
@@ -393,6 +394,8 @@ class Machines:
             machine.stand_at(self._here(name))
         self._watch.begin(name, QUERY, query)
         try:
+            if query.startswith(shell.MARK):
+                return shell.answer(machine.interface if isinstance(machine, Adapter) else None, query)
             return failures.as_bytes(machine.query(query))
         finally:
             self.time_queries += isinstance(machine, Adapter) and machine.has_read_time

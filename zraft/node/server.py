@@ -95,6 +95,7 @@ def run(
     watches_lock: bool = True,
     directory: ReplicaDirectory | None = None,
     on_ready: Callable[[], None] | None = None,
+    resets: bool = False,
 ) -> int:
     """Run the node `node_id` of `config` until SIGTERM, SIGINT or SIGHUP; return the exit code.
 
@@ -110,6 +111,8 @@ def run(
         The data directory, if the node is one of identical replicas.
     on_ready
         Called once the node serves its sockets.
+    resets
+        Whether clients may empty its machines, as the pytest plugin does.
 
     Raises
     ------
@@ -120,7 +123,7 @@ def run(
     bootstrap.wait_for_name_server(listening)
     bootstrap.check_address_family(config.node(node_id), listening)
     bootstrap.check_reachable(config, listening)
-    node = Node(config, node_id, listening)
+    node = Node(config, node_id, listening, resets=resets)
     watch = LockWatch(config.data_directory(node_id) / LOCK_NAME, logger.error) if watches_lock else None
     try:
         if directory is not None:
@@ -177,7 +180,9 @@ class Node:
     on_ready: Callable[[], None] | None = None
     """Called once it serves its sockets."""
 
-    def __init__(self, config: Config, node_id: NodeId, listening: NodeConfig | None = None) -> None:
+    def __init__(
+        self, config: Config, node_id: NodeId, listening: NodeConfig | None = None, *, resets: bool = False
+    ) -> None:
         self._config = config = with_bundled(config)
         self._id = node_id
         self._me = config.node(node_id)
@@ -186,7 +191,7 @@ class Node:
         self._boot_id = new_boot_id()
         bootstrap.check_scripts(config)
         self._secret = bootstrap.secret(config)
-        self._mounted, self._describers = mount(config, logger.warning)
+        self._mounted, self._describers = mount(config, logger.warning, resets=resets)
         self._failure_log = FailureLog(self._clock.now_ms)
         self._slow_calls = SlowCalls(config, self._mounted, self._describers)
         self._rejected = Rejections(self._clock.now_ms)

@@ -6,4 +6,5 @@
 4. `interface`: the methods of a class, and how their arguments travel; `answers` has the way back. Clients and nodes use both.
 5. `offer`: the edition of a class, in `names`. With `narrowing` and `defaults` it judges a change of the class.
 6. `adapter`: the `StateMachine` that a node makes of the class; with `querytime` and `flatwarning`.
+7. `shell`: what a node does for ``zraft machine``.
 """

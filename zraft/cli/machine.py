@@ -1,0 +1,93 @@
+"""``zraft machine``: the replicated classes of a cluster, from the shell."""
+
+import json
+from typing import Annotated, Any
+
+import msgspec
+import typer
+
+from zraft.cli.options import AsJson, ConfigFile, Timeout
+from zraft.cli.target import client_config, unanswered
+from zraft.client.client import Client
+from zraft.errors import ConfigError, OutcomeUnknown, Unavailable, ZraftError
+from zraft.machines.replicated.shell import Decode, Encode, ListMethods, Outcome, Signature, query_of
+from zraft.text import one_line
+
+app = typer.Typer(help="List replicated classes, and call their methods.", add_completion=False, no_args_is_help=True)
+
+
+@app.command("list")
+def list_machines(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
+    """List your state machines and their methods.
+
+    A class with four methods takes only bytes, so it has no methods here.
+    """
+    config = client_config(config_file)
+    with Client(config, timeout_s=timeout) as client:
+        status = max(filter(None, client.status().values()), key=lambda each: each.last_applied, default=None)
+        if status is None:
+            raise unanswered(config)
+        versions = {name: each.in_force for name, each in status.machines.items()}
+        methods = {
+            name: version and _ask(client, name, ListMethods(), list[Signature] | None) or []
+            for name, version in versions.items()
+        }
+    if as_json:
+        found = [{"name": name, "version": versions[name], "methods": each} for name, each in methods.items()]
+        print(json.dumps(msgspec.to_builtins(found)))
+        return
+    for name, version in versions.items():
+        print(f"{name}  {f'version {version}' if version else 'not in force; see zraft status'}")
+        for each in methods[name]:
+            print(f"  {each.kind:<7}  {one_line(each.name + each.signature)}")
+
+
+@app.command()
+def call(
+    name: Annotated[str, typer.Argument(metavar="NAME")],
+    method: Annotated[str, typer.Argument(metavar="METHOD")],
+    words: Annotated[list[str] | None, typer.Argument(metavar="[ARGUMENT=JSON]...")] = None,
+    *,
+    config_file: ConfigFile = None,
+    timeout: Timeout = 5.0,
+    as_json: Annotated[bool, typer.Option("--json", help="Changes nothing: the result is always JSON.")] = False,
+) -> None:
+    """Call a command or query; print the result as JSON.
+
+    As in: zraft machine call jobs add task='"resize"' priority=3
+
+    Arguments are converted to their hints: an object to its dataclass, a text to a date or a Decimal.
+
+    Exit code 1: the method has raised an exception that its class declares.
+    """
+    arguments = _json_object(words or [])
+    with Client(client_config(config_file), timeout_s=timeout) as client:
+        is_command, request = _ask(client, name, Encode(method, arguments), tuple[bool, bytes])
+        answer = client.command(name, request) if is_command else client.query(name, request)
+        try:
+            outcome = _ask(client, name, Decode(method, answer), Outcome)
+        except ZraftError as error:
+            kind = OutcomeUnknown if is_command else Unavailable
+            raise kind(f"{method} was carried out, but its result cannot be shown: {error}") from error
+    if outcome.has_raised:
+        raise ZraftError(one_line(outcome.text))
+    print(outcome.text)
+
+
+def _ask(client: Client, name: str, asked: ListMethods | Encode | Decode, kind: Any) -> Any:
+    return client.query(name, query_of(asked), msgspec.msgpack.Decoder(kind).decode)
+
+
+def _json_object(words: list[str]) -> str:
+    """Return the arguments as one object, with each value as it was written."""
+    found: dict[str, str] = {}
+    for word in words:
+        name, equals, text = word.partition("=")
+        if not (name and equals) or name in found:
+            raise ConfigError(f"{one_line(word)}: write each argument once, as ARGUMENT=JSON")
+        try:
+            msgspec.json.decode(text, type=msgspec.Raw)
+        except (msgspec.MsgspecError, ValueError, RecursionError):
+            raise ConfigError(f"""{one_line(word)}: not JSON; text needs double quotes, as in {name}='"a"'""") from None
+        found[name] = text
+    return "{" + ",".join(f"{json.dumps(name)}:{text}" for name, text in found.items()) + "}"
