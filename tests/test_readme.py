@@ -81,6 +81,12 @@ def test_page_of_coordination(place: Path) -> None:
 
 
 @pytest.mark.processes
+def test_page_of_counters(place: Path) -> None:
+    (example,) = [block for block in blocks("python") if "client.semaphore" in block]
+    assert run(place, sys.executable, "-c", example) == "5\nslot 0\n"
+
+
+@pytest.mark.processes
 def test_readme_second_terminal(place: Path) -> None:
     (commands,) = [block for block in blocks("sh") if "kv put greeting" in block]
     lines = [line for line in commands.splitlines() if "activate" not in line and "monitor" not in line]

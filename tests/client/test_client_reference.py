@@ -17,6 +17,8 @@ from zraft.client.leaseclient import LeaseClient
 from zraft.client.leases import Lease
 from zraft.client.locks import Election, Lock
 from zraft.client.members import MembersClient
+from zraft.client.patterns.semaphore import Semaphore
+from zraft.client.patterns.singleton import Singleton
 from zraft.client.querywatch import QueryWatch
 from zraft.client.watches import Watch
 from zraft.cluster.embedded import ChildNode
@@ -32,6 +34,8 @@ CLASSES = {
     "lease": Lease,
     "lock": Lock,
     "election": Election,
+    "semaphore": Semaphore,
+    "job": Singleton,
     "watch": Watch,
     "data": DistDict,
     "answers": QueryWatch,

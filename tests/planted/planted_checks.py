@@ -132,6 +132,10 @@ CHECKS = {
     "hosts": Check(
         _pytest("tests/deployment/test_deployment_hosts.py", "tests/client/test_client_keptchannels.py"), _failed_test
     ),
+    "deadlines": Check(_pytest("tests/machines/test_machines_kv_deadlines.py"), _failed_test),
+    "patterns": Check(
+        _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("turns", "singleton", "cache"))), _failed_test
+    ),
     "export": Check(_pytest("tests/node/test_node_exportchild.py"), _failed_test),
     "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
     "disk": Check(
