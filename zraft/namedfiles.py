@@ -17,6 +17,8 @@ from typing import Any, BinaryIO, TextIO
 from zraft.errors import ConfigError
 
 STANDARD = Path("-")
+GZIP = b"\x1f\x8b"
+"""How a file that gzip has compressed begins."""
 _OUTPUT = 1
 _LINKS_MAX = 40
 

@@ -13,12 +13,12 @@ from typing import IO
 
 from zraft import namedfiles
 from zraft.errors import ConfigError, NotFound, StorageError
+from zraft.namedfiles import GZIP
 from zraft.storage import failures
 from zraft.storage.filesystem import OsFile
 from zraft.storage.segments import SECTOR_BYTES
 from zraft.storage.snapshots import MAGIC, SavedFile, examine
 
-GZIP = b"\x1f\x8b"
 _COMPRESSORS = {b"\x28\xb5\x2f\xfd": "zstd", b"\xfd7zXZ\x00": "xz", b"BZh": "bzip2", b"\x04\x22\x4d\x18": "lz4"}
 """How the output of other programs begins."""
 _BOLT_MAGIC, _BOLT_OFFSET = b"\xed\xda\x0c\xed\x02\x00\x00\x00", 16
