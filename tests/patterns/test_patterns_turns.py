@@ -110,6 +110,14 @@ def test_threads_that_share_a_semaphore_have_a_slot_each(zraft_client):
     assert not zraft_client.locks()
 
 
+def test_block_that_has_released_its_slot_does_not_end_that_of_another(zraft_client):
+    shared = zraft_client.semaphore("s", 2)
+    with ThreadPoolExecutor(1) as pool, shared:
+        assert pool.submit(shared.acquire).result()
+        shared.release()
+    assert [each.slot for each in zraft_client.locks()] == [1]
+
+
 def test_other_number_of_slots_is_logged(zraft_client, caplog):
     with zraft_client.semaphore("s", 2), zraft_client.semaphore("s", 3):
         assert "has 3 slots here, and 2 on" in caplog.text

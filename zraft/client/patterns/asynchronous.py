@@ -13,6 +13,7 @@ from zraft.client.awaiting import awaited, call
 from zraft.client.caller import Caller
 from zraft.client.locks import Lock
 from zraft.client.locktimes import LockTimes
+from zraft.client.patterns import blocks
 from zraft.client.patterns.once import Once
 from zraft.client.patterns.runs import Callback, Run
 from zraft.client.patterns.semaphore import Semaphore, Slot
@@ -212,9 +213,10 @@ class AsyncSemaphore(_Holder):
     async def __aenter__(self) -> AsyncSlot:
         slot = await call(self._part.take, None)
         assert slot is not None, "it waits without a limit"
+        blocks.begin(self, slot)
         return AsyncSlot(slot)
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await call(self._part.give, self._part.present, is_unwinding=error is not None)
+        await call(self._part.give, blocks.end(self, self._part.present), is_unwinding=error is not None)

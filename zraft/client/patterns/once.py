@@ -4,7 +4,6 @@ Whoever has the lock of that name, and finds no record, does the work. The recor
 """
 
 import threading
-from contextvars import ContextVar
 from types import TracebackType
 from typing import NoReturn
 
@@ -13,14 +12,12 @@ from zraft.client.kv import KeyValueClient
 from zraft.client.lockholders import ONCE, own_note
 from zraft.client.locks import Lock, Turn
 from zraft.client.operations import Program, operation, steps
+from zraft.client.patterns import blocks
 from zraft.client.session import Call
 from zraft.client.transactions import Compare, Get, Nested, Put, encoded, expiring, milliseconds, raw
 from zraft.errors import LockLost, OutcomeUnknown, SessionExpired, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Read, TransactionResult, printable
-
-_BLOCKS: ContextVar[tuple[tuple["Once", Turn | None], ...]] = ContextVar("once", default=())
-"""The blocks that this thread or task is in, each with its turn."""
 
 
 class Once:
@@ -81,21 +78,18 @@ class Once:
             if is_done:
                 yield from steps(self.lock.end)(turn, is_unwinding=True)
                 turn = None
-        _BLOCKS.set((*_BLOCKS.get(), (self, turn)))
+        blocks.begin(self, turn)
         return turn is not None
 
     @operation
     def exit(self, *, has_failed: bool) -> Program[None]:
         """End a block. The outcome of the work does not depend on whether the lock can be given back just now."""
-        blocks = _BLOCKS.get()
-        # A generator can be closed by another thread or task than that which has begun the block.
-        own = next((each for each in reversed(blocks) if each[0] is self), (self, self.lock.turn))
-        _BLOCKS.set(tuple(each for each in blocks if each is not own))
+        turn = blocks.end(self, self.lock.turn)
         try:
-            if own[1] is not None and not has_failed:
-                yield from steps(self.record)(own[1])
+            if turn is not None and not has_failed:
+                yield from steps(self.record)(turn)
         finally:
-            yield from steps(self.lock.end)(own[1], is_unwinding=True)
+            yield from steps(self.lock.end)(turn, is_unwinding=True)
 
     @operation
     def record(self, turn: Turn) -> Program[None]:

@@ -15,6 +15,7 @@ from zraft.client.leases import Lease
 from zraft.client.lockholders import SEMAPHORE, own_note, read_note
 from zraft.client.locks import Lock, Turn, waiting_time
 from zraft.client.operations import Program, operation, steps
+from zraft.client.patterns import blocks
 from zraft.client.transactions import end_of_prefix
 from zraft.client.watches import Watch
 from zraft.errors import InvalidRequest
@@ -81,9 +82,8 @@ class Slot(Lock):
 
     def __init__(self, caller: Caller, name: str | bytes, slots: int, ttl_s: float) -> None:
         super().__init__(caller, name, ttl_s, kind=SEMAPHORE)
-        self._slots, self._newest = slots, None
-
-    _newest: _SlotTurn | None
+        self._slots = slots
+        self._newest: _SlotTurn | None = None
 
     @property
     def slot(self) -> int:
@@ -167,9 +167,10 @@ class Semaphore:
     def __enter__(self) -> Slot:
         slot = self.take(None)
         assert slot is not None, "it waits without a limit"
+        blocks.begin(self, slot)
         return slot
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.give(self.present, is_unwinding=error is not None)
+        self.give(blocks.end(self, self.present), is_unwinding=error is not None)
