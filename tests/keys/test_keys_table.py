@@ -57,6 +57,8 @@ def store_rows(prefix: bytes, readers: set[str], writers: set[str]) -> list[Row]
         Row(readers, kv.Watch(1, [(b"in/", b"in/a"), (key, end)]), kv.CHANGES),
         *(command(writers, each) for each in (kv.Put(key, b""), kv.Delete(key), kv.CompareAndSet(key, None, b""))),
         command(writers, kv.Transaction([condition], [], [])),
+        *(command(writers, each) for each in (kv.Increment(key, 1, 0), kv.TimeLeft(key))),
+        *(command(writers, kv.Expiring(60_000, kv.Put(each, b""))) for each in (key, kv.once_key(key))),
         *(command(writers, kv.Transaction([], [], [kv.Transaction([], [step], [])])) for step in steps),
     ]
 
@@ -108,7 +110,7 @@ ROWS = [
     command(WRITE, kv.Revoke(LEASE)),
     *(
         command(ADMIN, each)
-        for each in (kv.Compact(1), kv.SetLimits(1, 1), kv.SetHistoryLimit(1), kv.SetQuota(1), kv.Sweep())
+        for each in (kv.Compact(1), kv.SetLimits(1, 1), kv.SetHistoryLimit(1), kv.SetQuota(1), kv.Sweep(), kv.Expire())
     ),
     *machine_rows(catalog, READ, WRITE),
     *machine_rows(escort, MONITOR, WRITE),
