@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.cli import kvformats
-from zraft.cli.kvformats import Contents, Format
+from zraft.cli.kv import formats
+from zraft.cli.kv.formats import Contents, Format
 from zraft.config.schema import Limits
 from zraft.errors import ConfigError
 from zraft.machines.kv.commands import KeyValue
@@ -35,7 +35,7 @@ CONSUL = """[
 \t}
 ]
 """
-ZRAFT = "".join(kvformats.exported([KeyValue(b"a", b"MQ==", 2, 2, 1), KeyValue(b"\xff", "é".encode(), 3, 3, 1, 31)]))
+ZRAFT = "".join(formats.exported([KeyValue(b"a", b"MQ==", 2, 2, 1), KeyValue(b"\xff", "é".encode(), 3, 3, 1, 31)]))
 SAMPLES = {
     ETCD: Contents(Format.ETCD, {b"a": b"1", b"b\xff": b"\xff\0", b"e": b"", b"l": b"x"}, {b"l"}, 0),
     CONSUL: Contents(Format.CONSUL, {b"dir/": b"", "dir/é<".encode(): b"\xff\0"}, set(), 1),
@@ -45,14 +45,14 @@ each_sample = pytest.mark.parametrize("text", SAMPLES, ids=[each.format for each
 
 
 def read(text: str | bytes, named: Format | None = None, **limits: int) -> Contents:
-    return kvformats.read(io.BytesIO(text.encode() if isinstance(text, str) else text), Limits(**limits), named)
+    return formats.read(io.BytesIO(text.encode() if isinstance(text, str) else text), Limits(**limits), named)
 
 
 @given(st.dictionaries(st.binary(min_size=1) | st.text(min_size=1).map(str.encode), st.binary()))
 def test_export_is_ascii_json_and_gives_the_same_bytes_back(values: dict[bytes, bytes]) -> None:
     entries = [KeyValue(key, value, 2, 2, 1) for key, value in values.items()]
-    text = "".join(kvformats.exported(entries))
-    assert text.isascii() and json.loads(text) == [*map(kvformats.shown, entries)]
+    text = "".join(formats.exported(entries))
+    assert text.isascii() and json.loads(text) == [*map(formats.shown, entries)]
     assert read(text).values == values
 
 
@@ -64,7 +64,7 @@ def test_file_as_people_save_it(text: str, encoding: str) -> None:
 
 
 def test_character_may_lie_across_two_reads(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kvformats, "_CHUNK_BYTES", 5)
+    monkeypatch.setattr(formats, "_CHUNK_BYTES", 5)
     assert read(CONSUL.encode("utf-16")) == SAMPLES[CONSUL]
 
 
@@ -147,5 +147,5 @@ def test_sizes_are_held_against_the_limits() -> None:
 def test_long_input_is_not_read_to_its_end(first: bytes, why: str) -> None:
     file = io.BytesIO(first + b" " * (8 << 20))
     with pytest.raises(ConfigError, match=why):
-        kvformats.read(file, Limits(store_bytes_max=1 << 10))
+        formats.read(file, Limits(store_bytes_max=1 << 10))
     assert file.tell() <= 2 << 20

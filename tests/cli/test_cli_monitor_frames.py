@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from zraft.cli.monitorscreen import Look, frame
-from zraft.cli.recording import read
+from zraft.cli.monitor.layout import Look, frame
+from zraft.cli.monitor.recording import read
 from zraft.monitor.model import MonitorModel, Scene
 
 FRAMES = Path(__file__).parent / "frames"

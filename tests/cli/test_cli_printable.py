@@ -2,7 +2,7 @@
 
 import pytest
 
-from zraft.cli.kvwatch import line_of
+from zraft.cli.kv.follow import line_of
 from zraft.machines.kv.commands import Change, KeyValue, printable
 
 

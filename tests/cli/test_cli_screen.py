@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from zraft.cli import screen
-from zraft.cli.screen import Screen
+from zraft.cli.monitor import screen
+from zraft.cli.monitor.screen import Screen
 
 
 def test_only_changed_lines_are_sent(monkeypatch: pytest.MonkeyPatch) -> None:

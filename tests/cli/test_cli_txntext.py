@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from zraft.cli import txntext
+from zraft.cli.kv import txn_text
 from zraft.client.transactions import Delete, Put
 from zraft.errors import ConfigError, TooLarge, TooManyOperations
 from zraft.machines.kv.commands import OPERATIONS_MAX, Field, Range
@@ -42,7 +42,7 @@ from zraft.machines.kv.commands import OPERATIONS_MAX, Field, Range
     ],
 )
 def test_operation(line: str, wanted: object) -> None:
-    assert txntext.step(line) == wanted
+    assert txn_text.step(line) == wanted
 
 
 @pytest.mark.parametrize(
@@ -63,12 +63,12 @@ def test_operation(line: str, wanted: object) -> None:
 )
 def test_mistake(line: str) -> None:
     with pytest.raises(ConfigError):
-        txntext.step(line)
+        txn_text.step(line)
 
 
 @pytest.mark.parametrize(("relation", "holds"), [(">", True), ("!=", True), ("<", False), ("=", False)])
 def test_condition_with_a_negative_number(relation: str, holds: bool) -> None:
-    found = txntext.condition(f'mod("t") {relation} "-1"')
+    found = txn_text.condition(f'mod("t") {relation} "-1"')
     compare = {"<": operator.lt, ">": operator.gt}[found.relation]
     assert found.operand >= 0 and {compare(number, found.operand) for number in (0, 1, 1 << 40)} == {holds}
 
@@ -85,7 +85,7 @@ def test_condition_with_a_negative_number(relation: str, holds: bool) -> None:
     ids=lambda each: ascii(each)[:30],
 )
 def test_parts(text: bytes, wanted: list[list[str]]) -> None:
-    assert txntext.parts(io.BytesIO(text)) == wanted
+    assert txn_text.parts(io.BytesIO(text)) == wanted
 
 
 @pytest.mark.parametrize(
@@ -101,42 +101,42 @@ def test_parts(text: bytes, wanted: list[list[str]]) -> None:
 )
 def test_input_that_is_cut_off_or_goes_on_is_refused(text: bytes, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
-        txntext.parts(io.BytesIO(text))
+        txn_text.parts(io.BytesIO(text))
 
 
 @pytest.mark.parametrize("text", [b"x" * 9_000, b"\n" * 9_000, b"x\n" * 4_500, (b"x" * 99 + b"\n") * 90], ids=range(4))
 def test_reading_stops_at_the_limit(text: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(txntext, "TEXT_BYTES_MAX", 1_000)
+    monkeypatch.setattr(txn_text, "TEXT_BYTES_MAX", 1_000)
     file = io.BytesIO(text)
     with pytest.raises((TooLarge, TooManyOperations)):
-        txntext.parts(file)
+        txn_text.parts(file)
     assert file.tell() <= 1_001
 
 
 def test_two_empty_lines_before_a_write_need_a_third_part_that_is_ended() -> None:
     condition = b'version("k") = "0"\n\n\n'
     with pytest.raises(ConfigError, match="two empty lines follow the conditions"):
-        txntext.parts(io.BytesIO(condition + b"get k\nput k new\n"))
-    assert txntext.parts(io.BytesIO(condition + b"put k new\n\n"))[1:] == [[], ["put k new"]]
-    assert txntext.parts(io.BytesIO(condition + b"get k\n"))[1:] == [[], ["get k"]]
+        txn_text.parts(io.BytesIO(condition + b"get k\nput k new\n"))
+    assert txn_text.parts(io.BytesIO(condition + b"put k new\n\n"))[1:] == [[], ["put k new"]]
+    assert txn_text.parts(io.BytesIO(condition + b"get k\n"))[1:] == [[], ["get k"]]
 
 
 def test_part_with_one_line_too_many_is_refused() -> None:
     with pytest.raises(TooManyOperations):
-        txntext.parts(io.BytesIO(b"\n" + b"get a\n" * (OPERATIONS_MAX + 1)))
+        txn_text.parts(io.BytesIO(b"\n" + b"get a\n" * (OPERATIONS_MAX + 1)))
 
 
 def test_terminal_needs_no_end_of_input_and_pasted_rest_is_refused() -> None:
     keyboard, terminal = os.openpty()
     with open(keyboard, "wb", buffering=0) as typed, open(terminal, "rb") as file:
         typed.write(b"\nget a\n\n\n")
-        assert txntext.parts(file) == [[], ["get a"], []]
+        assert txn_text.parts(file) == [[], ["get a"], []]
         typed.write(b"c\n\n\nput o second\n\n\nget o\n")
         with pytest.raises(ConfigError, match="text after the third part"):
-            txntext.parts(file)
+            txn_text.parts(file)
 
 
 def test_long_line_is_refused_in_a_short_message() -> None:
     with pytest.raises(ConfigError, match="too many words") as raised:
-        txntext.step("put " + "a " * 100_000)
+        txn_text.step("put " + "a " * 100_000)
     assert len(str(raised.value)) < 500

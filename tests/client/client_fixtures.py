@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.client.fake_cluster import FakeCluster
 from tests.client.publishing_node import FakeNode
 from tests.client.recorder import Recorder
 from tests.node_sockets import starting, written_cluster_file
@@ -37,3 +38,11 @@ def record(watched: Config) -> Iterator[Callable[[str], Recorder]]:
     """Start nodes that record events. They are closed after the test."""
     with starting(Recorder, watched) as start:
         yield start
+
+
+@pytest.fixture
+def cluster() -> Iterator[FakeCluster]:
+    """Three nodes that are not started; n1 is the leader."""
+    cluster = FakeCluster()
+    yield cluster
+    cluster.close()

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 import zraft.client.client as client_module
-from tests.client.client_fixtures import cluster_file, record, start, watched
+from tests.client.client_fixtures import cluster, cluster_file, record, start, watched
 from tests.client.fake_cluster import FakeCluster
 from zraft.client.client import Client
 from zraft.config import Election
@@ -15,14 +15,6 @@ from zraft.config import Election
 __all__ = ["brisk", "cluster", "cluster_file", "connect", "record", "start", "watched"]
 
 BRISK_MS = 100
-
-
-@pytest.fixture
-def cluster() -> Iterator[FakeCluster]:
-    """Three nodes that are not started; n1 is the leader."""
-    cluster = FakeCluster()
-    yield cluster
-    cluster.close()
 
 
 @pytest.fixture

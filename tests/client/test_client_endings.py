@@ -14,7 +14,7 @@ from tests.awaiting import PATIENCE_S, eventually
 from tests.client.fake_cluster import MUTE, SERVE, SWALLOW
 from tests.client.fake_store import FAILS, FakeStore, fake_store
 from zraft import AsyncClient, Client
-from zraft.client import keeper, leases
+from zraft.client import keepalive, leases
 from zraft.client.transactions import Put
 from zraft.client.watches import Watch
 from zraft.errors import ClusterReplaced, Compacted, OutcomeUnknown, Unavailable, ZraftError
@@ -147,7 +147,7 @@ def test_key_that_is_of_no_lock_is_named(connect, caplog) -> None:
 
 def test_nobody_waits_behind_a_key_of_his_own(cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch) -> None:
     """The key was put, and no answer came. The next attempt comes before the thread would try again."""
-    monkeypatch.setattr(keeper, "AGAIN_MS", 600_000)
+    monkeypatch.setattr(keepalive, "AGAIN_MS", 600_000)
     client = connect(timeout_s=0.3)
     cluster.behaviour = lambda *_: [SERVE, MUTE, SWALLOW][sum(left(cluster))]
     with pytest.raises(OutcomeUnknown):
@@ -166,7 +166,7 @@ def test_key_of_a_lost_lock_is_given_back_too(cluster: FakeStore, connect, monke
     lock = client.lock("job", 600)
     assert lock.acquire()
     cluster.answer_queries(LEASE_TIMES, FAILS)
-    monkeypatch.setattr(keeper, "boot_ms", lambda: boot_ms() + 600_000)
+    monkeypatch.setattr(keepalive, "boot_ms", lambda: boot_ms() + 600_000)
     assert lock.lost.wait(PATIENCE_S) and left(cluster) == (1, 1)
     eventually("it is logged", lambda: "lock job is lost: it was not kept alive in time" in caplog.text)
     monkeypatch.undo()
@@ -200,7 +200,7 @@ def test_lease_is_lost_when_another_cluster_answers(cluster: FakeStore, connect,
     with held, ThreadPoolExecutor(1) as thread:
         waiting = thread.submit(client.lock("job", 600).acquire)
         cluster.wait_for(lambda: len(cluster.store.space.entries) == 2)
-        monkeypatch.setattr(keeper.commands, "decode_times", refuse)
+        monkeypatch.setattr(keepalive.commands, "decode_times", refuse)
         lease.renew_ms = 0.1
         assert lease.lost.wait(PATIENCE_S) and held.lost.wait(PATIENCE_S)
         assert isinstance(waiting.exception(PATIENCE_S), ClusterReplaced)

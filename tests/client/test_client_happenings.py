@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from zraft.client.happenings import CLUSTER, happenings, is_relevant
 from zraft.client.verdict import groups_of
+from zraft.monitor.timeline import CLUSTER, happenings, is_relevant
 from zraft.wire.events import Event
 
 

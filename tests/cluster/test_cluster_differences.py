@@ -15,7 +15,7 @@ from zraft import Client, config
 from zraft.errors import Unavailable
 from zraft.gateway import metrics
 from zraft.gateway.backend import Backend
-from zraft.gateway.picture import Picture
+from zraft.gateway.ui.scene import Picture
 from zraft.monitor.feed import LiveFeed
 
 pytestmark = pytest.mark.processes

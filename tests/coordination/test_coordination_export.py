@@ -17,14 +17,14 @@ import pytest
 from tests.cluster.cluster_rig import ZRAFT, Clusters, lent
 from tests.etcd.etcd_rig import real_etcd
 from zraft import Client
-from zraft.cli import kvtransfer
+from zraft.cli.kv import transfer
 from zraft.client.transactions import Delete, Put
 from zraft.errors import OutcomeUnknown, Unavailable, ZraftError
 from zraft.machines.kv.commands import CHANGES_MAX, OPERATIONS_MAX
 
 pytestmark = pytest.mark.processes
 SOAK = os.environ.get("ZRAFT_SOAK") == "1"
-MANY = {b"k/%04d" % number: b"old" for number in range(2 * kvtransfer.PAGE_KEYS + 1)}
+MANY = {b"k/%04d" % number: b"old" for number in range(2 * transfer.PAGE_KEYS + 1)}
 
 
 @contextmanager
@@ -91,8 +91,8 @@ def test_export_is_of_one_revision(client: Client, monkeypatch: pytest.MonkeyPat
     fill(client, MANY)
     changes = [Put("k/0300", b"new"), Delete("k/0400"), Put("k/z", b"new")]
     before_call(monkeypatch, client, "read", 2, lambda: client.kv.transaction(then=changes))
-    monkeypatch.setattr(kvtransfer, "PROGRESS_EVERY_S", 0)
-    kvtransfer.export(client, b"", None)
+    monkeypatch.setattr(transfer, "PROGRESS_EVERY_S", 0)
+    transfer.export(client, b"", None)
     out, error = capsys.readouterr()
     assert {each["key"].encode(): each["value"].encode() for each in json.loads(out)} == MANY
     assert error.splitlines()[:2] == [f"zraft: note: exported {count} of 513 keys" for count in (256, 512)]
@@ -104,7 +104,7 @@ def test_export_that_is_compacted_fails_and_cannot_be_imported(
     fill(client, MANY)
     before_call(monkeypatch, client, "read", 2, lambda: client.kv.compact(client.kv.put("other", b"")))
     with pytest.raises(Unavailable, match="the export is incomplete: revision .* was compacted"):
-        kvtransfer.export(client, b"k/", None)
+        transfer.export(client, b"k/", None)
     (app.place / "cut.json").write_text(capsys.readouterr().out)
     assert "cut.json: nothing was imported: it is cut off" in app.run("kv", "import", "cut.json", code=2).stderr
 
@@ -167,7 +167,7 @@ def test_stopped_import_says_how_far_it_came(client, monkeypatch, capsys, tmp_pa
 
     before_call(monkeypatch, client, "transaction", number, stop)
     with pytest.raises((ZraftError, KeyboardInterrupt)) as raised:
-        kvtransfer.import_file(client, saved(tmp_path / "f", MANY), None, with_leased=False)
+        transfer.import_file(client, saved(tmp_path / "f", MANY), None, with_leased=False)
     assert getattr(raised.value, "exit_code", None) == code
     assert told in str(raised.value) + capsys.readouterr().err
     assert len(stored(client)) == (number - 1) * OPERATIONS_MAX

@@ -17,9 +17,9 @@ from zraft import AsyncClient
 from zraft.client.lockholders import Contender
 from zraft.client.transactions import Delete
 from zraft.errors import AccessDenied, Unavailable
-from zraft.gateway import dataview, keylist, locklist, writerate
-from zraft.gateway.keylist import ROWS, TEXT_BYTES, KeyList, beginning, typed
-from zraft.gateway.writerate import Sample, WriteRate, spans
+from zraft.gateway.ui import dataview, keylist, locklist, writerate
+from zraft.gateway.ui.keylist import ROWS, TEXT_BYTES, KeyList, beginning, typed
+from zraft.gateway.ui.writerate import Sample, WriteRate, spans
 from zraft.machines.kv.commands import printable
 
 MIB = 1 << 20

@@ -5,8 +5,8 @@ import re
 import pytest
 
 from tests.gateway.gateway_rig import Gateway
-from zraft.gateway.catalogforms import BrokerRequest
 from zraft.gateway.documentation import PAGE, _policy
+from zraft.gateway.rest.catalog_models import BrokerRequest
 
 TAGS = {"keys", "status of the node", "nodes, elections and escort", "catalog"}
 METHODS = {"get", "post", "delete", "put", "patch"}

@@ -13,7 +13,7 @@ from tests.gateway.gateway_rig import Gateway
 from zraft import config
 from zraft.config import Config
 from zraft.errors import InvalidRequest, NotFound
-from zraft.gateway.escortapi import find_node
+from zraft.gateway.rest.escort import find_node
 
 pytestmark = pytest.mark.processes
 NODES = ["n1", "n2", "n3"]

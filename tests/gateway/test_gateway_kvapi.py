@@ -16,7 +16,7 @@ from tests.gateway.access_rig import basic
 from tests.gateway.data_rig import Site, ask, site_of
 from tests.gateway.gateway_rig import Gateway
 from zraft.client.transactions import Delete
-from zraft.gateway.preconditions import TAGS_MAX
+from zraft.gateway.rest.preconditions import TAGS_MAX
 from zraft.gateway.users import hash_password
 
 pytestmark = pytest.mark.processes

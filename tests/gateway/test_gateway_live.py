@@ -10,8 +10,8 @@ import pytest
 from tests.cluster.cluster_rig import Clusters, lent
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.stream import Stream, leader_of
-from zraft.gateway import live
-from zraft.gateway.live import BEHIND_MAX, PAGES_MAX, Pages
+from zraft.gateway.ui import live
+from zraft.gateway.ui.live import BEHIND_MAX, PAGES_MAX, Pages
 
 GREETING = {"administers": True}
 

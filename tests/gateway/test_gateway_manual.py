@@ -26,7 +26,8 @@ def test_requests_of_the_page_are_answered(gateway: Gateway) -> None:
 
 
 def test_limits_of_the_page_are_those_of_the_code() -> None:
-    from zraft.gateway import accepted, connection, limits, live, users  # noqa: PLC0415
+    from zraft.gateway import accepted, connection, limits, users  # noqa: PLC0415
+    from zraft.gateway.ui import live  # noqa: PLC0415
 
     text = PAGE.read_text()
     assert f"| {accepted.CONNECTIONS_MAX:,}, of which {live.PAGES_MAX:,} may be pages |" in text

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from tests.gateway.gateway_rig import Gateway
-from zraft.gateway.page import FILES
+from zraft.gateway.ui.page import FILES
 
 
 @pytest.mark.parametrize(("path", "media_type"), [(path, media_type) for path, (_, media_type) in FILES.items()])

@@ -7,10 +7,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from zraft.cli.recording import read
+from zraft.cli.monitor.recording import read
 from zraft.config import Config
 from zraft.config.schema import Node
-from zraft.gateway.picture import Picture, move_of
+from zraft.gateway.ui.scene import Picture, move_of
 from zraft.monitor.feed import Arrival
 from zraft.wire.events import Event
 

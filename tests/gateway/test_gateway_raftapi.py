@@ -11,7 +11,7 @@ from fastapi import APIRouter, FastAPI
 from tests.gateway.asgi import ask
 from tests.gateway.gateway_rig import Gateway
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable
-from zraft.gateway.raftapi import RaftRoute
+from zraft.gateway.rest.raft import RaftRoute
 from zraft.gateway.variables import ApiVariables
 
 STATUS = "/api/v1/raft/"

@@ -8,13 +8,13 @@ import pytest
 from fastapi import FastAPI
 
 from tests.gateway.asgi import ask
-from zraft.gateway import catalogapi, escortapi
 from zraft.gateway.access import Right, User
+from zraft.gateway.rest import catalog, escort
 
 READING_POSTS = {"/get_producer/", "/metadata_fetch/"}
 ROUTES = [
     (method, re.sub(r"{.*}", "1", route.path))
-    for router in (catalogapi.router, escortapi.router)
+    for router in (catalog.router, escort.router)
     for route in router.routes
     if route.include_in_schema
     for method in route.methods
@@ -25,8 +25,8 @@ CHANGING = [(m, path) for m, path in ROUTES if (m != "GET" and path not in READI
 @pytest.mark.parametrize(("method", "path"), CHANGING)
 def test_change_needs_right_to_write(method: str, path: str) -> None:
     app = FastAPI()
-    app.include_router(catalogapi.router)
-    app.include_router(escortapi.router)
+    app.include_router(catalog.router)
+    app.include_router(escort.router)
     app.state.settings, app.state.backend = SimpleNamespace(timeout_s=5.0), None
     answer = ask(app, method, path, {"Content-Type": "application/json"}, [b"{}"], user=User(Right.READ))
     assert (answer.code, json.loads(answer.body)["message"]) == (403, "this needs the right to write")

@@ -11,7 +11,7 @@ import pytest
 
 from tests.awaiting import alive, eventually
 from zraft.errors import StorageError
-from zraft.machines.chunks import SnapshotFailed
+from zraft.machines.user.chunks import SnapshotFailed
 from zraft.node.exportchild import SLOTS, ForkedExport
 from zraft.replica.environment import EXPORT_PIECE_BYTES_MAX, Export, Exporter, InstantExport
 from zraft.system.descriptors import open_descriptors

@@ -163,8 +163,8 @@ CHECKS = {
     ),
     "commands": Check(
         _pytest(
-            "tests/client/test_client_kv_command.py",
-            "tests/client/test_client_catalog_command.py",
+            "tests/cli/test_cli_kv_command.py",
+            "tests/cli/test_cli_catalog_command.py",
             "tests/cli/test_cli_leader.py",
         ),
         _failed_test,

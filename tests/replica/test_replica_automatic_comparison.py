@@ -8,7 +8,7 @@ from tests.replica.virtual_classes import WithClasses
 from tests.replica.virtual_cluster import VirtualNode
 from zraft.machines.replicated.interface import interface_of
 from zraft.raft.types import EntryKind
-from zraft.replica.referee import FIRST_AFTER_MS
+from zraft.replica.divergence.leader import FIRST_AFTER_MS
 from zraft.wire.comparison import STATE, Report, read_order
 from zraft.wire.querywatch import Watched
 from zraft.wire.requests import QUERY_WATCHES, From, Outcome, Queries, VerifyRequest

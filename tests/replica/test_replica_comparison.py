@@ -18,8 +18,8 @@ from zraft.machines.machine import Applied
 from zraft.machines.state import Result
 from zraft.raft.messages import HeartbeatResponse
 from zraft.raft.types import FEATURE_LEVEL, Endpoints, EntryKind
-from zraft.replica import checksums
-from zraft.replica.checksums import Checksums
+from zraft.replica.divergence import checksums
+from zraft.replica.divergence.checksums import Checksums
 from zraft.wire.comparison import ANSWERS, STATE, Difference, Inquiry, Report, Verification
 from zraft.wire.requests import (
     BackupRequest,

@@ -15,7 +15,7 @@ from zraft.machines import featurelevel
 from zraft.raft import follower
 from zraft.raft.membership import BARRED_MAX, Change, target_membership
 from zraft.raft.types import EntryId, Membership, Snapshot, encode_membership
-from zraft.replica.pilot import STALE_MS
+from zraft.replica.autopilot import STALE_MS
 from zraft.wire.requests import MEMBERS_MAX, Joining, MembershipChange
 
 THREE, FIVE = {"n1", "n2", "n3"}, {"n1", "n2", "n3", "n4", "n5"}

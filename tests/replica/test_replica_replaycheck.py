@@ -5,8 +5,8 @@ from collections.abc import Callable
 import zraft
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.state import Machines
+from zraft.replica.divergence.replaycheck import WITHIN_MS, ReplayCheck
 from zraft.replica.environment import InstantDigester
-from zraft.replica.replaycheck import WITHIN_MS, ReplayCheck
 from zraft.wire.comparison import Digests
 
 OTHER = Digests(0, {"own": b"another"})

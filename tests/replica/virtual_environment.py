@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from zraft.errors import StorageError
-from zraft.machines.chunks import SnapshotFailed
+from zraft.machines.user.chunks import SnapshotFailed
 from zraft.raft.messages import (
     AppendEntriesResponse,
     InstallSnapshot,

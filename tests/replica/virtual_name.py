@@ -5,7 +5,7 @@ from tests.replica.virtual_environment import CLUSTER_ID
 from tests.replica.virtual_members import at
 from zraft.discovery.survey import Sighting, Survey
 from zraft.raft.types import Membership, NodeId
-from zraft.replica.pilot import Discovery
+from zraft.replica.autopilot import Discovery
 
 REMOVE_AFTER_MS = 10_000
 SURVEY_MS = 1_000

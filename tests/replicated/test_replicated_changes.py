@@ -17,8 +17,8 @@ from msgspec import Meta
 import zraft
 from tests.replicated.changing import Changing
 from zraft.errors import InvalidRequest, MachineFailed, UnfitMachine
-from zraft.machines.editions import OwnMachines
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.user.versions import OwnMachines
 
 
 def taking(hint: Any) -> Adapter:

@@ -7,11 +7,11 @@ import pytest
 from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_leases import runs, successor
 from tests.replicated.mistaken import Mended, Tags, place
-from zraft.machines.chunks import RestoreFailed
 from zraft.machines.keys.commands import MACHINE as KEYS
 from zraft.machines.keys.commands import Key
 from zraft.machines.keys.store import Keys
 from zraft.machines.kv.commands import Get, Put
+from zraft.machines.user.chunks import RestoreFailed
 from zraft.raft.types import Role
 from zraft.replica import loglimit
 from zraft.replica.access import shown_to

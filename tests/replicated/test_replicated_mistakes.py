@@ -11,10 +11,10 @@ from tests.replicated import mistaken
 from tests.replicated.mistaken import Counts, Lazy, Returning, Tags, place
 from zraft.config import Config, Node
 from zraft.errors import ConfigError, StorageError
-from zraft.machines import chunks
-from zraft.machines.places import locate_error, traceback_text
 from zraft.machines.registry import configured_machines
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.user import chunks
+from zraft.machines.user.tracebacks import locate_error, traceback_text
 from zraft.node.failurelog import AGAIN_MS, KINDS_MAX, FailureLog
 from zraft.node.snapshotchild import SnapshotChild
 from zraft.storage.writequeue import Unsaved

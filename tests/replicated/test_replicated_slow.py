@@ -13,7 +13,7 @@ from zraft.errors import InvalidRequest
 from zraft.machines.registry import describer
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.state import Machines
-from zraft.machines.watch import COMMAND, QUERY
+from zraft.machines.user.calltimer import COMMAND, QUERY
 from zraft.node import slowcalls
 from zraft.node.slowqueries import PAUSE_MS_MIN, SlowQueries
 from zraft.system import callrecord

@@ -5,8 +5,8 @@ from collections import Counter
 
 import pytest
 
+from tests.simulation.foundings import simulate_founding
 from zraft.discovery import founding
-from zraft.simulation.foundings import simulate_founding
 from zraft.simulation.violation import Violation
 
 pytestmark = pytest.mark.long

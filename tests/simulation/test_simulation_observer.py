@@ -2,7 +2,7 @@
 
 import pytest
 
-from zraft.client.happenings import happenings
+from zraft.monitor.timeline import happenings
 from zraft.simulation import run as running
 from zraft.simulation.plan import Recipe
 from zraft.simulation.violation import Violation

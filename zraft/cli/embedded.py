@@ -17,7 +17,7 @@ from zraft.cli.requirements import check_file_limit, check_libzmq, check_system
 from zraft.cluster import embedded
 from zraft.cluster.embedded import MAIN, Order, Report
 from zraft.errors import ZraftError
-from zraft.machines import importpath
+from zraft.machines.user import importpath
 from zraft.node import logsinks, server
 from zraft.system.parent import die_with_process
 

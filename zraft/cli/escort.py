@@ -13,8 +13,8 @@ from typing import Annotated
 import msgspec
 import typer
 
+from zraft.cli.monitor.screen import Screen
 from zraft.cli.options import AsJson, ConfigFile, Timeout
-from zraft.cli.screen import Screen
 from zraft.cli.target import client_config, find_config
 from zraft.cli.terminal import Line, grid
 from zraft.client.client import Client

@@ -5,14 +5,14 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli import machineoptions as options
+from zraft.cli import hostoptions as options
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import run_directory
 from zraft.cli.token import invitation, token_keys
 from zraft.cluster import firstnode
-from zraft.cluster.machine import Machine
+from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import Scripts
 from zraft.config.endpoints import is_private
 from zraft.config.machinelist import Choice

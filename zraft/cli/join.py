@@ -9,14 +9,14 @@ from typing import Annotated
 
 import typer
 
-from zraft.cli import machineoptions as options
+from zraft.cli import hostoptions as options
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import run_directory
 from zraft.client.tokens import Token, looks_like_token, read_token
 from zraft.cluster import joining, resize
-from zraft.cluster.machine import Machine
+from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import Scripts
 from zraft.config import Config
 from zraft.config.machinelist import Choice

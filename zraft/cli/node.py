@@ -17,7 +17,7 @@ from zraft.cli.target import listed_node, load_config, places
 from zraft.config.machinelist import as_supervised
 from zraft.config.validation import LEVELS
 from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorageError, UnfitMachine
-from zraft.machines.chunks import RestoreFailed
+from zraft.machines.user.chunks import RestoreFailed
 from zraft.system.parent import die_with_parent
 
 app = typer.Typer(add_completion=False, no_args_is_help=True)

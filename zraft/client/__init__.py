@@ -8,7 +8,7 @@
 3. `route` chooses the node to ask, and `topology` knows the nodes and their endpoints.
 4. `eventloop` has the sockets, and `connection` chooses the thread that serves them.
 
-`leases`, `keeper`, `watches` and `watcher` keep leases alive and follow changes, with threads for the whole client; `locks` builds on them,
+`leases`, `keepalive`, `watches` and `watcher` keep leases alive and follow changes, with threads for the whole client; `locks` builds on them,
 and `patterns` on that.
 `proxy` and `querywatch` make the calls for a user's own machine, and `arguments` checks them.
 

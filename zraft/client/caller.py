@@ -15,7 +15,7 @@ from contextlib import closing
 from typing import Any, cast
 
 from zraft.client.connection import Connection, closed_error
-from zraft.client.keeper import LeaseKeeper
+from zraft.client.keepalive import LeaseKeeper
 from zraft.client.operations import Result, Wait, Work
 from zraft.client.session import Call
 from zraft.client.topology import Topology

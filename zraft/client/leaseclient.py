@@ -4,7 +4,7 @@ import threading
 from random import SystemRandom
 
 from zraft.client.caller import Caller
-from zraft.client.keeper import revoking
+from zraft.client.keepalive import revoking
 from zraft.client.leases import Lease, LeaseView
 from zraft.client.operations import Program, operation, steps
 from zraft.client.session import Call

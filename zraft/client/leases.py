@@ -4,7 +4,7 @@ One thread keeps all leases of a client alive. It counts their time from when it
 confirmed, and allows for a clock that is wrong by a tenth. The cluster counts from later. So a program learns that a lease
 is lost before anything is removed.
 
-`Renewals` decides, and uses no thread, socket or clock. `keeper` drives it with that thread, and the simulator in virtual time.
+`Renewals` decides, and uses no thread, socket or clock. `keepalive` drives it with that thread, and the simulator in virtual time.
 """
 
 import threading

@@ -12,7 +12,7 @@ import time
 import msgspec
 
 from zraft.client.tokens import LASTS_S, Token, name_of
-from zraft.cluster.machine import Machine
+from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import MEMBERS, SECRET
 from zraft.config import Config
 from zraft.config.validation import is_name

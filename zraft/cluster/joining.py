@@ -13,7 +13,7 @@ from zraft.client.status import ask_statuses
 from zraft.client.tokens import Token, ask_to_join
 from zraft.cluster import resize
 from zraft.cluster.control import ControlClient, listens
-from zraft.cluster.machine import Machine
+from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import RUNNING, SECRET
 from zraft.config import Config
 from zraft.config.schema import SHARED_SECTIONS

@@ -8,7 +8,7 @@ Counting together is safe, since it only adds addresses, and each is asked afres
 
 - A founding never relies on a whole answer. It needs `expect` pledges, and holds for any addresses (`founding`). More addresses
   make a list longer or delay it; two lists that share a node still do.
-- A member is gone only if its address is missing (`replica.pilot`). More addresses delay a removal, and never cause one.
+- A member is gone only if its address is missing (`replica.autopilot`). More addresses delay a removal, and never cause one.
 """
 
 from collections.abc import Collection

@@ -19,9 +19,10 @@ from zraft.client.onbehalf import on_behalf_of
 from zraft.config import Config
 from zraft.config.endpoints import is_loopback
 from zraft.errors import ConfigError, Unavailable
-from zraft.gateway import page, raftapi
 from zraft.gateway.logins import Logins
+from zraft.gateway.rest import raft
 from zraft.gateway.settings import Settings
+from zraft.gateway.ui import page
 from zraft.gateway.users import NOBODY, User
 from zraft.gateway.users import Right as Right  # noqa: PLC0414 - routes take it from here, with `needs`
 
@@ -118,7 +119,7 @@ class AccessControl:
 
     def _refusal(self, scope: Scope, code: int, reason: str, headers: Mapping[str, str] | None = None) -> JSONResponse:
         is_enveloped = f"{path_of(scope)}/".startswith(f"{self._settings.variables.prefix}/v1/raft/")
-        body = raftapi.refusal(self._settings, code, reason) if is_enveloped else {"error": reason}
+        body = raft.refusal(self._settings, code, reason) if is_enveloped else {"error": reason}
         return JSONResponse(body, code, headers)
 
     def _foreign(self, method: str, path: str, headers: Headers) -> str:

@@ -5,24 +5,14 @@ from fastapi.responses import JSONResponse
 
 from zraft import __version__
 from zraft.errors import ZraftError
-from zraft.gateway import (
-    catalogapi,
-    dataview,
-    documentation,
-    escortapi,
-    faults,
-    kvapi,
-    live,
-    metrics,
-    page,
-    probes,
-    raftapi,
-)
+from zraft.gateway import documentation, metrics, probes
 from zraft.gateway.backend import Backend
 from zraft.gateway.credentials import Credentials
 from zraft.gateway.limits import require_body_within_limits
 from zraft.gateway.problems import http_code
+from zraft.gateway.rest import catalog, escort, kv, raft
 from zraft.gateway.settings import Settings
+from zraft.gateway.ui import dataview, faults, live, page
 
 
 def create_app(settings: Settings, backend: Backend, credentials: Credentials) -> FastAPI:
@@ -44,14 +34,14 @@ def create_app(settings: Settings, backend: Backend, credentials: Credentials) -
     app.include_router(page.router)
     app.include_router(live.router)
     app.include_router(dataview.router)
-    app.include_router(kvapi.router)
+    app.include_router(kv.router)
     app.include_router(faults.router)
     app.include_router(probes.routes(backend, settings.timeout_s))
     app.include_router(metrics.routes(backend, credentials.tls))
     app.include_router(documentation.create_router(variables.documentation_path, variables.schema_path))
-    app.include_router(raftapi.router, prefix=f"{variables.prefix}/v1/raft")
-    app.include_router(escortapi.router)
-    app.include_router(catalogapi.router)
+    app.include_router(raft.router, prefix=f"{variables.prefix}/v1/raft")
+    app.include_router(escort.router)
+    app.include_router(catalog.router)
     return app
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from fastapi import APIRouter, Request
 from fastapi.responses import HTMLResponse
 
-from zraft.gateway.page import HEADERS
+from zraft.gateway.ui.page import HEADERS
 
 PAGE = Path(__file__).parent / "pages" / "documentation.html"
 _PLACE = "{schema}"

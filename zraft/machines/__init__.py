@@ -8,6 +8,6 @@ Read these modules first:
 4. `work` and `quota`: how a long request pauses, and how much the machines may hold.
 
 Clients use only the `commands` module of each machine, and `records` of the catalog. `registry` lists the built-in
-machines and loads those that the configuration names. `mountcheck`, `chunks` and `places` name the mistakes in these.
-`replicated` makes a state machine of a class with marked methods. `featurelevel` and `editions` say what is in force.
+machines and loads those that the configuration names. The package `user` imports these, and names their mistakes.
+`replicated` makes a state machine of a class with marked methods. `featurelevel` and `user.versions` say what is in force.
 """

@@ -26,7 +26,7 @@ A log is replayed at the levels at which it was written. So the rules of each le
 
 **Users' machines** come into force in the same way, from level 5 on. Each member reports an `Edition` of each of its machines: the
 version of the class, and the names of its commands and fields. What all members have, the leader appends to the command of the level.
-`editions` keeps what is in force.
+`user.versions` keeps what is in force.
 """
 
 from collections.abc import Iterable

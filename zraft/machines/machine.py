@@ -19,7 +19,7 @@ Two exceptions never become answers:
 * KeyboardInterrupt passes through if Ctrl-C raises it. In a node it never does.
 
 An exception in `query`, `errand` or `describe` does not stop the node. It becomes the answer or a line in the log.
-After one in `snapshot` the node keeps its log and tries again; one in `restore` ends it (see `chunks`).
+After one in `snapshot` the node keeps its log and tries again; one in `restore` ends it (see `user.chunks`).
 
 **Sizes.** The answer to a command has at most 18 MiB, and that to a query 12 MiB (`zraft.wire.requests`). For a longer
 answer to a command the client gets `AnswerTooLong`: the command has been carried out all the same.
@@ -36,12 +36,12 @@ Index, term and `Applied.index` then skip far ahead, so values derived from them
 `Numbering` is told to skip ahead in its own numbers too.
 
 **Mounting.** The option `machines` of the configuration names classes to mount beside the built-in state machines. Each
-node creates one object of each class, without arguments, and tries ``restore(snapshot())`` on a copy of it (`mountcheck`).
+node creates one object of each class, without arguments, and tries ``restore(snapshot())`` on a copy of it (`user.loadcheck`).
 If the object has a method ``describe(command: bytes) -> str``, logs and the monitor use it to show commands. In
 an encrypted cluster, events and keys below the role ``read`` get only the size of a command.
 
 **Changes.** The current code replays the whole log. So if you change what a command means, raise the class attribute
-``version``, and keep the old meaning for a lower `Applied.version`; see `editions`.
+``version``, and keep the old meaning for a lower `Applied.version`; see `user.versions`.
 """
 
 from collections.abc import Iterable, Iterator

@@ -13,7 +13,7 @@ import msgspec
 
 from zraft.config import Config
 from zraft.errors import ConfigError, UnfitMachine
-from zraft.machines import featurelevel, handover, mountcheck, reset
+from zraft.machines import featurelevel, handover, reset
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.escort import commands as escort
@@ -21,16 +21,17 @@ from zraft.machines.escort.store import Escort
 from zraft.machines.failures import SHOWN_MAX, reraise_ctrl_c
 from zraft.machines.history import commands as history
 from zraft.machines.history.store import History
-from zraft.machines.importpath import look_as_configured
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys.store import Keys
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
-from zraft.machines.mountcheck import Unfit
-from zraft.machines.places import locate_error
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.base import Replicated
+from zraft.machines.user import loadcheck
+from zraft.machines.user.importpath import look_as_configured
+from zraft.machines.user.loadcheck import Unfit
+from zraft.machines.user.tracebacks import locate_error
 from zraft.text import one_line
 
 DESCRIBERS: Mapping[str, Callable[[bytes], str]] = {
@@ -106,7 +107,7 @@ def configured_machines(
     taken
         Names that are already in use.
     warn
-        Called with a line for each mistake that does not keep a machine from starting; see `mountcheck`.
+        Called with a line for each mistake that does not keep a machine from starting; see `user.loadcheck`.
 
     Raises
     ------
@@ -121,8 +122,8 @@ def configured_machines(
             if name in taken:
                 raise Unfit("zraft has a machine of that name itself; choose another")
             machines[name] = _create(path)
-            if (spare := mountcheck.spare_of(machines[name])) is not None:
-                mountcheck.try_snapshot(name, spare, warn)
+            if (spare := loadcheck.spare_of(machines[name])) is not None:
+                loadcheck.try_snapshot(name, spare, warn)
         except Unfit as why:
             mistakes.append(f"{config.origins.get('machines', config.path)}: machines.{name}: {why}")
     if mistakes:
@@ -201,7 +202,7 @@ def _create(path: str) -> StateMachine:
         raise Unfit(
             f"{path}() cannot be created: {locate_error(error)}; a machine is created without arguments"
         ) from error
-    mountcheck.check_methods(path, machine)
+    loadcheck.check_methods(path, machine)
     return machine
 
 

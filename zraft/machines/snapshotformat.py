@@ -20,12 +20,12 @@ import msgspec
 
 from zraft.errors import StorageError
 from zraft.machines import featurelevel
-from zraft.machines.chunks import chunks_of, restore
-from zraft.machines.editions import OwnMachines
 from zraft.machines.machine import StateMachine
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.sessiontable import Session
-from zraft.machines.watch import RESTORE, Watch
+from zraft.machines.user.calltimer import RESTORE, Watch
+from zraft.machines.user.chunks import chunks_of, restore
+from zraft.machines.user.versions import OwnMachines
 from zraft.raft.types import Index, Membership, NodeId, Term
 from zraft.wire.scriptlease import LeaseState
 

@@ -11,7 +11,7 @@ other commands again, after those of other clients.
 All nodes decide alike: the session table and its limits change only with log entries, and are part of the snapshot.
 Session 0 belongs to the cluster itself and is not in the table; see `zraft.machines.machine.Proactive`.
 
-From feature level 5 on, all nodes refuse the commands for a machine that is not in force (`editions`). Below it, a node that finds
+From feature level 5 on, all nodes refuse the commands for a machine that is not in force (`user.versions`). Below it, a node that finds
 a command for a machine that it does not have stops. If it skipped the command, its state would differ from that of the others.
 """
 
@@ -25,9 +25,7 @@ import msgspec
 
 from zraft.errors import AccessDenied, AnswerTooLong, InvalidRequest, StoreFull, ZraftError
 from zraft.machines import failures, featurelevel, handover
-from zraft.machines.chunks import SnapshotFailed
 from zraft.machines.digest import digest_of
-from zraft.machines.editions import WAITS, OwnMachines, not_mounted
 from zraft.machines.keys.commands import Key
 from zraft.machines.keys.store import Keys
 from zraft.machines.kv.keyspace import KeySpace
@@ -47,7 +45,9 @@ from zraft.machines.replicated import shell
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.sessiontable import KEPT_BYTES_MAX, Session, SessionTable
 from zraft.machines.snapshotformat import SnapshotHead, read_snapshot, restore_machine, snapshot_of, write_snapshot
-from zraft.machines.watch import COMMAND, QUERY, Unwatched, Watch
+from zraft.machines.user.calltimer import COMMAND, QUERY, Unwatched, Watch
+from zraft.machines.user.chunks import SnapshotFailed
+from zraft.machines.user.versions import WAITS, OwnMachines, not_mounted
 from zraft.machines.work import SLICE_ITEMS, Work, finish
 from zraft.raft.types import (
     ENTRY_BYTES,

@@ -9,7 +9,9 @@ from math import inf
 
 import msgspec
 
-from zraft.client.happenings import (
+from zraft.client.status import elected, read_status
+from zraft.cluster.status import ready_line
+from zraft.monitor.timeline import (
     CLUSTER,
     LEADERLESS_MS,
     NO_LEADER,
@@ -19,8 +21,6 @@ from zraft.client.happenings import (
     happenings,
     is_relevant,
 )
-from zraft.client.status import elected, read_status
-from zraft.cluster.status import ready_line
 from zraft.raft.types import NodeId
 from zraft.wire.events import Event
 from zraft.wire.requests import Status

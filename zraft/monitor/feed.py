@@ -13,7 +13,6 @@ from typing import Any, NamedTuple, Protocol
 import zmq
 
 from zraft.client.eventlog import completed, read_past
-from zraft.client.happenings import KINDS, is_relevant
 from zraft.client.subscriptions import Feed, Sources
 from zraft.cluster.control import listens
 from zraft.cluster.localrecords import LocalRecords
@@ -22,6 +21,7 @@ from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import ClusterReplaced
 from zraft.monitor.clusterfile import ClusterFile
+from zraft.monitor.timeline import KINDS, is_relevant
 from zraft.raft.types import NodeId
 from zraft.wire.events import Event
 

@@ -10,7 +10,6 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.client.elections import Election, merged_elections
-from zraft.client.happenings import Happening, happenings, is_relevant
 from zraft.client.headcount import headcount
 from zraft.client.history import hook_runs
 from zraft.client.leaderperiods import leader_periods
@@ -19,6 +18,7 @@ from zraft.client.verdict import Level, Process, Verdict, groups_of, judge
 from zraft.cluster.processlog import LOST
 from zraft.monitor.clusterview import ClusterView, Row
 from zraft.monitor.noderow import Cluster, NodeRow, Seen, node_row
+from zraft.monitor.timeline import Happening, happenings, is_relevant
 from zraft.raft.types import NodeId, Role
 from zraft.wire.events import Event
 from zraft.wire.requests import Status

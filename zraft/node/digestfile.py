@@ -1,4 +1,4 @@
-"""The file in which a node keeps the digests of a clean stop, for `zraft.replica.replaycheck`. A node works without it."""
+"""The file in which a node keeps the digests of a clean stop, for `zraft.replica.divergence.replaycheck`. A node works without it."""
 
 from pathlib import Path
 

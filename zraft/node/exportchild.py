@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from struct import Struct
 
 from zraft.errors import StorageError
-from zraft.machines.chunks import SnapshotFailed
+from zraft.machines.user.chunks import SnapshotFailed
 from zraft.node.digestchild import NICENESS
 from zraft.node.snapshotchild import SnapshotChild
 from zraft.replica.environment import EXPORT_PIECE_BYTES_MAX, export_pieces

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from loguru import logger
 
-from zraft.machines.places import locate_error, place_of, traceback_text, with_place
+from zraft.machines.user.tracebacks import locate_error, place_of, traceback_text, with_place
 from zraft.node import logsinks
 from zraft.replica.confidential import Confidential
 

@@ -37,8 +37,8 @@ from zraft.hooks.previousruns import LOCK, read_previous_runs
 from zraft.hooks.programs import hook_settings, with_bundled
 from zraft.hooks.scheduler import HookScheduler
 from zraft.keys import Keyring, fingerprint
-from zraft.machines.chunks import RestoreFailed
 from zraft.machines.registry import mount, size_describers
+from zraft.machines.user.chunks import RestoreFailed
 from zraft.node import bootstrap, debuglog, digestfile, logsinks, memory, servicemanager
 from zraft.node.admission import Admission
 from zraft.node.counters import NodeCounters, drops, to_peers

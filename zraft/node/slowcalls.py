@@ -21,10 +21,10 @@ from loguru import logger
 from zraft.config import Config
 from zraft.errors import InvalidRequest
 from zraft.machines.machine import StateMachine
-from zraft.machines.places import place_in, with_place
 from zraft.machines.registry import size_describers
 from zraft.machines.replicated.adapter import Adapter
-from zraft.machines.watch import COMMAND, QUERY
+from zraft.machines.user.calltimer import COMMAND, QUERY
+from zraft.machines.user.tracebacks import place_in, with_place
 from zraft.node import logsinks
 from zraft.node.slowqueries import SlowQueries
 from zraft.replica.confidential import Confidential

@@ -33,7 +33,7 @@ from functools import partial
 from typing import NoReturn
 
 from zraft.errors import StorageError
-from zraft.machines.chunks import SnapshotFailed
+from zraft.machines.user.chunks import SnapshotFailed
 from zraft.signals import STOPPING, name_of
 from zraft.storage.writequeue import Unsaved
 from zraft.system import family

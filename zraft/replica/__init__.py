@@ -11,11 +11,11 @@ Read in this order:
 3. `pending`: client requests until they are answered. `members` answers those about the membership, `backup` those for
    backups.
 4. `compaction`: when to take a snapshot, and how snapshots move; `loglimit`: what follows if a machine cannot write one.
-5. `leadertasks`: what a leader proposes without a client request; `pilot`: members that join and leave by themselves.
+5. `leadertasks`: what a leader proposes without a client request; `autopilot`: members that join and leave by themselves.
    `featurelevel`, `rollout` and `handover`: upgrades of zraft, and changes of a class.
 6. `scriptlease`: which node may run the `leader` script.
 7. `addressee`: which messages are meant for this node; `addresses` and `moves`: which process counts as a member.
-8. `comparison`: whether this node has the state of the others; then `checksums`, `usage`, `referee` and `verification`.
+8. `divergence`: whether this node has the state of the others; `usage` says which state machines to compare.
 9. `logtext`: all of this as text for people; `confidential`: texts that not every key may see. `hindrances`, `leaderless`
    and `reminders` say why the cluster gets no further.
 """

@@ -14,9 +14,9 @@ import hashlib
 import msgspec
 
 from zraft.errors import StorageError
-from zraft.machines.chunks import SnapshotFailed
 from zraft.machines.keys.commands import Key
 from zraft.machines.state import Machines
+from zraft.machines.user.chunks import SnapshotFailed
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.ready import ReadReady

@@ -108,7 +108,7 @@ class Export(Protocol):
         Raises
         ------
         StorageError
-            Making it has failed; `zraft.machines.chunks.SnapshotFailed` if that is the mistake of a user's machine.
+            Making it has failed; `zraft.machines.user.chunks.SnapshotFailed` if that is the mistake of a user's machine.
         """
 
     def close(self) -> None:
@@ -167,7 +167,7 @@ class Environment(msgspec.Struct, frozen=True):
     """Decides when work pauses, if the clock does not."""
     export: Exporter = InstantExport
     replay_digester: Digester = msgspec.field(default_factory=InstantDigester)
-    """For `zraft.replica.replaycheck`, which may run beside a comparison of states."""
+    """For `zraft.replica.divergence.replaycheck`, which may run beside a comparison of states."""
 
 
 class Host(Protocol):

@@ -6,11 +6,11 @@ import msgspec
 
 from zraft.machines import featurelevel
 from zraft.machines.catalog.commands import NOT_A_SIMPLE_NAME
-from zraft.machines.editions import THE_MACHINE, merged
 from zraft.machines.kv import commands as kv
 from zraft.machines.machine import NOT_IN_FORCE
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.state import OWN_SESSION, Machines, Result
+from zraft.machines.user.versions import THE_MACHINE, merged
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.types import FEATURE_LEVEL, Editions, EntryId, EntryKind, Term

@@ -7,9 +7,9 @@ import msgspec
 
 from zraft.errors import StorageError
 from zraft.machines import handover
-from zraft.machines.chunks import chunks_of
 from zraft.machines.handover import Command, Completed, Step
 from zraft.machines.state import OWN_SESSION, Machines
+from zraft.machines.user.chunks import chunks_of
 from zraft.raft.core import Raft
 from zraft.raft.types import EntryId, EntryKind, Term
 from zraft.replica.confidential import Confidential

@@ -26,11 +26,14 @@ from zraft.raft.types import Editions, Endpoints, Entry, EntryKind, Index, Membe
 from zraft.replica import logtext
 from zraft.replica.access import sees_values, shown_to
 from zraft.replica.addresses import Addresses
+from zraft.replica.autopilot import Discovery, Pilot
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.commitpoll import CommitPoll
 from zraft.replica.compaction import Compaction
-from zraft.replica.comparison import Comparison
 from zraft.replica.confidential import shown
+from zraft.replica.divergence.node import Comparison
+from zraft.replica.divergence.replaycheck import ReplayCheck
+from zraft.replica.divergence.verifier import Verifier
 from zraft.replica.environment import Environment, Host
 from zraft.replica.handover import Handovers
 from zraft.replica.hindrances import Hindrances
@@ -39,11 +42,8 @@ from zraft.replica.leadertasks import ROUND, LeaderTasks
 from zraft.replica.logtext import Describer
 from zraft.replica.moves import Moves
 from zraft.replica.pending import PendingRequests
-from zraft.replica.pilot import Discovery, Pilot
 from zraft.replica.querywatches import QueryWatches
-from zraft.replica.replaycheck import ReplayCheck
 from zraft.replica.scriptlease import LeaseHolder
-from zraft.replica.verification import Verifier
 from zraft.wire.comparison import Difference, Digests, Inquiry, Report
 from zraft.wire.events import Publisher
 from zraft.wire.moves import AddressAnswer, AddressClaim

@@ -1,7 +1,7 @@
 """What the members have of the users' machines, as their leader has heard: what can come into force, and who holds up the rest."""
 
-from zraft.machines.editions import THE_MACHINE, OwnMachines, common, merged
 from zraft.machines.replicated.names import EXACT
+from zraft.machines.user.versions import THE_MACHINE, OwnMachines, common, merged
 from zraft.raft.leader import Leader
 from zraft.raft.types import AS, AS_DEFAULT, Edition, Editions, NodeId
 

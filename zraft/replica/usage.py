@@ -1,7 +1,7 @@
 """Tracks which of the users' machines this node has used since their states were last compared.
 
 A command may change the state differently on each node, and a query may change it by mistake. A replay and a new edition count
-too. The node reports these machines, and the leader has them compared; see `referee`.
+too. The node reports these machines, and the leader has them compared; see `divergence.leader`.
 """
 
 from collections.abc import Collection

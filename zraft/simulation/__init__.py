@@ -19,8 +19,7 @@ Reading order
 7. `violation` lists the invariants, `invariants` checks them, and `liveness` runs the second phase.
 8. `clients` uses the state machines of `machines` and writes a `history`, which the `checkers` compare with the log.
 9. `sessionclient`, `lockclient` and `watchclient` run the decisions of the product's client, each in a `clientprocess`.
-   `keeper` and `watcher` stand in for the threads that keep its leases alive and ask for its watches.
-10. `foundings` is a simulation of its own: empty nodes that found a cluster by a name.
+   `keepalive` and `watcher` stand in for the threads that keep its leases alive and ask for its watches.
 11. `own` tests a user's state machine.
 
 What is simulated

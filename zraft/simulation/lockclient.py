@@ -20,7 +20,7 @@ from zraft.errors import Unavailable
 from zraft.machines.kv import commands as kv
 from zraft.simulation.clientprocess import Timer
 from zraft.simulation.history import Kind
-from zraft.simulation.keeper import SimulatedKeeper
+from zraft.simulation.keepalive import SimulatedKeeper
 from zraft.simulation.sessionclient import SessionClient
 from zraft.simulation.timeline import STALE, chance
 from zraft.simulation.watcher import SimulatedWatcher

@@ -22,11 +22,11 @@ import msgspec
 
 from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError, InvalidRequest
-from zraft.machines.importpath import look_in
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied, StateMachine
 from zraft.machines.registry import create_machine
+from zraft.machines.user.importpath import look_in
 
 LISTS_MACHINE = "tokens"
 """Name of the machine with the append-only lists."""

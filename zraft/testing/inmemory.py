@@ -13,14 +13,14 @@ import msgspec
 
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
 from zraft.errors import InvalidRequest, MachineFailed, StoreFull, WrongArgument, ZraftError
-from zraft.machines import chunks
-from zraft.machines.editions import require_steady_defaults
 from zraft.machines.machine import Applied
-from zraft.machines.places import locate_error
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.answers import is_exception
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.interface import Method, interface_of
+from zraft.machines.user import chunks
+from zraft.machines.user.tracebacks import locate_error
+from zraft.machines.user.versions import require_steady_defaults
 from zraft.raft.types import FEATURE_LEVEL, Edition, Membership
 
 Machine = TypeVar("Machine", bound=Replicated)

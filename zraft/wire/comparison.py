@@ -1,4 +1,4 @@
-"""What nodes exchange to compare their states, and what they tell of a difference; `replica.comparison` has the method."""
+"""What nodes exchange to compare their states, and what they tell of a difference; `replica.divergence.node` has the method."""
 
 from typing import Annotated
 

@@ -23,11 +23,11 @@ import msgspec
 
 from zraft.errors import InvalidRequest, StoreFull
 from zraft.machines import failures, featurelevel
-from zraft.machines.editions import WAITS, OwnMachines
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import NOT_IN_FORCE, Applied, Observer, StateMachine
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.user.versions import WAITS, OwnMachines
 from zraft.raft.types import FEATURE_LEVEL, Ballot, Entry, EntryKind, Membership, decode_membership
 from zraft.simulation.checkers.watches import Changes
 from zraft.simulation.history import Ending, Kind, Operation

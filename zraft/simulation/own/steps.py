@@ -8,8 +8,8 @@ import msgspec
 from zraft.errors import InvalidRequest, StoreFull
 from zraft.machines.failures import describe_error
 from zraft.machines.machine import Applied, StateMachine
-from zraft.machines.places import place_of, with_place
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.user.tracebacks import place_of, with_place
 from zraft.simulation.checkers.replay import answer_to
 from zraft.simulation.machines import USER_MACHINE
 from zraft.simulation.own.calls import Calls

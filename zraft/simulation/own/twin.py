@@ -16,11 +16,11 @@ from typing import NoReturn, Self
 import msgspec
 
 from zraft.errors import ConfigError
-from zraft.machines import chunks
 from zraft.machines.digest import digest_of
-from zraft.machines.editions import edition_of
 from zraft.machines.machine import Applied, StateMachine
-from zraft.machines.places import locate_error
+from zraft.machines.user import chunks
+from zraft.machines.user.tracebacks import locate_error
+from zraft.machines.user.versions import edition_of
 from zraft.raft.types import FEATURE_LEVEL, Membership
 from zraft.simulation.machines import USER_MACHINE, create_own_machine
 from zraft.simulation.own.calls import calls_of

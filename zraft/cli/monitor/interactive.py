@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 import zmq
 
 from zraft.cli.events import event_as_text, is_shown
-from zraft.cli.monitorscreen import Look, frame
-from zraft.cli.recording import Recorder
-from zraft.cli.screen import Screen
+from zraft.cli.monitor.layout import Look, frame
+from zraft.cli.monitor.recording import Recorder
+from zraft.cli.monitor.screen import Screen
 from zraft.monitor.feed import Arrival, ScreenFeed
 from zraft.monitor.model import MonitorModel
 from zraft.raft.types import NodeId

@@ -12,11 +12,11 @@ from typing import NamedTuple
 from zraft.cli.status import block
 from zraft.cli.terminal import duration, paint
 from zraft.client.elections import Candidacy, Election
-from zraft.client.happenings import Happening
 from zraft.client.status import StoreUse
 from zraft.client.verdict import Level
 from zraft.monitor.model import Scene
 from zraft.monitor.noderow import NodeRow
+from zraft.monitor.timeline import Happening
 from zraft.text import fit, one_line
 
 WIDE, TALL = 100, 32

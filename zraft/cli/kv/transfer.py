@@ -1,4 +1,4 @@
-"""``zraft kv export`` and ``import``: moves many keys out of the store and into it. `kvformats` has the files."""
+"""``zraft kv export`` and ``import``: moves many keys out of the store and into it. `formats` has the files."""
 
 import sys
 import time
@@ -8,8 +8,9 @@ from typing import NamedTuple
 import msgspec
 
 from zraft import namedfiles
-from zraft.cli import kvformats, streams
-from zraft.cli.kvformats import Contents, Format
+from zraft.cli import streams
+from zraft.cli.kv import formats
+from zraft.cli.kv.formats import Contents, Format
 from zraft.client.client import Client
 from zraft.client.transactions import Put, end_of_prefix
 from zraft.config.schema import Limits
@@ -73,7 +74,7 @@ def export(client: Client, prefix: bytes, revision: int | None) -> None:
             page = client.kv.read(msgspec.structs.replace(query, key=page.next))
 
     try:
-        sys.stdout.writelines(kvformats.exported(entries()))
+        sys.stdout.writelines(formats.exported(entries()))
     except Compacted as error:
         raise Unavailable(
             f"the export is incomplete: revision {query.revision} was compacted meanwhile; run it again, and raise"
@@ -112,7 +113,7 @@ def _read(argument: str, limits: Limits, named: Format | None) -> Contents:
     path = namedfiles.path_of(argument)
     try:
         with namedfiles.reading(path) as file:
-            return kvformats.read(file, limits, named)
+            return formats.read(file, limits, named)
     except OSError as error:
         why = f"it cannot be read: {error.strerror}"
     except MemoryError:

@@ -1,4 +1,4 @@
-"""The leader's part in the comparison of states: asks all nodes, finds the majority, and tells them; see `comparison`.
+"""The leader's part in the comparison of states: asks all nodes, finds the majority, and tells them; see `node`.
 
 The leader holds the checksums of each node against its own. Where two differ, that entry is disputed, and all nodes are asked
 for theirs. The leader may be the one that is wrong: it counts as one node, and gets each inquiry as the others do.
@@ -18,8 +18,8 @@ from zraft.raft import quorum
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.types import EntryKind, Index, NodeId
-from zraft.replica.checksums import SIZE
-from zraft.replica.comparison import Comparison, difference_of, groups_of
+from zraft.replica.divergence.checksums import SIZE
+from zraft.replica.divergence.node import Comparison, difference_of, groups_of
 from zraft.replica.environment import Network
 from zraft.replica.hindrances import Hindrances
 from zraft.wire.comparison import ANSWERS, STATE, DigestOrder, Digests, Finding, Inquiry, Report, Verification

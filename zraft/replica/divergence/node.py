@@ -7,7 +7,7 @@ Raft makes the logs equal. The states are equal only if the machines are determi
 * **States**, on request, and now and then those of the users' machines that have been used (`usage`). The leader appends an
   entry, at which each node makes a digest of the snapshot of each machine.
 
-The leader only collects and counts (`referee`). Each node decides for itself what a finding means for it. If it differs from a
+The leader only collects and counts (`leader`). Each node decides for itself what a finding means for it. If it differs from a
 majority that agrees, it does not lead while another node can, and answers no reads of that machine. If no majority agrees, no
 node is known to be wrong, and all go on. A difference ends only when the state of the node is found to be that of a majority.
 It is recorded as an event, so that it outlasts a restart, and goes with the data directory.
@@ -26,8 +26,8 @@ from zraft.machines.registry import DESCRIBERS
 from zraft.machines.state import Machines, Result
 from zraft.raft.core import Raft
 from zraft.raft.types import Entry, EntryKind, Index, NodeId
-from zraft.replica.checksums import Checksums
 from zraft.replica.confidential import Confidential
+from zraft.replica.divergence.checksums import Checksums
 from zraft.replica.environment import Digester
 from zraft.replica.usage import Usage
 from zraft.wire.comparison import STATE, Difference, Digests, Finding, Inquiry, Report, read_order

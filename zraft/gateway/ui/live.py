@@ -22,8 +22,8 @@ from zraft.client.status import refreshed
 from zraft.config import Config
 from zraft.errors import AccessDenied
 from zraft.gateway.access import Right
-from zraft.gateway.picture import Picture, refused_parts
 from zraft.gateway.streaming import STREAM_HEADERS
+from zraft.gateway.ui.scene import Picture, refused_parts
 from zraft.gateway.users import ANYBODY, User
 from zraft.monitor.feed import LiveFeed
 

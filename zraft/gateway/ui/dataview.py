@@ -1,6 +1,6 @@
 """What the page asks for while it shows the data: keys, locks, writes a second, and the escort.
 
-These routes are the page's own, as ``/live`` is. Programs use `kvapi`.
+These routes are the page's own, as ``/live`` is. Programs use `rest.kv`.
 """
 
 import asyncio
@@ -13,11 +13,11 @@ from fastapi import APIRouter, FastAPI, Request
 
 from zraft.client.asynchronous import AsyncClient
 from zraft.gateway.dependencies import Cluster
-from zraft.gateway.keylist import KeyList, typed
-from zraft.gateway.kvapi import HEADERS, DataRoute
-from zraft.gateway.locklist import LockList
 from zraft.gateway.problems import Json
-from zraft.gateway.writerate import WriteRate
+from zraft.gateway.rest.kv import HEADERS, DataRoute
+from zraft.gateway.ui.keylist import KeyList, typed
+from zraft.gateway.ui.locklist import LockList
+from zraft.gateway.ui.writerate import WriteRate
 from zraft.machines.escort import commands as escort
 
 TRAIL_STEPS = 200

@@ -18,7 +18,9 @@ from zraft.client.catalog import Metadata
 from zraft.errors import InvalidRequest, NotFound
 from zraft.gateway.access import Right, needs
 from zraft.gateway.backend import Backend
-from zraft.gateway.catalogforms import (
+from zraft.gateway.dependencies import Cluster
+from zraft.gateway.problems import EnvelopeRoute, Json, Problem, refuse_other_methods
+from zraft.gateway.rest.catalog_models import (
     SECTIONS,
     BrokerChangeRequest,
     BrokerName,
@@ -36,9 +38,7 @@ from zraft.gateway.catalogforms import (
     TopicRequest,
     form,
 )
-from zraft.gateway.dependencies import Cluster
-from zraft.gateway.problems import EnvelopeRoute, Json, Problem, refuse_other_methods
-from zraft.gateway.topicnames import readable, stored
+from zraft.gateway.rest.topicnames import readable, stored
 from zraft.machines.catalog import commands
 from zraft.machines.catalog.records import Broker, Happened, Partition, Producer, Record, Topic
 from zraft.text import LATEST_MS, iso, since

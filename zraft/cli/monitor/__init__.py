@@ -15,12 +15,12 @@ import typer
 import zmq
 
 from zraft.cli.awaited import awaited
-from zraft.cli.eventprinter import ChroniclePrinter, EventPrinter, line_printer, watch
+from zraft.cli.monitor.playback import past_of, play, show
+from zraft.cli.monitor.printer import ChroniclePrinter, EventPrinter, line_printer, watch
+from zraft.cli.monitor.recording import Player, Recorder, read
+from zraft.cli.monitor.screen import Screen
 from zraft.cli.nodetable import table_lines
 from zraft.cli.options import SINCE_HELP, ConfigFile, since_ms
-from zraft.cli.playback import past_of, play, show
-from zraft.cli.recording import Player, Recorder, read
-from zraft.cli.screen import Screen
 from zraft.cli.target import chosen, find_coming, find_config, places, unanswered
 from zraft.client.status import ask_all, is_removed
 from zraft.config import Config

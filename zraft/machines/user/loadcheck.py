@@ -4,11 +4,11 @@ import copy
 import inspect
 from collections.abc import Callable
 
-from zraft.machines import chunks
 from zraft.machines.failures import reraise_ctrl_c
 from zraft.machines.machine import StateMachine
-from zraft.machines.places import definition_of, with_place
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.user import chunks
+from zraft.machines.user.tracebacks import definition_of, with_place
 
 METHODS = ("apply", "query", "snapshot", "restore")
 

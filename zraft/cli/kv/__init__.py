@@ -9,8 +9,8 @@ from typing import Annotated, Any
 
 import typer
 
-from zraft.cli import txntext
-from zraft.cli.kvformats import Format, field, shown
+from zraft.cli.kv import txn_text
+from zraft.cli.kv.formats import Format, field, shown
 from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout
 from zraft.cli.target import client_config
 from zraft.client.client import Client
@@ -74,7 +74,7 @@ def put(
     if lease is not None and ttl is not None:
         raise ConfigError("--lease and --ttl each say when the key goes; give one of them")
     milliseconds(ttl, "--ttl")
-    number = None if lease is None else txntext.lease_number(lease)
+    number = None if lease is None else txn_text.lease_number(lease)
     with _client(config_file, timeout, node) as client:
         if if_absent or expected is not None:
             revision = _compare_and_set(client, key, expected, raw, ttl)
@@ -218,10 +218,10 @@ def export(
 
     Exit code 3: the export is incomplete, and zraft kv import refuses it.
     """
-    from zraft.cli import kvtransfer  # noqa: PLC0415 - a command is imported when it is used
+    from zraft.cli.kv import transfer  # noqa: PLC0415 - a command is imported when it is used
 
     with _client(config_file, timeout, None) as client, _compacted_as_wrong_argument():
-        kvtransfer.export(client, _raw(prefix), revision)
+        transfer.export(client, _raw(prefix), revision)
 
 
 @app.command("import")
@@ -248,11 +248,11 @@ def import_file(
 
     Exit codes: 2 FILE is wrong, or 3 the cluster is unavailable, and nothing was written; 4 an outage stopped it; 6 the store is full.
     """
-    from zraft.cli import kvtransfer  # noqa: PLC0415 - as above
+    from zraft.cli.kv import transfer  # noqa: PLC0415 - as above
 
     with _client(config_file, timeout, None) as client:
-        done = kvtransfer.import_file(client, file, named, with_leased=leased)
-    text = f"imported {kvtransfer.keys_text(done.imported)} (format: {done.format})"
+        done = transfer.import_file(client, file, named, with_leased=leased)
+    text = f"imported {transfer.keys_text(done.imported)} (format: {done.format})"
     print(json.dumps(done._asdict()) if as_json else text)
 
 
@@ -271,10 +271,10 @@ def txn(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJs
     """
     lines = standard_input().buffer
     if lines.isatty():
-        print("\n".join(("three parts, each ended by an empty line:", *txntext.PARTS)), file=sys.stderr)
-    conditions, then, otherwise = txntext.parts(lines)
-    when = [txntext.condition(line) for line in conditions]
-    steps = [[txntext.step(line) for line in part] for part in (then, otherwise)]
+        print("\n".join(("three parts, each ended by an empty line:", *txn_text.PARTS)), file=sys.stderr)
+    conditions, then, otherwise = txn_text.parts(lines)
+    when = [txn_text.condition(line) for line in conditions]
+    steps = [[txn_text.step(line) for line in part] for part in (then, otherwise)]
     with _client(config_file, timeout, None) as client, _compacted_as_wrong_argument():
         done = client.kv.transaction(when=when, then=steps[0], otherwise=steps[1])
     if as_json:
@@ -318,7 +318,7 @@ def watch(
 
     No change is left out or comes twice, also if nodes fail.
     """
-    from zraft.cli.kvwatch import follow  # noqa: PLC0415 - as above
+    from zraft.cli.kv.follow import follow  # noqa: PLC0415 - as above
 
     if prefix and end is not None:
         raise ConfigError("--prefix and --end both say which keys to watch; give one of them")

@@ -4,11 +4,11 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 
-from zraft.cli.eventprinter import EventPrinter
-from zraft.cli.monitorapp import MonitorApp
-from zraft.cli.monitorscreen import Look, frame
-from zraft.cli.recording import Player, Recorder
-from zraft.cli.screen import Screen
+from zraft.cli.monitor.interactive import MonitorApp
+from zraft.cli.monitor.layout import Look, frame
+from zraft.cli.monitor.printer import EventPrinter
+from zraft.cli.monitor.recording import Player, Recorder
+from zraft.cli.monitor.screen import Screen
 from zraft.client.eventlog import completed, merged, read_past
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config

@@ -11,12 +11,12 @@ import msgspec
 
 from zraft.errors import UnfitMachine
 from zraft.machines import featurelevel, reset
-from zraft.machines.chunks import restore
 from zraft.machines.failures import refusal_answer
 from zraft.machines.machine import Observer, StateMachine, not_in_force
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.narrowing import packed, unpacked
+from zraft.machines.user.chunks import restore
 from zraft.raft.types import AS, AS_DEFAULT, Edition, Editions, Entry, EntryKind
 from zraft.text import one_line
 from zraft.wire.requests import Batch, BatchHead, MachineView

@@ -11,8 +11,8 @@ from itertools import chain, islice
 from zraft.errors import StorageError
 from zraft.machines.failures import describe_error, reraise_ctrl_c
 from zraft.machines.machine import StateMachine
-from zraft.machines.places import definition_of, locate_error, place_of, with_place
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.user.tracebacks import definition_of, locate_error, place_of, with_place
 
 _BYTES = bytes | bytearray | memoryview
 

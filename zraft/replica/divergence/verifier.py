@@ -1,4 +1,4 @@
-"""Connects the comparison of states with the node's messages, requests and roles; `comparison` has the method."""
+"""Connects the comparison of states with the node's messages, requests and roles; `node` has the method."""
 
 from collections.abc import Iterable
 
@@ -7,10 +7,10 @@ import msgspec
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.types import NodeId
-from zraft.replica.comparison import Comparison
+from zraft.replica.divergence.leader import Referee
+from zraft.replica.divergence.node import Comparison
 from zraft.replica.environment import Network
 from zraft.replica.hindrances import Hindrances
-from zraft.replica.referee import Referee
 from zraft.wire.comparison import DigestOrder, Inquiry, Report, Verification
 from zraft.wire.requests import Outcome, Reply, VerifyRequest
 

@@ -11,12 +11,12 @@ from starlette.convertors import PathConvertor, register_url_convertor
 
 from zraft.client.transactions import Delete, Put, raw
 from zraft.errors import EmptyKey, InvalidRequest, NotFound, TooLarge
-from zraft.gateway import page
 from zraft.gateway.access import Right, needs
 from zraft.gateway.backend import Backend
 from zraft.gateway.dependencies import Cluster
-from zraft.gateway.preconditions import Preconditions, tag_of
 from zraft.gateway.problems import EnvelopeRoute, Json, Problem, refuse_other_methods
+from zraft.gateway.rest.preconditions import Preconditions, tag_of
+from zraft.gateway.ui import page
 from zraft.machines.kv.commands import Range, Read, printable
 
 HEADERS = page.HEADERS | {

@@ -14,7 +14,7 @@ from zraft.text import one_line
 
 FRAMES_SHOWN_MAX, CAUSES_SHOWN_MAX = 20, 2
 """A traceback has so many frames of each exception, and so many exceptions that led to the last one."""
-_ZRAFT = os.path.dirname(os.path.dirname(__file__)) + os.sep
+_ZRAFT = os.path.dirname(os.path.dirname(os.path.dirname(__file__))) + os.sep
 _STANDARD = (os.path.dirname(os.__file__) + os.sep, "<frozen ")
 _INSTALLED = (f"{os.sep}site-packages{os.sep}", f"{os.sep}dist-packages{os.sep}")
 

@@ -7,8 +7,8 @@ from typing import Any
 
 from zraft.client.asynchronous import AsyncClient
 from zraft.client.lockholders import Contender
-from zraft.gateway.keylist import TEXT_BYTES, beginning
 from zraft.gateway.shared import Shared
+from zraft.gateway.ui.keylist import TEXT_BYTES, beginning
 from zraft.machines.kv.commands import printable
 
 LOCKS_MAX, PLACES_MAX = 100, 10

@@ -1,0 +1,1 @@
+"""The REST API for programs: keys, catalog, escort and the state of Raft."""

@@ -1,0 +1,1 @@
+"""Imports the user's state machines, tracks their versions, and reports their mistakes."""
