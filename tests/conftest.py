@@ -17,6 +17,15 @@ settings.register_profile("planted", settings.get_profile("zraft"), phases=[Phas
 FAST = ("raft", "config", "test_paper.py")
 """The tests of the protocol core: virtual time, no port, half a minute for all of them."""
 NOT_QUICK = ("processes", "alone", "long", "thorough")
+SOAKED = (
+    "promises",
+    "engines",
+    "test_etcd_faults.py",
+    "test_etcd_load.py",
+    "test_etcd_pressure.py",
+    "test_patterns_faults.py",
+)
+"""What scripts/soak runs besides all `thorough` tests."""
 
 
 def pytest_configure() -> None:
@@ -42,7 +51,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests that are fast, and those that are quick."""
+    """Mark the tests that are fast, those that are quick, and those of the soak."""
     here = Path(__file__).parent
     for item in items:
         if item.name == "runTest":  # Hypothesis runs a state machine, which takes seconds.
@@ -51,6 +60,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.fast)
         if not any(item.get_closest_marker(name) for name in NOT_QUICK):
             item.add_marker(pytest.mark.quick)
+        if item.get_closest_marker("thorough") or {*item.path.relative_to(here).parts} & {*SOAKED}:
+            item.add_marker(pytest.mark.soak)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

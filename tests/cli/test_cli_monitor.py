@@ -117,10 +117,10 @@ def test_monitor_once_prints_table_and_exits(start, monitor):
     assert (code, errors) == (0, "")
     assert time.monotonic() - begin < 5
     header, first, second, third = process.text.splitlines()
-    assert header.split() == ["NODE", "ROLE", "TERM", "LEADER", "VOTED", "COMMIT", "APPLIED", "LAST", "HEALTHY", "AGE"]
-    assert first.split() == ["n1", "leader", "3", "n1", "n1", "8", "8", "9", "yes", "0.0s"]
-    assert second.split() == ["n2", "down", "-", "-", "-", "-", "-", "-", "no", "-"]
-    assert third.split()[:2] == ["n3", "down"]
+    assert header.split() == ["NODE", "ROLE", "TERM", "LEADER", "COMMIT", "APPLIED", "LAST", "HEALTHY", "UPTIME"]
+    assert first.split()[:8] == ["n1", "leader", "3", "n1", "8", "8", "9", "yes"]
+    assert second.split() == ["n2", "-", "-", "-", "-", "-", "-", "no", "-"]
+    assert third.split()[:2] == ["n3", "-"]
 
 
 def test_monitor_draws_in_place_and_restores_the_terminal(start, monitor):

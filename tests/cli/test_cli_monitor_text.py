@@ -3,9 +3,7 @@
 import json
 
 from zraft.cli.events import event_as_json, event_as_text, is_shown
-from zraft.cli.nodetable import table_lines
 from zraft.cli.terminal import duration
-from zraft.monitor.clusterview import Row
 from zraft.text import fit, one_line
 from zraft.wire import events
 from zraft.wire.events import Event
@@ -86,37 +84,6 @@ def test_event_json_is_whole_record_on_one_line():
     assert list(record) == ["v", "cluster", "node", "boot_id", "seq", "wall_ms", "term", "role", "kind", "data"]
     assert record["data"]["text"] == "a\nb"
     assert "\n" not in event_as_json(event("log", message="a\nb"))
-
-
-ROWS = [
-    Row("n1", "up", "leader", 3, "n1", "n1", 1_234, 1_234, 1_234, True, 90.0),
-    Row("n2", "up", "follower", 3, "n1", None, 1_200, 1_199, 1_234, True, 410.0),
-    Row("n3", "down", None, 2, None, "n2", 77, 77, 80, False, 3_725_000.0),
-    Row("n4", "down"),
-]
-TABLE = """\
-NODE  ROLE      TERM  LEADER  VOTED  COMMIT  APPLIED  LAST  HEALTHY    AGE
-n1    leader       3  n1      n1       1234     1234  1234  yes       0.1s
-n2    follower     3  n1      -        1200     1199  1234  yes       0.4s
-n3    down         2  -       n2         77       77    80  no       1h02m
-n4    down         -  -       -           -        -     -  no           -"""
-
-
-def test_monitor_table_is_aligned():
-    assert "\n".join(table_lines(ROWS)) == TABLE
-
-
-def test_monitor_table_has_colours_only_on_request():
-    coloured = table_lines(ROWS, colour=True)
-    assert coloured[1].startswith("\x1b[32m") and coloured[3].startswith("\x1b[31m")
-    assert all(line.endswith("\x1b[0m") for line in (coloured[0], coloured[1], coloured[3]))
-    assert not any("\x1b" in line for line in table_lines(ROWS))
-
-
-def test_widest_usual_table_fits_eighty_columns():
-    rows = [Row("n10", "up", "pre_candidate", 123, "n10", "n10", 1_234_567, 1_234_567, 1_234_567, False, 59_000.0)]
-    assert all(len(line) <= 80 for line in table_lines(rows, width=80))
-    assert table_lines(rows, width=80)[1].endswith("59s")
 
 
 def test_duration_is_short_text():

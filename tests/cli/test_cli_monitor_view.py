@@ -24,8 +24,8 @@ def status(node: str, role: str, term: int, leader: str | None = None, boot: str
     return event(node, "status", boot, **data)
 
 
-def leaders(view: ClusterView, now: float = 0) -> list[tuple[str, int | None]]:
-    return [(row.node, row.term) for row in view.rows(now) if row.role == "leader"]
+def leaders(view: ClusterView, now: float = 0) -> list[str]:
+    return [row.node for row in view.rows(now) if row.role == "leader"]
 
 
 @pytest.fixture
@@ -34,23 +34,22 @@ def view() -> ClusterView:
 
 
 def test_view_lists_nodes_before_their_first_event(view):
-    assert [(row.node, row.state, row.role, row.age_ms, row.healthy) for row in view.rows(0)] == [
-        (name, "down", None, None, False) for name in NODES
+    assert [(row.node, row.state, row.role, row.age_ms) for row in view.rows(0)] == [
+        (name, "down", None, None) for name in NODES
     ]
 
 
 def test_status_event_fills_row(view):
     view.update(status("n2", "follower", 3, "n1"), 100)
     row = view.rows(350)[1]
-    assert (row.state, row.role, row.term, row.leader, row.voted_for) == ("up", "follower", 3, "n1", "n1")
-    assert (row.commit_index, row.last_applied, row.last_index, row.healthy, row.age_ms) == (5, 4, 6, True, 250)
+    assert (row.state, row.role, row.age_ms) == ("up", "follower", 250)
 
 
 def test_silent_node_is_shown_as_down_with_its_age(view):
     view.update(status("n1", "leader", 1, "n1"), 0)
-    assert leaders(view, DOWN_AFTER_MS) == [("n1", 1)]
+    assert leaders(view, DOWN_AFTER_MS) == ["n1"]
     row = view.rows(DOWN_AFTER_MS + 1)[0]
-    assert (row.state, row.role, row.healthy, row.term, row.age_ms) == ("down", None, False, 1, DOWN_AFTER_MS + 1)
+    assert (row.state, row.role, row.age_ms) == ("down", None, DOWN_AFTER_MS + 1)
 
 
 def test_stopping_node_is_shown_as_stopped(view):
@@ -64,13 +63,13 @@ def test_stopping_node_is_shown_as_stopped(view):
 def test_paused_leader_is_hidden_by_new_leader(view):
     view.update(status("n1", "leader", 1, "n1"), 0)
     view.update(event("n2", "role", role="leader", term=2, leader="n2"), 500)
-    assert leaders(view, 500) == [("n2", 2)]
+    assert leaders(view, 500) == ["n2"]
     # It resumes, and still claims to lead term 1.
     view.update(status("n1", "leader", 1, "n1"), 600)
-    assert leaders(view, 600) == [("n2", 2)]
-    assert view.rows(600)[0].leader is None
+    assert leaders(view, 600) == ["n2"]
+    assert view.rows(600)[0].role is None
     view.update(event("n1", "role", role="follower", term=2, leader="n2"), 700)
-    assert view.rows(700)[0].leader == "n2"
+    assert view.rows(700)[0].role == "follower"
 
 
 def test_event_of_follower_reveals_new_leader(view):
@@ -78,41 +77,33 @@ def test_event_of_follower_reveals_new_leader(view):
     view.update(event("n3", "role", role="follower", term=2, leader="n2"), 10)
     assert leaders(view, 10) == []
     view.update(event("n2", "role", role="leader", term=2, leader="n2"), 20)
-    assert leaders(view, 20) == [("n2", 2)]
+    assert leaders(view, 20) == ["n2"]
 
 
 def test_candidate_of_newer_term_does_not_hide_leader(view):
     view.update(status("n1", "leader", 1, "n1"), 0)
     view.update(event("n2", "role", role="candidate", term=2, leader=None), 10)
-    assert leaders(view, 10) == [("n1", 1)]
+    assert leaders(view, 10) == ["n1"]
     assert view.rows(10)[1].role == "candidate"
 
 
 def test_second_leader_of_same_term_is_not_shown(view):
     view.update(status("n1", "leader", 1, "n1"), 0)
     view.update(status("n2", "leader", 1, "n2"), 10)
-    assert leaders(view, 10) == [("n1", 1)]
+    assert leaders(view, 10) == ["n1"]
 
 
 def test_events_of_earlier_process_are_ignored(view):
     view.update(status("n1", "follower", 4, "n2", boot="b1"), 0)
     view.update(status("n1", "follower", 5, "n3", boot="b2"), 10)
     view.update(status("n1", "leader", 9, "n1", boot="b1"), 20)
-    assert (view.rows(20)[0].term, leaders(view, 20)) == (5, [])
+    assert (view.rows(20)[0].role, leaders(view, 20)) == ("follower", [])
 
 
 def test_late_event_of_older_term_is_ignored(view):
     view.update(status("n1", "leader", 4, "n1"), 0)
     view.update(event("n1", "role", role="follower", term=3, leader="n2"), 10)
-    assert leaders(view, 10) == [("n1", 4)]
-
-
-def test_entry_events_advance_the_indices(view):
-    view.update(status("n1", "follower", 1, "n2"), 0)
-    view.update(event("n1", "entry", index=9, term=1, kind="command", text=""), 0)
-    view.update(event("n1", "entry", index=8, term=1, kind="command", text=""), 0)
-    row = view.rows(0)[0]
-    assert (row.commit_index, row.last_applied, row.last_index) == (9, 9, 9)
+    assert leaders(view, 10) == ["n1"]
 
 
 def test_new_cluster_with_same_names_shows_its_leader(view):
@@ -121,11 +112,11 @@ def test_new_cluster_with_same_names_shows_its_leader(view):
         view.update(status(name, "follower", 9, "n1"), 0)
     # One node comes back empty: it has lost its data, and the cluster goes on.
     view.update(status("n3", "follower", 0, boot="b2"), 10)
-    assert leaders(view, 10) == [("n1", 9)]
+    assert leaders(view, 10) == ["n1"]
     view.update(status("n2", "leader", 1, "n2", boot="b2"), 20)
-    assert leaders(view, 20) == [("n2", 1)]
+    assert leaders(view, 20) == ["n2"]
     view.update(status("n1", "follower", 1, "n2", boot="b2"), 30)
-    assert leaders(view, 30) == [("n2", 1)]
+    assert leaders(view, 30) == ["n2"]
 
 
 def test_unknown_nodes_and_invalid_values_are_ignored(view):
@@ -134,7 +125,7 @@ def test_unknown_nodes_and_invalid_values_are_ignored(view):
     view.update(event("n2", "entry", index=None), 0)
     view.update(event("n3", "unheard-of", term=5, role="leader"), 0)
     assert leaders(view) == []
-    assert [row.term for row in view.rows(0)] == [None, None, None]
+    assert [row.role for row in view.rows(0)] == [None, None, None]
     assert [row.node for row in view.rows(0)] == list(NODES)
 
 
@@ -160,10 +151,6 @@ def test_view_shows_at_most_one_leader(history):
         rows = view.rows(now)
         shown = [row for row in rows if row.role == "leader"]
         assert len(shown) <= 1
-        named = {row.leader for row in rows} - {None}
-        assert len(named) <= 1
-        if shown:
-            assert named <= {shown[0].node}
 
 
 @given(st.lists(events_of("b1"), max_size=30))
@@ -178,4 +165,4 @@ def test_view_shows_leader_of_newest_term_with_a_leader(history):
             own_terms[item.node] = term
             if item.data["role"] == "leader" or item.data["leader"] is not None:
                 newest = max(newest, term)
-        assert all(term == newest for _, term in leaders(view))
+        assert all(own_terms[node] == newest for node in leaders(view))

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -10,6 +11,7 @@ from tests.client.publishing_node import FakeNode
 from tests.client.recorder import Recorder
 from tests.node_sockets import starting, written_cluster_file
 from zraft import config
+from zraft.client.client import Client
 from zraft.config import Config
 
 
@@ -46,3 +48,20 @@ def cluster() -> Iterator[FakeCluster]:
     cluster = FakeCluster()
     yield cluster
     cluster.close()
+
+
+@pytest.fixture
+def connect(cluster: FakeCluster) -> Iterator[Callable[..., Client]]:
+    """Create clients of that cluster, from its configuration unless endpoints are given."""
+    clients: list[Client] = []
+
+    def make(**options: Any) -> Client:
+        options.setdefault("timeout_s", 5.0)
+        client = Client(**options) if "endpoints" in options else Client(cluster.config, **options)
+        clients.append(client)
+        return client
+
+    yield make
+    cluster.serve()
+    for client in clients:
+        client.close()

@@ -1,15 +1,11 @@
 """Fixtures: fake nodes that serve clients, publish events or record events."""
 
-from collections.abc import Callable, Iterator
-from typing import Any
-
 import msgspec
 import pytest
 
 import zraft.client.client as client_module
-from tests.client.client_fixtures import cluster, cluster_file, record, start, watched
+from tests.client.client_fixtures import cluster, cluster_file, connect, record, start, watched
 from tests.client.fake_cluster import FakeCluster
-from zraft.client.client import Client
 from zraft.config import Election
 
 __all__ = ["brisk", "cluster", "cluster_file", "connect", "record", "start", "watched"]
@@ -24,20 +20,3 @@ def brisk(cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     cluster.config = msgspec.structs.replace(
         cluster.config, election=Election(timeout_lower_ms=BRISK_MS // 2, timeout_upper_ms=BRISK_MS)
     )
-
-
-@pytest.fixture
-def connect(cluster: FakeCluster) -> Iterator[Callable[..., Client]]:
-    """Create clients of that cluster, from its configuration unless endpoints are given."""
-    clients: list[Client] = []
-
-    def make(**options: Any) -> Client:
-        options.setdefault("timeout_s", 5.0)
-        client = Client(**options) if "endpoints" in options else Client(cluster.config, **options)
-        clients.append(client)
-        return client
-
-    yield make
-    cluster.serve()
-    for client in clients:
-        client.close()

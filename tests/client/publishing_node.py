@@ -18,6 +18,7 @@ class FakeNode(NodeSockets):
         super().__init__(config, node_id)
         self.lie: Any = None
         """If set, the result of every answer."""
+        self.has_lied = False
         self._publisher = events.Publisher(config.cluster.name, node_id, self.boot_id, _wall_ms, self.emit)
         self.begin()
 
@@ -38,6 +39,7 @@ class FakeNode(NodeSockets):
     def reply(self, request: Any) -> requests.Reply:
         if self.lie is not None:
             result: Any = self.lie
+            self.has_lied = True
         elif isinstance(request, requests.RecentEvents):
             result = [msgspec.to_builtins(event) for event in self._publisher.recent(request.count)]
         elif isinstance(request, requests.PastEvents):

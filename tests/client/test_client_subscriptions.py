@@ -107,7 +107,7 @@ def test_sources_subscribe_only_to_the_given_nodes(start, watch):
     assert watcher.messages() == ["this"] and first.asked == []
 
 
-def test_invalid_events_are_counted_and_dropped(watched, watch):
+def test_invalid_events_are_dropped(watched, watch):
     context = zmq.Context()
     try:
         publisher = context.socket(zmq.XPUB)
@@ -127,17 +127,16 @@ def test_invalid_events_are_counted_and_dropped(watched, watch):
         publisher.send_multipart(events.encode(good))
         watcher.until(lambda: watcher.shown, "the one good event")
         assert watcher.messages() == ["good"]
-        assert watcher.sources.nodes["n1"].invalid_count == 5
     finally:
         context.destroy(linger=0)
 
 
 @pytest.mark.parametrize("lie", [{"not": "a list"}, [{"v": 1}], ["x"], 5])
-def test_invalid_answers_are_counted_and_dropped(start, watch, lie):
+def test_invalid_answers_are_dropped(start, watch, lie):
     node = start("n1")
     node.lie = lie
     watcher = watch("n1")
-    watcher.until(lambda: watcher.sources.nodes["n1"].invalid_count, "the lie")
+    watcher.until(lambda: node.has_lied, "the lie")
     node.lie = None
     say(node, "the truth")
     watcher.until(lambda: watcher.shown, "an event")

@@ -52,7 +52,7 @@ def test_ok_says_what_the_leader_script_does() -> None:
     assert verdict(n2=runs)[2] == "leader script on n2: has run for 10 s"
     lease = LeaseView("n1", 3, 90, False, "the script of n1 (term 3) to end, 3.4 s at most")
     waits = status("n2", office=lease, script=ScriptRun("done", 2, 10_000, "exit code 0"))
-    assert verdict(n2=waits)[2] == "the leader script waits for the script of n1, 3.4 s at most"
+    assert verdict(n2=waits)[2] == "the leader script waits for the script of n1 (term 3) to end, 3.4 s at most"
 
 
 @pytest.mark.parametrize(

@@ -225,12 +225,3 @@ def test_command_writes_leader_address_to_nginx_file(app: Clusters) -> None:
         watch.terminate()
         assert watch.wait(PATIENCE_S) == 0
     assert (ROOT / "scripts" / "examples" / "nginx" / "follow-leader").is_file()
-
-
-def test_manual_states_limits_of_a_single_leader() -> None:
-    """It states them with measured figures and with advice."""
-    limits = (ROOT / "zraft/docs/limits.md").read_text()
-    assert "The leader does all the work" in limits
-    assert re.search(r"one put at a time, median \| \d+(\.\d+)? ms", limits)
-    assert re.search(r"[\d,]+ per second", limits)
-    assert "in one batch" in limits

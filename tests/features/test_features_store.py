@@ -53,18 +53,7 @@ def test_status_of_node_shows_state_and_log(app: Clusters) -> None:
     assert indices == sorted(indices, reverse=True), "newest first"
     assert [mark for mark, *_ in entries] == ["*"] * 10, "committed"
     table = app.run("monitor", "--once").stdout.splitlines()
-    assert table[0].split() == [
-        "NODE",
-        "ROLE",
-        "TERM",
-        "LEADER",
-        "VOTED",
-        "COMMIT",
-        "APPLIED",
-        "LAST",
-        "HEALTHY",
-        "AGE",
-    ]
+    assert table[0].split()[:4] == ["NODE", "ROLE", "TERM", "LEADER"]
 
 
 @pytest.mark.processes

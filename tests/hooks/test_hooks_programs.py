@@ -13,7 +13,6 @@ from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError
 from zraft.hooks import programs as account
 from zraft.hooks.programs import (
-    EVENTS,
     Mode,
     OnFailure,
     RunContext,
@@ -43,10 +42,6 @@ def load(tmp_path: Path) -> Load:
         return config.load(tmp_path / "cluster.yaml", env=env)
 
     return load
-
-
-def test_config_has_all_scheduled_events() -> None:
-    assert HOOK_EVENTS == EVENTS
 
 
 def test_run_order_matches_configuration(load: Load, tmp_path: Path) -> None:
@@ -137,7 +132,7 @@ def test_root_runs_script_with_groups_and_home_of_user(load: Load, monkeypatch: 
 # -- what is refused ---------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("option", [*(f"hooks.{event}" for event in EVENTS), "hooks.check"])
+@pytest.mark.parametrize("option", [*(f"hooks.{event}" for event in HOOK_EVENTS), "hooks.check"])
 def test_all_scripts_are_checked(load: Load, tmp_path: Path, option: str) -> None:
     key = option.removeprefix("hooks.")
     found = load(f"hooks: {{{key}: {{run: none.sh}}}}")

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.planted.planted_bug import ROOT, Bug, Misplaced, all_bugs
+from tests.planted.planted_bug import ROOT, Misplaced, all_bugs
 from tests.planted.planted_checks import CHECKS
 
 BUGS = all_bugs()
@@ -18,21 +18,20 @@ def test_number_of_planted_bugs() -> None:
     assert len(BUGS) >= BUGS_MIN
 
 
-@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
-def test_planted_bug_fits_the_code(bug: Bug) -> None:
-    sound = (ROOT / bug.file).read_text()
-    planted = bug.planted(sound)
-    changed = [line[0] for line in difflib.ndiff(sound.splitlines(), planted.splitlines()) if line[0] in "+-"]
-    assert changed, "it changes nothing"
-    assert max(changed.count("+"), changed.count("-")) <= CHANGED_MAX
+def test_each_planted_bug_fits_the_code() -> None:
+    for bug in BUGS:
+        bug.planted((ROOT / bug.file).read_text())
+        changed = [
+            line[0] for line in difflib.ndiff(bug.before.splitlines(), bug.after.splitlines()) if line[0] in "+-"
+        ]
+        assert changed, f"{bug.name} changes nothing"
+        assert max(changed.count("+"), changed.count("-")) <= CHANGED_MAX, bug.name
 
 
-@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
-def test_planted_bug_has_description_and_source(bug: Bug) -> None:
-    assert re.fullmatch(r"[A-Z].*\.", bug.what), "the description is one sentence"
-    assert bug.source
-    assert bug.checks
-    assert {*bug.checks} <= CHECKS.keys()
+def test_each_planted_bug_has_description_and_source() -> None:
+    for bug in BUGS:
+        assert re.fullmatch(r"[A-Z].*\.", bug.what), f"{bug.name}: the description is one sentence"
+        assert bug.source and bug.checks and {*bug.checks} <= CHECKS.keys(), bug.name
 
 
 @pytest.mark.parametrize("name", CHECKS)

@@ -163,7 +163,7 @@ def test_the_choice_is_kept_for_all_commands_in_any_directory(here: Clusters) ->
 @pytest.mark.parametrize(
     ("word", "text", "said"),
     [
-        ("talli:Tally", TALLY, "PYTHONPATH; or give this command where talli.py is"),
+        ("talli:Tally", TALLY, "PYTHONPATH, or start zraft there"),
         (
             "tally:Tally",
             "print('loading')\n1 / 0",

@@ -22,9 +22,9 @@ from zraft.client.leader import Leader, find_leader
 from zraft.client.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
+from zraft.config.schema import HOOK_EVENTS
 from zraft.errors import ConfigError, Unavailable
 from zraft.hooks.programs import (
-    EVENTS,
     HookSettings,
     Mode,
     OnFailure,
@@ -90,7 +90,7 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
 
 def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
     """Yield a line for each program, and one for `leader` and `follower` even if they are not configured."""
-    for event in EVENTS:
+    for event in HOOK_EVENTS:
         program = settings.programs.get(event)
         if program is not None:
             yield f"{event}: {'; '.join(_properties(config, event, program))}"
@@ -170,7 +170,7 @@ def _handover(settings: HookSettings) -> dict[str, Any]:
 
 @app.command()
 def run(
-    event: Annotated[str, typer.Argument(metavar="EVENT", help=f"One of {', '.join(EVENTS)}.")],
+    event: Annotated[str, typer.Argument(metavar="EVENT", help=f"One of {', '.join(HOOK_EVENTS)}.")],
     *,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Required: show the program, do not run it.")] = False,
     node: Annotated[
@@ -186,8 +186,8 @@ def run(
     """
     if not dry_run:
         raise ConfigError("only nodes run hooks; add --dry-run to see what a node would run")
-    if event not in EVENTS:
-        raise ConfigError(f"EVENT: must be one of {', '.join(EVENTS)}, not {event!r}")
+    if event not in HOOK_EVENTS:
+        raise ConfigError(f"EVENT: must be one of {', '.join(HOOK_EVENTS)}, not {event!r}")
     found = with_bundled(refreshed(load_config(config_file)))
     names = [each.id for each in found.nodes]
     if node is not None and node not in names:

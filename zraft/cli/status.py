@@ -13,14 +13,14 @@ from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.supervised import processes as ask_supervisor
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
-from zraft.client.status import StoreUse, ask_all, ask_statuses, differences, is_removed
+from zraft.client.status import StoreUse, ask_all, ask_statuses, differences, is_removed, machine_texts
 from zraft.client.verdict import Process, Verdict, judge
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.errors import ConfigError, Unavailable
 from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire.names import present
-from zraft.wire.requests import MachineView, Status
+from zraft.wire.requests import Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
 app = typer.Typer(add_completion=False)
@@ -199,11 +199,6 @@ def _secret_lines(answers: Answers) -> list[str]:
     return [f"secret of {' '.join(names)}: {text}" for text, names in nodes.items()]
 
 
-def _machine_text(name: str, machine: MachineView) -> str:
-    waits = " (not in force)" if machine.in_force is None else f" (in force: {machine.in_force})"
-    return one_line(f"{name} version {machine.version}{'' if machine.in_force == machine.version else waits}")
-
-
 def _secrets_text(status: Status) -> str:
     first, *others = [*map(one_line, status.secrets)] or [_PLAIN]
     return f"{first}, also accepted: {' '.join(others)}" if others else first
@@ -255,7 +250,7 @@ def block(status: Status) -> list[str]:
     if use := StoreUse.of([status]):
         facts["store"] = str(use)
     if status.machines:
-        facts["machines"] = ", ".join(_machine_text(name, each) for name, each in status.machines.items())
+        facts["state machines"] = ", ".join(machine_texts([status]))
     if status.secrets:
         facts["secret"] = _secrets_text(status)
     if status.script is not None:

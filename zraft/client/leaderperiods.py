@@ -12,15 +12,11 @@ from math import inf
 from typing import Any, NamedTuple
 
 from zraft.machines.history.commands import Leadership
-from zraft.raft.types import Cause, NodeId, Role, Term
+from zraft.raft.types import RELUCTANT, STOPPING, Cause, NodeId, Role, Term
 from zraft.wire.events import Event
 
 PERIOD_KINDS = ["candidacy", "vote", "role", "hook", "transfer", "stopping", "started", "fault", "process"]
 """The kinds of events from which `leader_periods` learns."""
-RELUCTANT = "unable to run its scripts"
-"""Why a leader gives way after its script has failed, according to its `transfer` event."""
-STOPPING = "stopping"
-"""Why a leader gives up leadership before a clean stop, according to its `transfer` event."""
 SLACK_MS = 1_000
 """Clocks of different machines may differ by so much."""
 AT_ONCE_MS = 2_000

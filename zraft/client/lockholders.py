@@ -142,6 +142,11 @@ def _name_of(key: bytes, lease: int) -> bytes:
     return name if lease and last == b"%x" % lease else b""
 
 
+def is_lock_key(key: bytes, lease: int) -> bool:
+    """Return whether a lock or an election has written a key."""
+    return bool(_name_of(key, lease)) or key == _NOTE_KEY % lease
+
+
 def _names(caller: Caller) -> Program[list[bytes]]:
     def read(result: bytes) -> set[bytes]:
         found = commands.decode_leases(result)

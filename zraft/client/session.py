@@ -47,6 +47,8 @@ from zraft.machines.kv.commands import LEASE_TIMES, UNKNOWN_COMMAND, UNKNOWN_QUE
 from zraft.raft.types import NodeId
 from zraft.system.host import this_process
 from zraft.wire import requests
+from zraft.wire.handshakes import NO_MAJORITY
+from zraft.wire.names import UNRESOLVED
 from zraft.wire.requests import (
     FOREIGN_SESSION,
     OVERTAKEN,
@@ -834,9 +836,9 @@ def _unavailable_error(route: Route, now: float) -> Unavailable:
         if route.is_disconnected
         else "is a majority of the nodes up? zraft status"
     )
-    if "has no majority" in route.reasons():
+    if NO_MAJORITY in route.reasons():
         advice = "is a majority of the nodes up? zraft status on a node"
-    if "cannot be looked up" in route.reasons():
+    if UNRESOLVED in route.reasons():
         advice = "give the address of that node in the configuration, or try again once its name can be looked up"
     return Unavailable(
         f"no node{route.of_cluster} served the request in time ({route.reasons()}); nothing happened; {advice}"

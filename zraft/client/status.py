@@ -18,13 +18,13 @@ from zraft.config.secret import keyring_of
 from zraft.errors import ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import Endpoints, NodeId, Role
-from zraft.text import size_text
+from zraft.text import one_line, size_text
 from zraft.wire import names, requests
 from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.comparison import Difference
 from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import FIRST_ANSWER_MAX_S, check_cluster, check_keys, may_be_refused
-from zraft.wire.requests import STORE_WARNED_FROM, Status, StatusRequest
+from zraft.wire.requests import STORE_WARNED_FROM, MachineView, Status, StatusRequest
 from zraft.wire.waiting import readable
 
 TIMEOUT_S = 0.5
@@ -339,3 +339,14 @@ class StoreUse(NamedTuple):
             f"{size_text(self.used_bytes)} of {size_text(self.bytes_max)} ({100 * self.used_bytes // self.bytes_max} %)"
         )
         return f"{text}; delete keys, or raise limits.store_bytes_max" if self.is_nearly_full else text
+
+
+def machine_texts(statuses: Iterable[Status | None]) -> list[str]:
+    """Return name and version of each of the users' state machines, on the node that has applied most."""
+    best = max(filter(None, statuses), key=lambda status: status.last_applied, default=None)
+    return [_machine_text(name, each) for name, each in best.machines.items()] if best else []
+
+
+def _machine_text(name: str, machine: MachineView) -> str:
+    waits = " (not enabled)" if machine.in_force is None else f" (enabled: {machine.in_force})"
+    return one_line(f"{name} version {machine.version}{'' if machine.in_force == machine.version else waits}")

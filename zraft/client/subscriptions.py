@@ -232,8 +232,7 @@ class Sources(Subscriptions):
             try:
                 recent = [each for each in msgspec.convert(reply.result or [], list[Event]) if each.node == heard.node]
             except msgspec.ValidationError:
-                subscription.invalid_count += 1
-                continue
+                continue  # From another version of zraft, or not from a node.
             self.meet(event.data for event in recent if event.kind == "status")
             yield from feed.recent(recent)
 

@@ -20,9 +20,8 @@ from zraft.wire.requests import LAST_RESORT, Hindrance, Status
 from zraft.wire.scriptlease import ScriptRun
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
-_TERM = re.compile(r" \(term \d+\) to end")
 _CANNOT_RUN = ("cannot be run", "exit code 126", "exit code 127")
-"""How the run of a script has ended that its node does not try again."""
+"""The endings by which a node up to 0.10 shows `ScriptRun.is_broken`."""
 
 
 class Level(StrEnum):
@@ -42,7 +41,7 @@ class Process(NamedTuple):
     """What the supervisor says of the process of a node."""
 
     state: str
-    """running, paused, stopped, backoff or failed."""
+    """running, paused, stopped, backoff or failed; in the monitor also restarting."""
     reason: str = ""
     """Why it does not run."""
 
@@ -124,7 +123,7 @@ def _serving(nodes: Headcount, processes: Processes, leader: Status, who: str) -
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
         return Verdict(Level.DEGRADED, text, f"{_are(ill)} not healthy: zraft status {ill[0]}")
     waits = leader.office.waits_for if leader.office is not None else ""
-    about = f"the leader script waits for {without_term(waits)}" if waits else _about_learners(nodes) or _script(leader)
+    about = f"the leader script waits for {waits}" if waits else _about_learners(nodes) or _script(leader)
     return Verdict(Level.OK, text, _failed_before(nodes, leader) or about)
 
 
@@ -227,7 +226,7 @@ def _failing(nodes: Headcount, processes: Processes, leader: Status) -> Verdict 
 
 def _is_broken(run: ScriptRun) -> bool:
     """Whether the node of this run does not try again until it is restarted."""
-    return run.state == "failed" and run.ending.startswith(_CANNOT_RUN)
+    return run.state == "failed" and (run.ending.startswith(_CANNOT_RUN) if run.is_broken is None else run.is_broken)
 
 
 def _to_repair(names: list[NodeId]) -> str:
@@ -315,7 +314,7 @@ def _about_down(nodes: Headcount, processes: Processes) -> str:
 
 
 def _starts_by_itself(process: Process | None) -> bool:
-    return process is not None and process.state in ("backoff", "running")
+    return process is not None and process.state in ("backoff", "restarting", "running")
 
 
 # -- words -------------------------------------------------------------------------------------------------------------
@@ -346,15 +345,10 @@ def brief(reason: str) -> str:
     return _DIRECTORIES.sub("", reason.partition("; ")[0])
 
 
-def without_term(waits_for: str) -> str:
-    """Return what a leader waits for, in fewer words."""
-    return _TERM.sub("", waits_for)
-
-
 def _script(leader: Status) -> str:
     """Return what the leader script does."""
     run: ScriptRun | None = leader.script
-    if run is None or run.term != leader.term:
+    if run is None or run.term != leader.term or run.is_bundled:
         return ""
     ago = spoken(run.ago_ms / 1_000)
     said = {"runs": f"has run for {ago}", "done": f"ended well, {ago} ago ({run.ending})"}

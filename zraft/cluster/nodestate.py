@@ -112,7 +112,7 @@ class ManagedNode:
         hung_after_ms: float,
         stop_ms: float,
         log: Callable[[str], None],
-        record: Callable[[str, str], None] = lambda what, why: None,
+        record: Callable[..., None] = lambda what, why, is_planned=False: None,
     ) -> None:
         self.id = node_id
         self.state = State.STOPPED
@@ -261,6 +261,7 @@ class ManagedNode:
         self._record(
             "failed" if gives_up else "stopped" if ending is _Ending.STOP else "ended",
             _ENDINGS[ending] if ending else describe_exit(code, error),
+            is_planned=ending is _Ending.RESTART,
         )
         if self.health.steady:
             self._backoff.reset()

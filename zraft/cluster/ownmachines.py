@@ -12,8 +12,8 @@ from zraft import config
 from zraft.cluster.nodestate import describe_exit
 from zraft.cluster.process import with_own_code
 from zraft.config import Config
+from zraft.config.edit import rewrite
 from zraft.config.environment import read_text
-from zraft.config.hooklist import rewrite
 from zraft.config.machinelist import Choice, as_supervised, as_variables
 from zraft.errors import ConfigError
 
@@ -52,9 +52,7 @@ def _by_option(line: str, settings: Config, choice: Choice) -> str:
     for name, class_path in choice.machines.items():
         place = f"{settings.origins.get('machines', settings.path)}: machines.{name}: "
         if line.startswith(place):
-            why, top = line.removeprefix(place), class_path.partition(":")[0].partition(".")[0]
-            here = f"; or give this command where {top}.py is" if why.startswith(f"there is no module {top};") else ""
-            return f"--machine {class_path}: {why}{here}"
+            return f"--machine {class_path}: {line.removeprefix(place)}"
     return line
 
 

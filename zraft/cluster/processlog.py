@@ -69,10 +69,12 @@ class ProcessLog:
             with suppress(OSError):
                 os.utime(path)
 
-    def add(self, node: NodeId, what: str, reason: str = "", at_ms: int | None = None) -> None:
+    def add(
+        self, node: NodeId, what: str, reason: str = "", at_ms: int | None = None, *, is_planned: bool = False
+    ) -> None:
         """Record what happened to the process of a node, and why; `at_ms` is when, if not now, in milliseconds since 1970."""
         self._count += 1
-        data = {"what": what, **({"reason": reason} if reason else {})}
+        data = {"what": what, **({"reason": reason} if reason else {}), **({"planned": True} if is_planned else {})}
         wall_ms = time.time_ns() // 1_000_000 if at_ms is None else at_ms
         event = Event(1, self._cluster, node, self._boot_id, self._count, wall_ms, 0, None, "process", data)
         self._writer.write(events.as_json(event) + b"\n")

@@ -82,7 +82,7 @@ class Supervisor:
         command: Callable[[Config, NodeId], list[str]] = node_command,
         process_start_ms: float | None = None,
         random: Random | None = None,
-        record: Callable[[NodeId, str, str], None] = lambda node, what, why: None,
+        record: Callable[..., None] = lambda node, what, why, is_planned=False: None,
         report: Callable[[Verdict, float], None] | None = None,
     ) -> None:
         self.stop_ms: float = config.hooks.stopping_ms + STOP_MARGIN_MS

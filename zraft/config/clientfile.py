@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
-import yaml
+import msgspec
 
+from zraft.config.edit import with_option
 from zraft.config.environment import read_text
 from zraft.config.loading import load
 from zraft.config.secret import write_private
@@ -21,7 +21,8 @@ def set_cluster_keys(files: Sequence[Path], keys: Sequence[str]) -> None:
 
 def _with_keys(file: Path, keys: Sequence[str]) -> str:
     text = read_text(file, "the file of a client")
-    known = load(file, text=text, env={}).security.cluster_keys
+    before = load(file, text=text, env={}).security
+    known = before.cluster_keys
     if known is None:
         raise ConfigError(f"{file}: has no security.cluster_keys; name a file that zraft key create has written")
     if not {*known.split()} & {*keys}:
@@ -29,11 +30,7 @@ def _with_keys(file: Path, keys: Sequence[str]) -> str:
             f"{file}: is for another cluster, or has missed a whole change of the secret; in the latter case, put this into it:"
             f' cluster_keys: "{" ".join(keys)}"'
         )
-    value: Any = yaml.compose(text, yaml.SafeLoader)
-    for name in ("security", "cluster_keys"):
-        value = next((inner for key, inner in value.value if key.value == name), None)
-        if value is None:
-            raise ConfigError(f"{file}: write security.cluster_keys without a YAML merge, so that it can be changed")
-    before = text[value.start_mark.index : value.end_mark.index]
-    end = value.start_mark.index + len(before.rstrip())
-    return f'{text[: value.start_mark.index]}"{" ".join(keys)}"{text[end:]}'
+    changed = with_option(text, "security", "cluster_keys", " ".join(keys))
+    if load(file, text=changed, env={}).security != msgspec.structs.replace(before, cluster_keys=" ".join(keys)):
+        raise ConfigError(f"{file}: write security.cluster_keys without a YAML merge, so that it can be changed")
+    return changed

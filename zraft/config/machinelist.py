@@ -6,15 +6,15 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from importlib.machinery import PathFinder
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
+from zraft.config.edit import with_option
 from zraft.config.environment import MACHINES
 from zraft.config.loading import load
 from zraft.config.schema import Config, Modules
 from zraft.config.settings import CLASS_PATH, MACHINE_NAME
-from zraft.config.yamlreader import read
 from zraft.errors import ConfigError
 
 
@@ -55,9 +55,9 @@ class Choice(NamedTuple):
         wanted = self.added_to(before)
         for name, class_path in wanted.machines.items():
             if before.machines.get(name) != class_path:
-                text = _set(text, "machines", name, class_path)
+                text = with_option(text, "machines", name, class_path)
         if wanted.modules != before.modules:
-            text = _set(
+            text = with_option(
                 text, "modules", "path", [_from(Path(before.path).parent, each) for each in wanted.modules.path]
             )
         try:
@@ -146,22 +146,3 @@ def _unique(directories: Iterable[str]) -> tuple[str, ...]:
 def _from(base: Path, directory: str) -> str:
     """Return a relative path for a directory that holds `base`, so that a project can be moved with its cluster."""
     return os.path.relpath(directory, base) if base.is_relative_to(directory) else directory
-
-
-def _set(text: str, section: str, key: str, value: Any) -> str:
-    document, lines = read(text), text.splitlines()
-    pair = f"{json.dumps(key) if section == 'machines' else key}: {json.dumps(value, ensure_ascii=False)}"
-    if (section,) not in document.lines:
-        return "\n".join([*lines, f"{section}:", f"  {pair}", ""])
-    head = document.lines[section,]
-    below = [line for place, line in document.lines.items() if place[0] == section and line > head]
-    if not below:
-        whole = {**(document.value[section] or {}), key: value}
-        _, mark, comment = lines[head - 1].partition(" #")
-        lines[head - 1] = f"{section}: {json.dumps(whole, ensure_ascii=False)}{mark}{comment}"
-    else:
-        like = lines[min(below) - 1]
-        own = [line for place, line in document.lines.items() if place[:2] == (section, key)]
-        first, end = (min(own) - 1, max(own)) if own else (max(below), max(below))
-        lines[first:end] = [like[: len(like) - len(like.lstrip())] + pair]
-    return "\n".join([*lines, ""])

@@ -16,12 +16,12 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zraft.config import endpoints
+from zraft.config.edit import rewrite
 from zraft.config.environment import read_text
 from zraft.config.loading import load
 from zraft.config.schema import Config, Node
 from zraft.config.yamlreader import Document, read
 from zraft.errors import ConfigError
-from zraft.files import replace_text, why_unwritable
 from zraft.raft.types import Endpoints, NodeId
 
 _ENDPOINTS = ("peer", "client", "events")
@@ -82,9 +82,7 @@ def set_gateways(config: Config, port: int, env: Mapping[str, str], check: Calla
         return config
     lines: list[str | None] = [*text.splitlines()]
     for item, at in zip(items, wanted, strict=True):
-        lines[item.first : item.last + 1] = [f"{item.indent}- {_flow_map(_with_gateway(item.value, at))}"] + [None] * (
-            item.last - item.first
-        )
+        _set_item(lines, item, _with_gateway(item.value, at))
     return _write(config, lines, env, {node.id for node in config.nodes})
 
 
@@ -119,9 +117,7 @@ def set_endpoints(config: Config, moves: Mapping[NodeId, Endpoints], env: Mappin
                 key: host.sub(rf"\g<1>{new}", str(item.value[key])) for key in ("http", "listen") if item.value.get(key)
             }
             changed = msgspec.structs.asdict(to)
-            lines[item.first : item.last + 1] = [f"{item.indent}- {_flow_map(item.value | changed | kept)}"] + [
-                None
-            ] * (item.last - item.first)
+            _set_item(lines, item, item.value | changed | kept)
             nodes[number] = msgspec.structs.replace(nodes[number], **changed)
     return _write(msgspec.structs.replace(config, nodes=tuple(nodes)), lines, env, {node.id for node in nodes})
 
@@ -175,9 +171,12 @@ def _mark_joining(text: str, items: list[_Item]) -> list[str | None]:
     lines: list[str | None] = [*text.splitlines()]
     for item in items:
         if not item.value.get("join"):
-            lines[item.first] = f"{item.indent}- {_flow_map({**item.value, 'join': True})}"
-            lines[item.first + 1 : item.last + 1] = [None] * (item.last - item.first)
+            _set_item(lines, item, {**item.value, "join": True})
     return lines
+
+
+def _set_item(lines: list[str | None], item: _Item, value: Mapping[str, Any]) -> None:
+    lines[item.first : item.last + 1] = [f"{item.indent}- {_flow_map(value)}", *[None] * (item.last - item.first)]
 
 
 def _flow_map(value: Mapping[str, Any]) -> str:
@@ -240,11 +239,7 @@ def _write(config: Config, lines: list[str | None], env: Mapping[str, str], name
         raise ConfigError(
             f"{config.path}: nodes: cannot be changed automatically in this format; change the list by hand"
         )
-    path = Path(os.path.realpath(config.path))
-    try:
-        replace_text(path, text, path.stat().st_mode & 0o777)
-    except OSError as error:
-        raise ConfigError(f"{config.path}: cannot be changed: {why_unwritable(error)}") from error
+    rewrite(Path(config.path), text)
     return after
 
 

@@ -43,13 +43,14 @@ class LastRun:
         run = self._leader
         self._leader = ScriptRun("failed", run.term, 0, run.ending, run.output)
 
-    def view(self, now_ms: float, retry_at: float | None) -> ScriptRun | None:
+    def view(self, now_ms: float, retry_at: float | None, *, is_bundled: bool) -> ScriptRun | None:
         """Return the newest run of the `leader` script; None if there was none. `retry_at` is when it may run again."""
         run = self._leader
         if run is None:
             return None
         wait_ms = None if retry_at is None or retry_at == inf else max(0, int(retry_at - now_ms))
-        return ScriptRun(run.state, run.term, max(0, int(now_ms - self._changed_at)), run.ending, run.output, wait_ms)
+        ago_ms = max(0, int(now_ms - self._changed_at))
+        return ScriptRun(run.state, run.term, ago_ms, run.ending, run.output, wait_ms, retry_at == inf, is_bundled)
 
     def _set(self, run: ScriptRun, now_ms: float) -> None:
         self._leader, self._changed_at = run, now_ms

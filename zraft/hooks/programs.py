@@ -29,8 +29,6 @@ from zraft.raft.types import NodeId, Term
 
 HOOK_API = 1
 """Version of the interface between node and script. It rises when a variable or argument changes its meaning."""
-EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed")
-"""The events for which a script can be configured."""
 VARIABLES = (
     "ZRAFT_HOOK_API",
     "ZRAFT_EVENT",
@@ -110,6 +108,8 @@ class Program(msgspec.Struct, frozen=True):
     """Working directory; None for that of `HookSettings`."""
     env: Mapping[str, str] = {}
     """Configured variables."""
+    is_bundled: bool = False
+    """Whether the script is an example that comes with zraft."""
 
 
 class HookSettings(msgspec.Struct, frozen=True):
@@ -169,7 +169,7 @@ def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, st
         The configured user of a script does not exist, or only root may run a script as that user.
     """
     hooks = config.hooks
-    programs = {event: program for event in EVENTS if (program := _program(config, event)) is not None}
+    programs = {event: program for event in HOOK_EVENTS if (program := _program(config, event)) is not None}
     return HookSettings(
         node=node_id,
         cluster=config.cluster.name,
@@ -203,6 +203,7 @@ def _program(config: Config, event: str) -> Program | None:
         user=None if account is None else {"uid": account.uid, "gid": account.gid, "groups": list(account.groups)},
         cwd=found.cwd,
         env=({} if account is None else account.environment) | found.env,
+        is_bundled=any(map(bundled.is_bundled, found.run)),
     )
 
 

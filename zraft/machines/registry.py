@@ -211,7 +211,9 @@ def _import_module(name: str) -> Any:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:
         if error.name is not None and (name == error.name or name.startswith(f"{error.name}.")):
-            raise Unfit(f"there is no module {error.name}; install it, or put its directory on PYTHONPATH") from error
+            raise Unfit(
+                f"there is no module {error.name}; install it, put its directory on PYTHONPATH, or start zraft there"
+            ) from error
         raise Unfit(f"the module {name} cannot be imported: {locate_error(error)}; install that too") from error
     except MemoryError:
         raise  # As above.

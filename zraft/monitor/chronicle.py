@@ -3,7 +3,6 @@
 The screen rewrites its lines as it learns more. A printed line cannot be taken back, so each one waits a moment first.
 """
 
-import re
 from collections.abc import Hashable, Iterator, Sequence
 from math import inf
 
@@ -14,8 +13,6 @@ from zraft.cluster.status import ready_line
 from zraft.monitor.timeline import (
     CLUSTER,
     LEADERLESS_MS,
-    NO_LEADER,
-    SCRIPT_RUNS,
     TOGETHER_MS,
     Happening,
     happenings,
@@ -29,7 +26,6 @@ SETTLE_MS = 200.0
 """How long a line waits for the events of other nodes."""
 EVENTS_MAX = 2_000
 """With more events than this, the older half is forgotten."""
-_LEADS = re.compile(r"LEADS term \d+")
 
 
 class Chronicle:
@@ -103,7 +99,7 @@ class Chronicle:
         before, self._known = self._known, {}
         for key, line in self._lines():
             # An election, or a script that exits at once, makes these needless.
-            may_vanish = line.text.startswith((NO_LEADER, SCRIPT_RUNS))
+            may_vanish = line.kind in ("leaderless", "runs")
             due_ms = before[key][0] if key in before else now_ms + SETTLE_MS + may_vanish * LEADERLESS_MS
             self._known[key] = due_ms, line
         if len(self._events) > EVENTS_MAX:
@@ -113,10 +109,5 @@ class Chronicle:
 
     def _lines(self) -> Iterator[tuple[Hashable, Happening]]:
         """Yield the lines, each with what stays the same when later events change its time or its words."""
-        leads = ""
         for line in happenings(self._events, folds=False):
-            if found := _LEADS.match(line.text):
-                leads = found[0]
-                yield leads, line
-            else:
-                yield (NO_LEADER, leads) if line.text.startswith(NO_LEADER) else line, line
+            yield (line.kind, line.term) if line.term else line, line

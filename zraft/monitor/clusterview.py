@@ -5,7 +5,6 @@ from typing import Any
 
 import msgspec
 
-from zraft.client.status import StoreUse
 from zraft.raft.types import NodeId, Role
 from zraft.wire.events import Event
 
@@ -14,25 +13,15 @@ DOWN_AFTER_MS = 3_000
 
 
 class Row(msgspec.Struct, frozen=True):
-    """What the table shows of one node; None for unknown values."""
+    """Whether a node is up, and its role; None for unknown values."""
 
     node: NodeId
     state: str
     """``up``, ``down`` (no events for a while, or never any) or ``stopped`` (the node reported it)."""
     role: str | None = None
     """None if the node is not up, or if it claims to lead although a newer leader is known."""
-    term: int | None = None
-    leader: NodeId | None = None
-    voted_for: NodeId | None = None
-    commit_index: int | None = None
-    last_applied: int | None = None
-    last_index: int | None = None
-    healthy: bool = False
     age_ms: float | None = None
     """Time since its last event."""
-    warnings: tuple[str, ...] = ()
-    """The warnings in its last status."""
-    store: StoreUse | None = None
 
 
 class ClusterView:
@@ -72,8 +61,6 @@ class ClusterView:
         known.seen_at = now_ms
         if event.kind == "stopping":
             known.stopped = True
-        elif event.kind == "entry":
-            known.applied_up_to(_number(event.data, "index"))
         elif event.kind in ("role", "status"):
             self._update_role(event.node, known, event.data)
 
@@ -111,22 +98,7 @@ class ClusterView:
         state = "stopped" if known.stopped else "up" if age <= DOWN_AFTER_MS else "down"
         leads = name == self._leader and known.term == self._leader_term
         obsolete = known.role == Role.LEADER and not leads
-        follows = known.term == self._leader_term and known.leader == self._leader
-        return Row(
-            node=name,
-            state=state,
-            role=known.role if state == "up" and not obsolete else None,
-            term=known.term if known.has_reported else None,
-            leader=known.leader if state == "up" and follows else None,
-            voted_for=known.voted_for,
-            commit_index=known.commit_index,
-            last_applied=known.last_applied,
-            last_index=known.last_index,
-            healthy=known.healthy and state == "up",
-            age_ms=age,
-            warnings=known.warnings if state == "up" else (),
-            store=known.store if state == "up" else None,
-        )
+        return Row(name, state, known.role if state == "up" and not obsolete else None, age)
 
 
 class _NodeView:
@@ -141,13 +113,6 @@ class _NodeView:
         self.term = 0
         self.role: str | None = None
         self.leader: NodeId | None = None
-        self.voted_for: NodeId | None = None
-        self.commit_index: int | None = None
-        self.last_applied: int | None = None
-        self.last_index: int | None = None
-        self.healthy = False
-        self.warnings: tuple[str, ...] = ()
-        self.store: StoreUse | None = None
         self.seen_at: float | None = None
         self.stopped = False
 
@@ -163,32 +128,13 @@ class _NodeView:
                 self.former_boots.add(self.boot_id)
             self.boot_id = boot_id
             self.role = self.leader = None
-            self.has_reported = self.stopped = self.healthy = False
+            self.has_reported = self.stopped = False
         return True
 
     def update(self, term: int, data: dict[str, Any]) -> None:
-        """Apply a role or status event. Values that it does not contain stay; a new term clears the vote."""
-        if term != self.term:
-            self.voted_for = None
+        """Apply a role or status event."""
         self.has_reported, self.term = True, term
         self.role, self.leader = _text(data, "role"), _text(data, "leader")
-        if "healthy" in data:
-            self.healthy = data["healthy"] is True
-            warnings = data.get("warnings")
-            self.warnings = tuple(map(str, warnings)) if isinstance(warnings, list) else ()
-            self.voted_for = _text(data, "voted_for")
-            self.commit_index = _number(data, "commit_index")
-            self.last_applied = _number(data, "last_applied")
-            self.last_index = _number(data, "last_index")
-            used = _number(data, "store_bytes")
-            self.store = None if used is None else StoreUse(used, _number(data, "store_bytes_max"))
-
-    def applied_up_to(self, index: int | None) -> None:
-        """Record that the entry at `index` was committed and applied."""
-        if index is not None:
-            self.commit_index = max(index, self.commit_index or 0)
-            self.last_applied = max(index, self.last_applied or 0)
-            self.last_index = max(index, self.last_index or 0)
 
 
 def _number(data: dict[str, Any], key: str) -> int | None:

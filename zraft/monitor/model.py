@@ -149,7 +149,8 @@ class MonitorModel:
         elif event.kind == "process":
             what, before = str(event.data.get("what")), self._processes.get(event.node, Process("running"))
             reason = before.reason if what == "started" else str(event.data.get("reason", ""))
-            self._processes[event.node] = Process(_PROCESS_STATES.get(what, what), reason)
+            restarts = event.data.get("planned") or (what == "started" and before.state == "restarting")
+            self._processes[event.node] = Process("restarting" if restarts else _PROCESS_STATES.get(what, what), reason)
             self._processes_at[event.node] = event.wall_ms
             if not self._counts_silence:
                 self._follow_recorded_process(event.node, what, reason)

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from zraft.client.headcount import Headcount
-from zraft.client.verdict import Process, brief, without_term
+from zraft.client.verdict import Process, brief
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken
@@ -119,8 +119,8 @@ def _leader(status: Status) -> tuple[str, str, str]:
     if lease is not None and lease.paused:
         return "!", "LEADER", "scripts are paused"
     if lease is not None and lease.waits_for:
-        return "*", "LEADER", f"waits for {without_term(lease.waits_for)}"
-    if run is None or run.term != status.term:
+        return "*", "LEADER", f"waits for {lease.waits_for}"
+    if run is None or run.term != status.term or run.is_bundled:
         return "*", "LEADER", _about(status)
     said = {"runs": "leader script runs", "done": "leader script done"}
     return "*", "LEADER", said.get(run.state, f"leader script: {run.ending}")
@@ -132,4 +132,4 @@ def _about(status: Status) -> str:
         return f"script failed: {run.ending}"
     if status.role == Role.LEARNER:
         return "gets the log, has no vote"
-    return next((warning for warning in status.warnings if not warning.startswith("fault:")), "")
+    return next(iter(status.warnings), "")

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from zraft.client.leaderperiods import LeaderPeriod, leader_periods
 from zraft.client.verdict import brief, groups_of
-from zraft.raft.types import NodeId, Role
+from zraft.raft.types import NodeId, Role, Term
 from zraft.text import spoken
 from zraft.wire.events import Event
 
@@ -23,14 +23,14 @@ KINDS = frozenset(
     )
 )
 """The kinds of events from which `happenings` learns."""
-NO_LEADER, SCRIPT_RUNS = "NO LEADER", "leader script runs"
-"""How the lines begin that later events can make needless."""
 LEADERLESS_MS = 1_000
 """An election takes less time. After that it is worth a line that there is no leader."""
 TOGETHER_MS = 5_000
 """Nodes that start within this time are one line."""
 QUICK_MS = 1_000
 """A script that ends within this time gets no line for its start."""
+RESTART_MS = 60_000
+"""A node that starts within this time after a clean stop was restarted."""
 FAILURES_MIN = 3
 """So many failures of the leader script in a row are folded."""
 
@@ -44,8 +44,10 @@ class Happening(NamedTuple):
     """A node, or `CLUSTER`."""
     text: str
     kind: str = ""
-    """leads, failed, down, started, or empty for all others. Failures and crashes that repeat themselves are folded."""
+    """leads, leaderless, runs, failed, down, started, restarted, or empty for all others."""
     is_bad: bool = False
+    term: Term = 0
+    """With leads and leaderless: the term of the new leader, or of the last one."""
 
 
 def is_relevant(event: Event) -> bool:
@@ -65,14 +67,16 @@ def happenings(events: Iterable[Event], *, folds: bool = True) -> list[Happening
     """
     ordered = sorted(events, key=lambda event: event.wall_ms)
     supervised = {event.node for event in ordered if event.kind == "process"}
+    restarts, others = _split_restarts(ordered, looks_ahead=folds)
     found = [
         *_of_leaders(leader_periods([], ordered), ordered),
         *_of_scripts(ordered),
         *_of_links(ordered),
         *_of_members(ordered),
-        *_of_starts(ordered),
+        *(_fold_restarts(restarts) if folds else restarts),
+        *_of_starts(others),
         *(_of_difference(event) for event in ordered if event.kind == "difference"),
-        *(line for event in ordered if (line := _of_node(event, event.node in supervised)) is not None),
+        *(line for event in others if (line := _of_node(event, event.node in supervised)) is not None),
     ]
     found.sort(key=lambda each: each.at_ms)
     return _fold(found) if folds else found
@@ -93,7 +97,9 @@ def _of_leaders(periods: Sequence[LeaderPeriod], events: Iterable[Event]) -> Ite
             yield _no_leader(before)
         about = f": votes of {votes[period.term]}" if votes.get(period.term) else ""
         former = f"; before: {before.node}, {before.why}" if before is not None and before.why else ""
-        yield Happening(period.from_ms, period.node, f"LEADS term {period.term}{about}{former}", "leads")
+        yield Happening(
+            period.from_ms, period.node, f"LEADS term {period.term}{about}{former}", "leads", term=period.term
+        )
         before = period
     if before is not None and before.to_ms is not None:
         yield _no_leader(before)
@@ -101,7 +107,9 @@ def _of_leaders(periods: Sequence[LeaderPeriod], events: Iterable[Event]) -> Ite
 
 def _no_leader(after: LeaderPeriod) -> Happening:
     assert after.to_ms is not None, "it still leads"
-    return Happening(after.to_ms, CLUSTER, f"{NO_LEADER}; before: {after.node}, {after.why}", is_bad=True)
+    return Happening(
+        after.to_ms, CLUSTER, f"NO LEADER; before: {after.node}, {after.why}", "leaderless", True, after.term
+    )
 
 
 # -- scripts -----------------------------------------------------------------------------------------------------------
@@ -124,12 +132,12 @@ def _of_scripts(events: Iterable[Event]) -> Iterator[Happening]:
             continue
         begun = running.pop(key, None)
         if begun is not None and _at(event) - _at(begun) >= QUICK_MS:
-            yield Happening(_at(begun), event.node, SCRIPT_RUNS)
+            yield Happening(_at(begun), event.node, "leader script runs", "runs")
         if (text := _script_end(data)) is not None:
             is_bad = data.get("exit_code") != 0
             yield Happening(_at(event), event.node, text, "failed" if is_bad else "", is_bad)
     for event in running.values():
-        yield Happening(_at(event), event.node, SCRIPT_RUNS)
+        yield Happening(_at(event), event.node, "leader script runs", "runs")
 
 
 def _script_end(data: dict[str, Any]) -> str | None:
@@ -227,6 +235,53 @@ def _of_node(event: Event, is_supervised: bool) -> Happening | None:
         case "process":
             return _of_process(event, str(data.get("what")), reason)
     return None
+
+
+def _split_restarts(events: Sequence[Event], *, looks_ahead: bool) -> tuple[list[Happening], list[Event]]:
+    """Return one line for each planned restart, and the events that belong to none.
+
+    The supervisor marks the restarts that it was asked for. With `looks_ahead`, a clean stop that a start follows is a restart too.
+    """
+    stops: dict[NodeId, list[Event]] = {}
+    restarts: list[list[Event]] = []
+    for event in events:
+        stop = stops.get(event.node)
+        if event.kind == "started" and stop and event.wall_ms - stops.pop(event.node)[0].wall_ms < RESTART_MS:
+            restarts.append([*stop, event])
+        elif event.kind == "process" and event.data.get("what") == "started":
+            continue
+        elif event.data.get("planned") and (looks_ahead or event.kind == "process"):
+            stops.setdefault(event.node, []).append(event)
+        elif event.kind == "process" and stop and event.data.get("what") == "stopped":
+            stop.append(event)
+        elif event.kind == "process" and stop:  # The node has failed on its way.
+            restarts.append(stops.pop(event.node))
+    restarts += stops.values()
+    restarts = [each for each in restarts if any(one.kind == "started" or _is_restart_order(one) for one in each)]
+    used = {id(event) for each in restarts for event in each}
+    lines = [Happening(each[0].wall_ms, each[0].node, "restarted", "restarted") for each in restarts]
+    return sorted(lines), [event for event in events if id(event) not in used]
+
+
+def _is_restart_order(event: Event) -> bool:
+    return event.kind == "process" and event.data.get("planned") is True
+
+
+def _fold_restarts(lines: Sequence[Happening]) -> Iterator[Happening]:
+    """Yield one line for nodes that were restarted in turn."""
+    groups: list[list[Happening]] = []
+    for line in lines:
+        if (
+            groups
+            and line.at_ms - groups[-1][-1].at_ms < RESTART_MS
+            and all(line.node != each.node for each in groups[-1])
+        ):
+            groups[-1].append(line)
+        else:
+            groups.append([line])
+    for first, *more in groups:
+        nodes = " ".join(each.node for each in (first, *more))
+        yield first._replace(node=CLUSTER, text=f"{nodes} restarted") if more else first
 
 
 def _of_difference(event: Event) -> Happening:

@@ -627,7 +627,9 @@ class CleanStop:
         if not numbers and self._guard.closed is None:
             return False
         if not self._stopping:
-            self._begin(signal.Signals(numbers[0]).name if numbers else str(self._guard.closed))
+            self._begin(
+                signal.Signals(numbers[0]).name if numbers else str(self._guard.closed), is_planned=bool(numbers)
+            )
         raft = self._replica.raft
         waits = len(numbers) <= 1 and not self._signals.alone and self._clock.now_ms() < self.deadline < math.inf
         if waits and raft.leader == raft.id:
@@ -636,11 +638,11 @@ class CleanStop:
         writes_vote = raft.leader is None and raft.writing_since < math.inf
         return not (waits and writes_vote)
 
-    def _begin(self, reason: str) -> None:
+    def _begin(self, reason: str, *, is_planned: bool) -> None:
         self._stopping = True
         logger.info("stopping on {}", reason)
         servicemanager.notify(servicemanager.STOPPING)
-        self._publisher.publish("stopping", reason=reason)
+        self._publisher.publish("stopping", reason=reason, planned=is_planned)
         if self._replica.transfer_leadership():
             self.deadline = self._clock.now_ms() + self._patience_ms
             self._replica.turn()

@@ -9,12 +9,10 @@ import msgspec
 from zraft.raft.messages import TimeoutNow
 from zraft.raft.reconfiguration import Reconfiguration
 from zraft.raft.state import State
-from zraft.raft.types import Cause, NodeId
+from zraft.raft.types import RELUCTANT, Cause, NodeId
 
-RELUCTANT = "unable to run its scripts"
-"""Why a leader gives way to any other node although their priorities are equal; see `State.reluctant`."""
 DIFFERS = "its state differs"
-"""The same for `State.differs`."""
+"""Why a leader gives way to any other node although their priorities are equal; see `State.differs`."""
 PREFERENCE_TIMEOUTS = 2
 """For how many election timeouts a node of higher priority must be up-to-date before it gets leadership."""
 PREFERENCE_DOUBLINGS = 6

@@ -95,6 +95,8 @@ class EntryKind(IntEnum):
     `wire.comparison.DigestOrder`, it marks the place at which nodes compare their states."""
 
 
+RELUCTANT, STOPPING = "unable to run its scripts", "stopping"
+"""Why a leader transfers leadership: see `State.reluctant`; before a clean stop. Event files keep these as codes."""
 ENTRY_BYTES = 64
 """Approximate size of an entry without its data, so that limits also hold for many empty entries."""
 

@@ -33,7 +33,6 @@ from zraft.wire.requests import (
     Outcome,
     Queries,
     Reply,
-    Status,
     StatusRequest,
 )
 
@@ -180,13 +179,9 @@ def sees_values(key: Key | None) -> bool:
     return key is None or not rights.OWN_QUERIES.refusal(key)
 
 
-def shown_to(key: Key | None, status: Status) -> Status:
-    """Return a status for a key. One with a prefix does not learn what scripts print, nor data of users' machines."""
-    if key is None or not key.prefix:
-        return status
-    script = status.script and msgspec.structs.replace(status.script, output="")
-    warnings = [each for each in status.warnings if not each.startswith("the machine ")]
-    return msgspec.structs.replace(status, script=script, warnings=warnings)
+def sees_private_status(key: Key | None) -> bool:
+    """Return whether a key may see what scripts print, and the warnings about the users' state machines."""
+    return key is None or not key.prefix
 
 
 def _judge(request: Any, batch: bytes | None, key: Key) -> tuple[str, int]:

@@ -25,6 +25,11 @@ class Confidential(str):
         return Confidential(self + end, self.public + end)
 
 
+def confidential(text: str) -> Confidential:
+    """Mark a text that is about a user's state machine, although the text may have no values."""
+    return text if isinstance(text, Confidential) else Confidential(text, text)
+
+
 def shown(text: str, *, with_values: bool) -> str:
     """Return a plain text: the whole one, or else its public form."""
     return text.public if isinstance(text, Confidential) and not with_values else str(text)

@@ -22,15 +22,15 @@ from zraft.raft.leader import Leader
 from zraft.raft.messages import AppendEntries, Heartbeat, InstallSnapshot, Message, PreVote, RequestVote
 from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.state import Settings
-from zraft.raft.types import Editions, Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
+from zraft.raft.types import STOPPING, Editions, Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
 from zraft.replica import logtext
-from zraft.replica.access import sees_values, shown_to
+from zraft.replica.access import sees_private_status, sees_values
 from zraft.replica.addresses import Addresses
 from zraft.replica.autopilot import Discovery, Pilot
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.commitpoll import CommitPoll
 from zraft.replica.compaction import Compaction
-from zraft.replica.confidential import shown
+from zraft.replica.confidential import Confidential, confidential, shown
 from zraft.replica.divergence.node import Comparison
 from zraft.replica.divergence.replaycheck import ReplayCheck
 from zraft.replica.divergence.verifier import Verifier
@@ -273,8 +273,8 @@ class Replica:
                 hello = self.hello()
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, hello, self.raft.leader))
             case StatusRequest():
-                whole = self.status(request.log, request.until, with_values=sees_values(key))
-                status = msgspec.to_builtins(shown_to(key, whole))
+                seen = {"with_values": sees_values(key), "with_private": sees_private_status(key)}
+                status = msgspec.to_builtins(self.status(request.log, request.until, **seen))
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, status, self.raft.leader))
             case RecentEvents():
                 recent = [msgspec.to_builtins(event) for event in self._publisher.recent(request.count)]
@@ -339,7 +339,7 @@ class Replica:
     def transfer_leadership(self) -> bool:
         """Start a leadership transfer before a clean stop; return False if that is not needed or not possible."""
         self.lease_holder.expect_stop()
-        return self.raft.transfer(None, self._environment.clock.now_ms(), "stopping") is not None
+        return self.raft.transfer(None, self._environment.clock.now_ms(), STOPPING) is not None
 
     # -- one turn ------------------------------------------------------------------------------------------------------
 
@@ -548,14 +548,19 @@ class Replica:
 
     # -- status --------------------------------------------------------------------------------------------------------
 
-    def status(self, log: int = 0, until: Index = 0, *, with_values: bool = True) -> Status:
+    def status(self, log: int = 0, until: Index = 0, *, with_values: bool = True, with_private: bool = True) -> Status:
         """Return the status of this node, with up to `log` log entries, ending at index `until` (0: the last one).
 
-        Without values, its entries and warnings show no data of the machines.
+        Without values, its entries and warnings show no data of the machines. Without the private parts, the status
+        has no `Confidential` warning and no output of a script.
         """
         raft, role = self.raft, self.raft.role
         conflicts = self.moves.conflicts(self._now) + self._host.conflicts()
         warnings = conflicts + self._warnings() + self.lease_holder.warnings() + self._host.warnings()
+        script = self.lease_holder.last_run()
+        if not with_private:
+            warnings = [each for each in warnings if not isinstance(each, Confidential)]
+            script = script and msgspec.structs.replace(script, output="")
         return Status(
             node=raft.id,
             role=role.name,
@@ -574,7 +579,7 @@ class Replica:
             former=self._addresses.former(raft.memberships.current),
             office=self.lease_holder.view(),
             role_s=round((self._environment.clock.now_ms() - self._role_since) / 1_000, 1),
-            script=self.lease_holder.last_run(),
+            script=script,
             differences=list(self.comparison.differences.values()),
             lost_data=sorted(role.reconfiguration.lost) if isinstance(role, Leader) else [],
             store_bytes=self._machines.quota.used_bytes,
@@ -598,17 +603,15 @@ class Replica:
         """Return how this node differs, how full it is, and the problems that a leader knows of. Only the leader tracks its followers."""
         role = self.raft.role
         own = [f"{each.text}; {each.advice}" for each in self.comparison.differences.values()]
-        own += filter(
-            None, [self._machines.quota.warning(), self._compaction.limit.warning(), *self._replay_check.warnings]
-        )
-        own += self._machines.own.warnings() + self._handovers.warnings
+        own += filter(None, [self._machines.quota.warning(), self._compaction.limit.warning()])
+        own += map(confidential, self._replay_check.warnings + self._machines.own.warnings() + self._handovers.warnings)
         if self._committed and self._now > self._behind_since + BEHIND_MS:
             own.append("is still applying its log, which has heavy requests; reads and writes wait for that")
         if not isinstance(role, Leader):
             return own
         lost = [logtext.line(Note("data_lost", {"node": node}))[1] for node in sorted(role.reconfiguration.lost)]
         pythons = {node: each.python for node, each in role.progress.items() if each.python}
-        waiting = self._hindrances.warnings() + self._levels.warnings(self._now)
+        waiting = [*self._hindrances.warnings(), *map(confidential, self._levels.warnings(self._now))]
         return own + lost + waiting + logtext.different_pythons(self.raft.id, self.raft.settings.python, pythons)
 
     def publish_status(self) -> None:

@@ -34,9 +34,10 @@ heartbeat         what (sent, received), peer, round: only with events.heartbeat
 rejected          socket, count, reason: dropped input, at a limited rate
 fault             lost_to, deaf_to: the nodes to and from which this node drops messages, for a test
 started           version, pid, entries: the node has recovered so many log entries, and serves requests
-stopping          reason
+stopping          reason; planned, if a signal has asked for the stop
 process           what, reason: the supervisor's record of a node's process. It has started, was paused or resumed;
-                  ended, and is started again by itself; stopped, until it is started by command; or failed
+                  ended, and is started again by itself; stopped, until it is started by command; or failed.
+                  planned, if the process has ended for a restart by command
 ================  ======================================================================================
 """
 

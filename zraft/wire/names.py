@@ -24,6 +24,7 @@ import zmq
 
 from zraft.wire.waiting import OUT, Source, wait
 
+UNRESOLVED = "cannot be looked up"
 FIRST_WAIT_S = 0.05
 """How long `connect` waits for a name that was never looked up. Most answers come from a file, or from near by."""
 ANSWER_S = 0.3
@@ -72,7 +73,7 @@ class _Host:
     @property
     def complaint(self) -> str:
         """What to tell the user while no address is known."""
-        return f"the name {self.name} cannot be looked up: {self.failure}"
+        return f"the name {self.name} {UNRESOLVED}: {self.failure}"
 
     def look_up(self, port: str, wait_s: float = 0.0) -> None:
         """Start a look-up, unless one runs or has just ended; wait for its end until `wait_s` after its start."""

@@ -97,6 +97,10 @@ class ScriptRun(msgspec.Struct, frozen=True):
     """The last line that it printed; empty if it runs or is done."""
     retry_ms: int | None = None
     """In how many milliseconds this node may run it again; None if it needs no other attempt, or waits for a repair."""
+    is_broken: bool | None = None
+    """Whether the node does not run the script again until its restart; None from a version up to 0.10."""
+    is_bundled: bool = False
+    """Whether the script is the example that comes with zraft."""
 
 
 _encode = msgspec.msgpack.Encoder().encode

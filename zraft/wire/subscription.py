@@ -45,8 +45,6 @@ class Subscription:
         self._node = node
         self.is_connected = False
         """Whether events can arrive."""
-        self.invalid_count = 0
-        """How many messages were dropped because they were not events of this node."""
         self.questions = Channel(connector, client, node)
         self._handshakes = 0
         self._socket = connector.open(zmq.SUB, events, _OPTIONS)
@@ -106,6 +104,4 @@ class Subscription:
                 event = None
             if event is not None and event.node == self._node:
                 found.append(event)
-            else:
-                self.invalid_count += 1
         return found

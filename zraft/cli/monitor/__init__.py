@@ -1,16 +1,15 @@
 """``zraft monitor``: how a cluster is, what its nodes do, and what happened; or all their events as lines.
 
-On a terminal, `playback.show` draws the screen. Otherwise `eventprinter.watch` prints each event as it arrives.
+On a terminal, `playback.show` draws the screen. Otherwise `printer.watch` prints each event as it arrives.
 """
 
 import os
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Annotated
 
-import msgspec
 import typer
 import zmq
 
@@ -19,20 +18,18 @@ from zraft.cli.monitor.playback import past_of, play, show
 from zraft.cli.monitor.printer import ChroniclePrinter, EventPrinter, line_printer, watch
 from zraft.cli.monitor.recording import Player, Recorder, read
 from zraft.cli.monitor.screen import Screen
-from zraft.cli.nodetable import table_lines
 from zraft.cli.options import SINCE_HELP, ConfigFile, since_ms
+from zraft.cli.status import table
 from zraft.cli.target import chosen, find_coming, find_config, places, unanswered
-from zraft.client.status import ask_all, is_removed
+from zraft.client.status import ask_all
 from zraft.config import Config
 from zraft.errors import ConfigError
-from zraft.monitor.clusterview import ClusterView
 from zraft.monitor.feed import LiveFeed
 from zraft.namedfiles import is_standard_output
 from zraft.raft.types import NodeId
 from zraft.signals import MonitorSignals
 from zraft.text import wants_colour
-from zraft.wire.events import RECENT_MAX, Event
-from zraft.wire.requests import Status
+from zraft.wire.events import RECENT_MAX
 
 app = typer.Typer(add_completion=False)
 
@@ -178,15 +175,6 @@ def print_once(config: Config, wanted: list[str]) -> None:
     """Ask all nodes for their status and print the table of the `wanted` ones; raise Unavailable if none answers."""
     config, found = ask_all(config)
     answers = {name: found[name] for name in chosen(config, wanted)}
-    print("\n".join(_status_table(config, answers, colour=wants_colour(sys.stdout.fileno(), os.environ))))
+    print("\n".join(table(config, answers, colour=wants_colour(sys.stdout.fileno(), os.environ), wide=False)))
     if not any(answers.values()):
         raise unanswered(config)
-
-
-def _status_table(config: Config, answers: Mapping[NodeId, Status | None], *, colour: bool) -> list[str]:
-    view = ClusterView(list(answers))
-    for name, status in answers.items():
-        if status is not None:
-            data = msgspec.to_builtins(status) | ({"role": "removed"} if is_removed(status, answers.values()) else {})
-            view.update(Event(1, config.cluster.name, name, "", 1, 0, status.term, status.role, "status", data), 0)
-    return table_lines(view.rows(0), colour=colour)

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from zraft.cli.status import block
 from zraft.cli.terminal import duration, paint
 from zraft.client.elections import Candidacy, Election
-from zraft.client.status import StoreUse
+from zraft.client.status import StoreUse, machine_texts
 from zraft.client.verdict import Level
 from zraft.monitor.model import Scene
 from zraft.monitor.noderow import NodeRow
@@ -25,6 +25,7 @@ KEYS = " q quit  up/down+Enter one node  Space freeze  l log  v votes  r raw  ? 
 HELP = (
     "q, Ctrl-C    quit",
     "up, down     choose a node; in a text, go back and forth",
+    "PgUp, PgDn   scroll the list",
     "Enter        show the chosen node alone; Esc goes back",
     "Space        freeze the screen; again: go on",
     "left, right  while frozen: one event back, one event on",
@@ -84,7 +85,7 @@ def frame(
     """
     style = _Style(colour=colour)
     top = [*_verdict(scene, look, columns, style), "", *_table(scene, look, columns, style)]
-    top += [*_store(scene, columns, style), ""]
+    top += [*_store(scene, columns, style), *_machines(scene, columns), ""]
     room = max(0, height - len(top) - 1)
     below = _below(scene, look, columns, room, texts=texts, style=style)
     keys = fit(KEYS, columns)
@@ -116,7 +117,9 @@ def _table(scene: Scene, look: Look, columns: int, style: _Style) -> list[str]:
     is_wide = columns >= WIDE
     more = f"{'TERM':<6}{'VOTED':<{width + 2}}{'UP FOR':<9}" if is_wide else ""
     host_width = min(max([0, *(max(4, len(node.host)) for node in scene.nodes if node.host)]), columns // 3)
-    header = f"  {'NODE':<{width}}  {_host_cell('HOST', host_width)}{'STATE':<13}  {'BEHIND':<6}  {'SEEN':<5}  {more}WHAT ABOUT IT"
+    header = (
+        f"  {'NODE':<{width}}  {_host_cell('HOST', host_width)}{'STATE':<13}  {'BEHIND':<6}  {'SEEN':<5}  {more}NOTE"
+    )
     lines = [style(fit(header, columns), "header")]
     for place, node in enumerate(scene.rows):
         line = fit(_row(node, width, host_width, is_wide=is_wide), columns)
@@ -133,6 +136,11 @@ def _store(scene: Scene, columns: int, style: _Style) -> list[str]:
     return [] if use is None else [style(fit(f"  store: {use}", columns), "warning" if use.is_nearly_full else "")]
 
 
+def _machines(scene: Scene, columns: int) -> list[str]:
+    texts = machine_texts(node.status for node in scene.nodes)
+    return [fit(f"  state machines: {', '.join(texts)}", columns)] if texts else []
+
+
 def _host_cell(text: str, width: int) -> str:
     return f"{fit(text or '-', width):<{width}}  " if width else ""
 
@@ -144,7 +152,11 @@ def _row(node: NodeRow, width: int, host_width: int, *, is_wide: bool) -> str:
     if is_wide:
         term = "-" if status is None else str(status.term)
         voted = "-" if status is None or status.voted_for is None else fit(status.voted_for, width)
-        up_for = "-" if status is None or node.state in ("DOWN", "stopped", "FAILED") else duration(status.uptime_s)
+        up_for = (
+            "-"
+            if status is None or node.state in ("DOWN", "stopped", "FAILED", "restarting")
+            else duration(status.uptime_s)
+        )
         more = f"{term:<6}{voted:<{width + 2}}{up_for:<9}"
     name = f"{fit(node.name, width):<{width}}  {_host_cell(node.host, host_width)}"
     return one_line(f"{node.mark} {name}{node.state:<13}  {behind:<6}  {seen:<5}  {more}{node.about}").rstrip()
@@ -164,7 +176,8 @@ def _below(scene: Scene, look: Look, columns: int, room: int, *, texts: Sequence
             lines = [*_votes(scene), "", *_timers(scene.rows)]
         case "log" | "raw":
             title = "LOG OF THE NODES" if look.view == "log" else "ALL EVENTS"
-            return [style(title, "header"), *_window(texts, room - 1, look.back, columns)]
+            more = " (up, down: scroll)" if len(texts) >= room else ""
+            return [style(fit(title + more, columns), "header"), *_window(texts, room - 1, look.back, columns)]
         case _:
             return _happened(scene, look, columns, room, style)
     shown = [fit(line, columns) for line in lines[look.back :]][:room]
@@ -183,7 +196,9 @@ def _happened(scene: Scene, look: Look, columns: int, room: int, style: _Style) 
     lines = [text for each in reversed(scene.happened) for text in _lines_of(each, columns)]
     room_left = max(0, room - len(extra) - 1)
     back = min(look.back, max(0, len(lines) - room_left))
-    shown = [style("WHAT HAPPENED (newest first)", "header"), *lines[back : back + room_left]]
+    more = {"newer: PgUp": back, "older: PgDn": len(lines) - back - room_left}
+    title = "; ".join(["newest first", *(f"{count} {where}" for where, count in more.items() if count > 0)])
+    shown = [style(fit(f"WHAT HAPPENED ({title})", columns), "header"), *lines[back : back + room_left]]
     titles = {place for place, line in enumerate(extra) if place == 1}
     extra = [style(fit(line, columns), "header" if place in titles else "") for place, line in enumerate(extra)]
     return [*shown, *extra][:room]

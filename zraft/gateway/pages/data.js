@@ -8,7 +8,7 @@ import {keys, showPrefix} from './keys.js';
 const CHART = {width: 300, height: 100};
 const EVERY_MS = {writes: 2000, locks: 1000};
 const OLD_S = 3; // An older list of locks says how old it is.
-const LEADERLESS = 'There is no leader, so the data cannot be read. What is below is how it was last seen.';
+const LEADERLESS = 'There is no leader, so the data cannot be read. The page shows the last known state.';
 
 const parts = [keys, formation, new Asking('writes', drawWrites), new Asking('locks', drawLocks)];
 const state = {isOpen: false, hasLeader: true};
@@ -29,9 +29,9 @@ export function tellData(news) {
 // -- size and writes --------------------------------------------------------------------------------------------------
 
 export function drawSize({size, share, is_bad: isBad}) {
-  const [figure, advice = 'Nodes warn from the mark on.'] = size.split('; ');
+  const [figure, advice = 'Nodes warn above the mark.'] = size.split('; ');
   say('size', figure || '–');
-  say('size-advice', size ? advice : 'No node tells its size.');
+  say('size-advice', size ? advice : 'No node reports its size.');
   byId('size-part').classList.toggle('bad', isBad);
   byId('gauge').hidden = share === null;
   byId('used').style.width = `${100 * Math.min(1, share)}%`;

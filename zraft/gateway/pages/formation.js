@@ -19,6 +19,7 @@ function take(found) {
   const hasMoved = newest !== null && newest.step !== found.step;
   const isNew = JSON.stringify(found) !== JSON.stringify(newest);
   newest = found;
+  if (found.step) show();
   if (isNew) {
     say('march', marchText(found));
     fill(byId('positions'), found.positions, drawPosition);
@@ -27,6 +28,13 @@ function take(found) {
   }
   return hasMoved ? EVERY_MS.moving : EVERY_MS.resting;
 }
+
+function show() {
+  byId('escort-part').hidden = false;
+  byId('show-escort').hidden = true;
+}
+
+byId('show-escort').addEventListener('click', show);
 
 const placeText = ([x, y]) => `[${x}, ${y}]`;
 

@@ -10,6 +10,8 @@ const TYPING_MS = 150;
 let place = {prefix: '', start: '', back: false}; // What is asked for.
 let turns = {}; // By button: where it leads.
 let typing = 0;
+let listed = [];
+let showsLocks = false;
 
 export const keys = new Asking('keys', drawKeys, () => place);
 
@@ -48,12 +50,22 @@ function drawKeys({rows, before, count, start, next}) {
     next: next !== null && {start: next, back: false},
     last: next !== null && {start: '', back: true},
   });
-  const none = place.prefix ? 'No key begins so.' : 'The store has no keys.';
+  const none = place.prefix ? 'No key has this prefix.' : 'The store has no keys.';
   const some = rows.length < count ? `${number(before + 1)} to ${number(before + rows.length)} of ` : '';
   say('range', count ? `${some}${counted(count, 'key')}` : none);
+  listed = rows;
+  drawRows();
+  return rows.some((row) => row.value === null) ? UNREAD_MS : EVERY_MS;
+}
+
+function drawRows() {
+  const ofLocks = listed.filter((row) => row.is_lock).length;
+  const rows = listed.filter((row) => showsLocks || !row.is_lock);
   byId('key-table').hidden = rows.length === 0;
   fill(byId('keys'), rows, drawRow);
-  return rows.some((row) => row.value === null) ? UNREAD_MS : EVERY_MS;
+  byId('folded').hidden = ofLocks === 0;
+  say('folded-count', `${counted(ofLocks, 'key')} of locks and elections on this page`);
+  say('unfold', showsLocks ? 'Hide' : 'Show');
 }
 
 function drawRow({key, address, value, create_revision: created, mod_revision: changed, version, lease}) {
@@ -62,15 +74,21 @@ function drawRow({key, address, value, create_revision: created, mod_revision: c
     make('td', {}, make('a', {href: address, title: key}, key), ...leased),
     make('td', {}, drawValue(value)),
     make('td', {}, value?.size ?? ''),
-    ...Object.entries({created, changed, version}).map(([name, each]) => make('td', {'data-name': name}, number(each))));
+    ...Object.entries({'created at revision': created, 'changed at revision': changed, version}).map(([name, each]) => make('td', {'data-name': name}, number(each))));
 }
 
 function drawValue(value) {
   if (!value?.text) return make('span', {class: 'aside'}, value === null ? 'is being read …' : 'empty');
-  const kind = value.is_binary ? [make('span', {class: 'kind'}, 'binary'), ' '] : [];
-  return make('code', {}, ...kind, `${value.text}${value.is_cut ? ' …' : ''}`);
+  const name = value.is_msgpack ? 'msgpack' : value.is_binary ? 'binary' : '';
+  const kind = name ? [make('span', {class: 'kind'}, name), ' '] : [];
+  const also = value.as_msgpack ? [make('span', {class: 'aside'}, `  as msgpack: ${value.as_msgpack}`)] : [];
+  return make('code', {}, ...kind, `${value.text}${value.is_cut ? ' …' : ''}`, ...also);
 }
 
+byId('unfold').addEventListener('click', () => {
+  showsLocks = !showsLocks;
+  drawRows();
+});
 byId('prefix').addEventListener('input', () => {
   clearTimeout(typing);
   typing = setTimeout(takePrefix, TYPING_MS);

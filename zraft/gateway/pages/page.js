@@ -18,7 +18,7 @@ const LEVELS = {
   'FAILING': {tone: 'bad', sign: '✕'},
   'NO LEADER': {tone: 'bad', sign: '✕'},
 };
-const SILENT = ['DOWN', 'FAILED', 'stopped', 'paused'];
+const SILENT = ['DOWN', 'FAILED', 'stopped', 'paused', 'restarting'];
 const LENGTHS_OF_TIME = /\([^)]* before\)|(,? ?for| in)? ?\d+(\.\d+)? (s|min|h|days)\b/g;
 
 const scene = {}; // The newest parts, as the gateway has sent them.
@@ -71,7 +71,7 @@ function kindOf(node) {
 }
 
 function signOf(node) {
-  if (SILENT.includes(node.state)) return '✕';
+  if (SILENT.includes(node.state)) return node.state === 'restarting' ? '↻' : '✕';
   return node.mark === '*' ? '★' : node.mark;
 }
 
@@ -178,6 +178,11 @@ function drawStore() {
   byId('store').textContent = text;
   byId('store').classList.toggle('bad', isBad);
   drawSize(scene.store);
+}
+
+function drawMachines() {
+  byId('machines').textContent = `State machines: ${scene.machines.join(', ')}`;
+  byId('machines').hidden = scene.machines.length === 0;
 }
 
 function drawScript() {
@@ -297,6 +302,7 @@ const DRAWN_FROM = [
   [drawStore, ['store']],
   [drawRing, ['nodes', 'groups']],
   [drawNodes, ['nodes']],
+  [drawMachines, ['machines']],
   [drawScript, ['script']],
   [drawHappened, ['happened']],
   [drawElections, ['elections']],
@@ -323,8 +329,8 @@ function lose() {
   isLost = true;
   document.body.classList.add('lost');
   const since = new Date(heardAt + clockAhead).toISOString().slice(11, 19);
-  const text = `The gateway has not been heard since ${since} UTC. What is below is how it was then.`;
-  showVerdict('NO CONNECTION', {tone: 'bad', sign: '✕'}, text, 'This page goes on by itself as soon as the gateway answers.');
+  const text = `The gateway has not answered since ${since} UTC. The page shows the last known state.`;
+  showVerdict('NO CONNECTION', {tone: 'bad', sign: '✕'}, text, 'The page reconnects automatically.');
 }
 
 function connect() {

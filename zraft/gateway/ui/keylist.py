@@ -10,7 +10,10 @@ from collections import OrderedDict
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
+import msgspec
+
 from zraft.client.asynchronous import AsyncClient
+from zraft.client.lockholders import is_lock_key
 from zraft.errors import InvalidRequest
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import KeyValue, Range, end_of_prefix, printable
@@ -20,6 +23,8 @@ ROWS = 25
 """How many keys are shown at a time."""
 TEXT_BYTES, BINARY_BYTES = 240, 24
 """How much of a value is shown."""
+DECODED_BYTES_MAX = 256 * 1_024
+"""A longer value is not tried as msgpack: the event loop would wait for that."""
 READ_BYTES = commands.PAGE_BYTES_MAX
 """After values of this size, a request reads no further ones. The page asks again for the others."""
 KEPT_MAX = 2_000
@@ -123,20 +128,36 @@ def _row(entry: KeyValue, shown: _Shown) -> dict[str, Any]:
         "mod_revision": entry.mod_revision,
         "version": entry.version,
         "lease": f"{entry.lease:x}" if entry.lease else None,
+        "is_lock": is_lock_key(entry.key, entry.lease),
     }
 
 
 def beginning(value: bytes) -> dict[str, Any]:
-    """Return the beginning of a value as text, or in hexadecimal if it is none; and the size of the whole."""
+    """Return the beginning of a value as text, as decoded msgpack, or else in hexadecimal; and the size of the whole."""
     head, size = value[:TEXT_BYTES], size_text(len(value))
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(head, final=head == value)  # Never half a character.
     except UnicodeDecodeError:
         text = None
-    if text is None or _CONTROL.search(head):
-        digits = value[:BINARY_BYTES].hex(" ")
-        return {"text": digits, "is_binary": True, "is_cut": len(value) > BINARY_BYTES, "size": size}
-    return {"text": printable(text.encode()), "is_binary": False, "is_cut": head != value, "size": size}
+    if text is not None and not _CONTROL.search(head):
+        also = {"as_msgpack": str(value[0])} if len(value) == 1 else {}  # One ASCII character is a number in msgpack.
+        return {"text": printable(text.encode()), "is_binary": False, "is_cut": head != value, "size": size, **also}
+    if (decoded := _from_msgpack(value)) is not None:
+        is_cut = len(decoded) > TEXT_BYTES
+        return {"text": decoded[:TEXT_BYTES], "is_binary": True, "is_msgpack": True, "is_cut": is_cut, "size": size}
+    digits = value[:BINARY_BYTES].hex(" ")
+    return {"text": digits, "is_binary": True, "is_cut": len(value) > BINARY_BYTES, "size": size}
+
+
+def _from_msgpack(value: bytes) -> str | None:
+    """Return a value as Python prints it; None unless the whole value is msgpack."""
+    if len(value) > DECODED_BYTES_MAX:
+        return None
+    try:
+        msgspec.msgpack.decode(value, type=msgspec.Raw)  # First, since decoding trusts the lengths that a value claims.
+        return repr(msgspec.msgpack.decode(value))
+    except (msgspec.MsgspecError, ValueError, TypeError, OverflowError, RecursionError):
+        return None
 
 
 def typed(text: str) -> bytes:

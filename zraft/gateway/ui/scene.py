@@ -13,8 +13,7 @@ import msgspec
 
 from zraft.client.elections import WON, Candidacy, Election
 from zraft.client.leaderperiods import LeaderPeriod, leader_periods
-from zraft.client.status import StoreUse
-from zraft.client.verdict import without_term
+from zraft.client.status import StoreUse, machine_texts
 from zraft.config import Config
 from zraft.monitor.feed import Arrival
 from zraft.monitor.model import MonitorModel, Scene
@@ -36,7 +35,7 @@ NEWS_MS = 5_000
 """What is older than this when it arrives no longer travels: a node first tells what it did before."""
 JUST_MS = 1_000
 """What is not longer ago than this was just now."""
-_SILENT = ("DOWN", "FAILED", "stopped", "paused")
+_SILENT = ("DOWN", "FAILED", "stopped", "paused", "restarting")
 _ENDED = ("ended", "stopped", "paused", "failed")
 """What the supervisor says of a process that will not answer."""
 _WHY: dict[str, str] = {
@@ -144,6 +143,7 @@ class Picture:
             "groups": scene.groups,
             "nodes": [node_part(node, wall_ms) for node in scene.nodes],
             "store": store_part(StoreUse.of(node.status for node in scene.nodes)),
+            "machines": machine_texts(node.status for node in scene.nodes),
             "script": self._script(scene),
             "elections": [
                 election_part(self._with_leader(each), self._reasons) for each in scene.elections[-ELECTIONS_MAX:]
@@ -256,7 +256,7 @@ def script_state(nodes: Iterable[NodeRow]) -> tuple[NodeId, str, bool, str]:
     if newest is not None and runs[newest].state == "failed":
         return newest, run_text(newest, runs[newest]), True, runs[newest].output
     if leader is not None and leader.office is not None and leader.office.waits_for:
-        return leader.node, f"{leader.node} waits for {without_term(leader.office.waits_for)}", False, ""
+        return leader.node, f"{leader.node} waits for {leader.office.waits_for}", False, ""
     if newest is None:
         return "", "None has run since the nodes started.", False, ""
     return newest, run_text(newest, runs[newest]), False, ""
