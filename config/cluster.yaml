@@ -38,7 +38,7 @@ cluster:
 #                log for two election timeouts. A node with priority 0 votes but never leads. ZRAFT_PRIORITY=N sets the
 #                priority of the one node that is started with it.
 #   join: true   The node does not start a new cluster. Without data it waits until `zraft member add` adds it.
-#   listen: "0.0.0.0"  Where the node itself listens, if HOST is no address of its machine (NAT, a published port), or a
+#   listen: "0.0.0.0"  Where the node itself listens, if HOST is no address of its host (NAT, a published port), or a
 #                name that means a loopback address there. The ports are those above; "0.0.0.0:9000" means 9000 (peer),
 #                9001 (client) and 9002 (events).
 #   http: "http://HOST:PORT"  Where others reach the node's gateway: a page, an API and metrics (`zraft help gateway`).
@@ -67,7 +67,7 @@ security:
 discovery:
   # Instead of a list of nodes: a host name that has the addresses of all nodes. See `zraft help containers`.
   dns: null
-  # How many nodes found a cluster together, 1 to 9. Voters are never removed automatically below this number.
+  # How many nodes bootstrap a cluster together, 1 to 9. Voters are never removed automatically below this number.
   expect: 3
   # Each node listens on this port for peers, on the next one for clients, and on the one after for monitors.
   port: 7100
@@ -79,7 +79,7 @@ membership:
   # `auto`: the leader promotes it once it has caught up. `manual`: it waits for `zraft member promote`.
   promote: auto
   # A file in which the node records the members of its cluster, so that commands find them while it is down. With it,
-  # `nodes` lists only the node of this machine, and `zraft cluster up` does not wait for the others. `zraft init` and
+  # `nodes` lists only the node of this host, and `zraft cluster up` does not wait for the others. `zraft init` and
   # `zraft join` set it: see `zraft help machines`.
   file: null
 
@@ -94,7 +94,7 @@ election:
   # a new random timeout between this value and the next for each election, so two nodes rarely start one at the same
   # time (paper, section 5.2).
   # 5 to 10 heartbeats tolerate a few lost or late ones, and replace a failed leader in about a second. Keep this ratio
-  # on a slower network: zraft warns below 5 heartbeats, and refuses 1 or less. On a busy machine or a slow disk, raise
+  # on a slower network: zraft warns below 5 heartbeats, and refuses 1 or less. On a busy host or a slow disk, raise
   # both timeouts rather than send heartbeats faster.
   # Also: ZRAFT_ELECTION_TIMEOUT_LOWER_MILLIS; ZRAFT_ELECTION_TIMEOUT (in seconds; sets the longest timeout to twice
   # that).
@@ -106,7 +106,7 @@ election:
 
 # Your own state machines: the name that clients use and the class, as in {jobs: "jobs:Jobs"}. Each node imports the
 # class when it starts. `zraft cluster up --machine jobs:Jobs` writes this for you: see `zraft help state-machines`.
-# Use the same machines on every node. A node does not start if its data is of a machine that it lacks.
+# Use the same classes on every node. A node does not start if its data is of a state machine that it lacks.
 # Variable: ZRAFT_MACHINES, as YAML in one line.
 machines: {}
 
@@ -129,7 +129,7 @@ limits:
   # changes are forgotten first.
   history_bytes_max: 67108864
   # The quota: how much keys, values, leases and the catalog may take. Beyond it, writes that grow the store are refused;
-  # reads and deletes go on. A node needs several times as much memory: `zraft help limits` has the rule.
+  # reads and deletes still work. A node needs several times as much memory: `zraft help limits` has the rule.
   store_bytes_max: 1073741824
 
 # A leader writes these into the log when the next session starts or ends.
@@ -142,8 +142,8 @@ sessions:
   count_max: 10000
 
 comparison:
-  # How often the nodes compare the states of your own machines, as `zraft verify` does. They also do so about 2 s after
-  # a change of leader. Only machines that have had commands or queries since their last comparison count. Each node
+  # How often the nodes compare your own state machines, as `zraft verify` does. They also do so about 2 s after
+  # a change of leader. Only those that have had commands or queries since their last comparison count. Each node
   # spends as much on it as on a snapshot of these. 0 turns both off. The value of the leader counts.
   every_ms: 600000
 
@@ -204,7 +204,7 @@ hooks:
   # failures in a row the node starts no election and transfers leadership. After `rise` successes in a row it is fit
   # again.
   check: null
-  # When a node loses leadership, its leader program gets SIGTERM, and SIGKILL after this time. If a whole machine
+  # When a node loses leadership, its leader program gets SIGTERM, and SIGKILL after this time. If a whole host
   # fails, the next leader may have to wait this long before it starts its own program. If only the node process fails,
   # its program gets at most 4000 ms.
   grace_ms: 5000
@@ -216,11 +216,11 @@ hooks:
   # After it has won, the next leader waits for this time plus grace_ms and kill_margin_ms, unless it gets proof earlier
   # that the program has ended.
   yield_after_ms: null
-  # Allowed delay of the process that stops the programs, on a very busy machine.
+  # Allowed delay of the process that stops the programs, on a very busy host.
   kill_margin_ms: 500
-  # Allowed error of a machine's clock rate, 0 to 0.5; 0.1 is ten percent. The error of a quartz clock is far smaller, but
+  # Allowed error of a host's clock rate, 0 to 0.5; 0.1 is ten percent. The error of a quartz clock is far smaller, but
   # a time service that corrects a clock may slow it down or speed it up by 8.3 % meanwhile (chrony's default). A higher
-  # value costs time only where a whole machine is gone: the next leader then waits longer.
+  # value costs time only where a whole host is gone: the next leader then waits longer.
   clock_drift_max: 0.1
   # Refuse a program that other users could replace, since they could then run anything as you. Set it to false on a file
   # system without owners and modes, such as a Windows drive in WSL. The scripts that come with zraft always pass.
@@ -252,11 +252,11 @@ supervisor:
   # Default: ipc://supervisor.sock
   control: ipc://../.data/run/supervisor.sock
   # The supervisor restarts a node that is unhealthy for this long. This is far above the election timeout, so another
-  # node leads by then. It waits for a node that is in a command of your own state machine. A query of such a machine
+  # node leads by then. It waits for a node that is in a command of your own state machine. A query of such a class
   # is interrupted after this time, or after 10 s if that is more.
   hung_after_ms: 10000
   # Pause before a failed node is restarted. It doubles with each failure.
   backoff_lower_ms: 200
-  # Longest pause before a restart, so that a node that always fails does not keep the machine busy. After ten healthy
+  # Longest pause before a restart, so that a node that always fails does not keep the host busy. After ten healthy
   # seconds the pause is back to the shortest.
   backoff_upper_ms: 30000

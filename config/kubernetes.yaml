@@ -14,7 +14,7 @@ metadata:
   name: zraft
 spec:
   clusterIP: None
-  # No pod is ready before the cluster is founded, and that needs their addresses.
+  # No pod is ready before the cluster is bootstrapped, and that needs their addresses.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: zraft}
   ports:

@@ -73,7 +73,7 @@ services:
 
   gateway:
     <<: *image
-    # It asks for no password, so the other containers and all users of this machine can do what its key allows.
+    # It asks for no password, so the other containers and all users of this host can do what its key allows.
     # Each role has its own file: also without a leader, the gateway never has more than GATEWAY_ROLE.
     command:
       [zraft, gateway, --config, "/etc/zraft/gateway/${GATEWAY_ROLE:-key}.yaml", --wait, --listen, "0.0.0.0:2379", --insecure]

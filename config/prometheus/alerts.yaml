@@ -3,7 +3,7 @@
 groups:
   - name: zraft
     rules:
-      # Each gateway asks all nodes, so this also sees a machine that is gone together with its gateway.
+      # Each gateway asks all nodes, so this also sees a host that is gone together with its gateway.
       - alert: ZraftNodeDown
         expr: max by (job, voter) (zraft_voter_up) == 0
         for: 3m
@@ -59,7 +59,7 @@ groups:
         expr: max by (job) (zraft_machines_differing) > 0
         labels: {severity: critical}
         annotations:
-          summary: Nodes have different states. zraft status names them, and the cure.
+          summary: Replicas have diverged. zraft status names them, and the fix.
 
       - alert: ZraftStoreNearlyFull
         expr: max by (job) (zraft_store_nearly_full) == 1

@@ -60,14 +60,14 @@ def test_output_comes_before_the_end_of_a_quick_script(reader):
     assert reader.after(500) == []
     reader.script("output", line="hello")
     reader.script("ended", exit_code=0)
-    assert reader.after(5_000) == ["n1 hello", "n1 leader script ended well (exit code 0)"]
+    assert reader.after(5_000) == ["n1 hello", "n1 leader script succeeded"]
 
 
 def test_long_script_is_said_to_run_once(reader):
     reader.script("started")
     assert reader.after(3_000) == ["n1 leader script runs"]
     reader.script("ended", exit_code=0)
-    assert reader.after(3_000) == ["n1 leader script ended well (exit code 0)"]
+    assert reader.after(3_000) == ["n1 leader script succeeded"]
 
 
 @pytest.mark.parametrize(("wait_ms", "count"), [(500, 0), (3_000, 1)])

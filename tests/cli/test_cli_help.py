@@ -68,6 +68,13 @@ def test_help_prints_the_documented_configuration(capsys: pytest.CaptureFixture[
     assert capsys.readouterr().out == (Path(__file__).parents[2] / "config" / "cluster.yaml").read_text()
 
 
+def test_help_begins_with_three_examples(capsys: pytest.CaptureFixture[str]) -> None:
+    commands.run(["--help"])
+    head, _, rest = capsys.readouterr().out.partition("Options:")
+    assert [line.split()[1] for line in head.splitlines() if line.startswith("    zraft ")] == ["cluster", "kv", "help"]
+    assert "Exit codes: 0 done" in rest
+
+
 def test_help_shows_sections(capsys: pytest.CaptureFixture[str]) -> None:
     commands.run(["--help"])
     lines = capsys.readouterr().out.splitlines()

@@ -155,3 +155,12 @@ def test_player_cuts_long_pauses_on_request() -> None:
         assert player.take([]) == arrivals[:1]
     assert slow.now()[0] < 10_000
     assert 9_000_000 - quick.now()[0] <= QUIET_MS
+
+
+def test_long_list_says_how_much_is_hidden() -> None:
+    shown = app([leads(term * 1_000, term) for term in range(1, 4)])
+    assert "WHAT HAPPENED (newest first)" in lines(shown)
+    shown = app([other(at * 1_000, "violation", text="x") for at in range(1, 41)])
+    visible = sum("BROKEN" in line for line in lines(shown))
+    assert f"WHAT HAPPENED (newest first; {40 - visible} older: PgDn)" in lines(shown)
+    assert f"WHAT HAPPENED (newest first; {40 - visible} newer: PgUp)" in lines(shown, *["page down"] * 9)

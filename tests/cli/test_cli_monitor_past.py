@@ -53,3 +53,12 @@ def test_removed_node_is_not_shown() -> None:
     past = Past()
     past.add("n3", "process", what="stopped")
     assert [row.name for row in past.add("n1", "membership", index=9, voters=["n1", "n2"]).nodes] == ["n1", "n2"]
+
+
+def test_node_that_restarts_by_command_is_no_alarm_until_it_fails() -> None:
+    past = Past()
+    rows = [
+        past.add("n2", "process", what=what, **more).nodes[1]
+        for what, more in (("ended", {"planned": True}), ("started", {}), ("ended", {"reason": "exit code 1"}))
+    ]
+    assert [(row.mark, row.state) for row in rows] == [(" ", "restarting"), (" ", "restarting"), ("!", "DOWN")]

@@ -98,7 +98,7 @@ def test_status_table_is_aligned_and_ends_with_warnings(start, cluster_file):
     where = cluster_file.parent
     assert done.stdout.splitlines() == [
         "DEGRADED  n1 leads.  2 of 3 nodes up: none may fail.",
-        "    n3 does not answer; check its machine",
+        "    n3 does not answer; check its host",
         f"NODE  ENDPOINT{' ' * (len(str(where)) + 5)}ROLE      TERM  LEADER  VOTED  COMMIT  APPLIED  LAST  HEALTHY  UPTIME   PID",
         f"n1    ipc://{where}/n1.c  leader       3  n1      n1          8        8     9  yes         12s  4321",
         f"n2    ipc://{where}/n2.c  follower     3  n1      n1          8        8     9  yes         12s  4321",

@@ -159,7 +159,7 @@ def test_watch_ends_when_most_nodes_have_forgotten_their_term(watched, start, wa
         turn_until_asked(nodes[name])
     for name in ("n1", "n2"):
         nodes[name].lie = truth(watched, name, *report)
-    with pytest.raises(ClusterReplaced, match="begun anew"):
+    with pytest.raises(ClusterReplaced, match="restarted without their data"):
         watcher.until(("no", 0))
 
 

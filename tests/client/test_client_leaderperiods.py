@@ -108,7 +108,7 @@ def test_events_of_other_versions_do_no_harm() -> None:
         event(2_000, "n2", "candidacy", outcome="won", term=2, cause="?"),
     ]
     assert [(each.node, each.why) for each in leader_periods([], events)] == [
-        ("n1", "not heard by the others"),
+        ("n1", "cause unknown"),
         ("n2", ""),
     ]
 

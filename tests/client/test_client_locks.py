@@ -185,7 +185,7 @@ def test_lost_place_is_no_turn(connect, threads, ahead: int) -> None:
     waiting = threads.submit(client.lock("job", 600).acquire)
     (lease,) = eventually("it is in line", lambda: [each.lease for each in client.kv.list("job/") if each.lease])
     client.kv.transaction(then=[Delete(f"job/{lease:x}"), Delete(f"job/x{ahead}", end="job0")])
-    with pytest.raises(Unavailable, match="the place in the line was lost"):
+    with pytest.raises(Unavailable, match="the place in the lock's queue was lost"):
         waiting.result(PATIENCE_S)
     assert client.leases.numbers() == []
 
@@ -196,7 +196,7 @@ def test_no_turn_comes_of_a_lease_that_may_have_ended(cluster: FakeStore, connec
     cluster.answer_queries(LEASE_TIMES, FAILS)
     with connect().lock("job", 600):
         waiting = threads.submit(connect().lock("job", 2).acquire)
-        with pytest.raises(Unavailable, match="the place in the line was lost"):
+        with pytest.raises(Unavailable, match="the place in the lock's queue was lost"):
             waiting.result(PATIENCE_S)
 
 

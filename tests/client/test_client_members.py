@@ -68,7 +68,7 @@ def test_members_finds_the_leader(cluster: FakeCluster, client: Client) -> None:
     "first",
     [
         Reply(0, Outcome.REFUSED, None, None, "another change of membership is under way"),
-        Reply(0, Outcome.UNKNOWN, None, None, "leadership moved while it was under way"),
+        Reply(0, Outcome.UNKNOWN, None, None, "leadership moved while it was in flight"),
         SWALLOW,
     ],
 )

@@ -47,7 +47,9 @@ def test_voter_without_its_data_that_is_down_is_missing_once() -> None:
 
 def test_ok_says_what_the_leader_script_does() -> None:
     done = status("n2", script=ScriptRun("done", 4, 10_000, "exit code 0"))
-    assert verdict(n2=done)[2] == "leader script on n2: ended well, 10 s ago (exit code 0)"
+    assert verdict(n2=done)[2] == "leader script on n2: succeeded 10 s ago"
+    example = status("n2", script=ScriptRun("done", 4, 10_000, "exit code 0", is_bundled=True))
+    assert verdict(n2=example)[2] == ""
     runs = status("n2", script=ScriptRun("runs", 4, 10_000))
     assert verdict(n2=runs)[2] == "leader script on n2: has run for 10 s"
     lease = LeaseView("n1", 3, 90, False, "the script of n1 (term 3) to end, 3.4 s at most")
@@ -58,8 +60,8 @@ def test_ok_says_what_the_leader_script_does() -> None:
 @pytest.mark.parametrize(
     ("down", "text", "advice"),
     [
-        (["n1"], "4 of 5 nodes up: 1 more may fail.", "n1 does not answer; check its machine"),
-        (["n1", "n4"], "3 of 5 nodes up: none may fail.", "n1, n4 do not answer; check its machine"),
+        (["n1"], "4 of 5 nodes up: 1 more may fail.", "n1 does not answer; check its host"),
+        (["n1", "n4"], "3 of 5 nodes up: none may fail.", "n1, n4 do not answer; check its host"),
     ],
 )
 def test_cluster_with_nodes_down_is_degraded(down: list[str], text: str, advice: str) -> None:
@@ -69,8 +71,8 @@ def test_cluster_with_nodes_down_is_degraded(down: list[str], text: str, advice:
 @pytest.mark.parametrize(
     ("process", "advice"),
     [
-        (Process("backoff", "killed by SIGKILL"), "n1 is down (killed by SIGKILL); it is started again by itself"),
-        (Process("running"), "n1 is down; it is started again by itself"),
+        (Process("backoff", "killed by SIGKILL"), "n1 is down (killed by SIGKILL) and will be restarted"),
+        (Process("running"), "n1 is down and will be restarted"),
         (Process("stopped"), "n1 was stopped: zraft cluster start n1"),
         (Process("paused"), "n1 is paused: zraft cluster resume n1"),
         (
@@ -118,7 +120,7 @@ def test_failing_leader_script_is_no_success() -> None:
 def test_failing_script_is_not_blamed_on_dead_nodes() -> None:
     up = {name: status(name, script=FAILED) for name in NODES[1:]}
     assert verdict("n1", **up)[1] == (
-        "the leader script fails on n2 n3 n4 n5: exit code 32.  Next try in 7 s.  n1 does not answer; check its machine."
+        "the leader script fails on n2 n3 n4 n5: exit code 32.  Next try in 7 s.  n1 does not answer; check its host."
     )
 
 
@@ -168,16 +170,16 @@ def test_minority_is_told_what_to_start() -> None:
         "n1 n2 n3 cannot start: 07.wal is damaged; see zraft cluster status; " + LAST_RESORT
     )
     restarting = dict.fromkeys(("n1", "n2", "n3"), Process("backoff"))
-    assert verdict("n1", "n2", "n3", leader=None, about=restarting)[2].endswith("are started again by themselves")
+    assert verdict("n1", "n2", "n3", leader=None, about=restarting)[2].endswith("are down and will be restarted")
     assert verdict("n1", "n2", "n3", leader=None, about={"n2": Process("paused")})[2] == "do: zraft cluster resume n2"
 
 
 def test_no_supervisor_starts_a_node_again() -> None:
-    assert verdict("n1", "n2", "n3", leader=None)[2] == f"start n1   (or n2, n3) on its machine; {LAST_RESORT}"
+    assert verdict("n1", "n2", "n3", leader=None)[2] == f"start n1   (or n2, n3) on its host; {LAST_RESORT}"
     nothing = verdict(*NODES, leader=None)
     assert nothing[1:] == (
         "Nothing can be written.  No node answers.",
-        "do: zraft cluster up, or start the nodes on their machines",
+        "do: zraft cluster up, or start the nodes on their hosts",
     )
 
 
@@ -239,7 +241,7 @@ def test_leader_that_only_the_nodes_reach_is_named() -> None:
 
 
 ODD = Difference("jobs", "answers", 6, 7, (("n1", "n2", "n4", "n5"), ("n3",)), ("n1", "n2", "n4", "n5"), "replace n3")
-TOLD = "n3 differs from n1 n2 n4 n5 in the answers of the machine jobs; it began between entries 6 and 7."
+TOLD = "n3 has diverged from n1 n2 n4 n5 in the answers of the state machine jobs; it began between entries 6 and 7."
 
 
 def test_difference_degrades_the_cluster() -> None:
@@ -249,7 +251,7 @@ def test_difference_degrades_the_cluster() -> None:
 def test_oldest_difference_is_told_beside_other_troubles() -> None:
     later = msgspec.structs.replace(ODD, machine="a", after=7, at=8)
     level, text, advice = verdict("n1", n3=status("n3", differences=[later, ODD]), n4=status("n4", differences=[later]))
-    assert (level, advice) == (Level.DEGRADED, "n1 does not answer; check its machine; the cure: replace n3")
+    assert (level, advice) == (Level.DEGRADED, "n1 does not answer; check its host; fix: replace n3")
     assert text.endswith(f"{TOLD[:-1]} (1 more: zraft status).")
     failing = verdict(n2=status("n2", script=FAILED), n3=status("n3", differences=[ODD]))
     assert failing[0] == Level.FAILING and failing[1].endswith(TOLD)
@@ -268,11 +270,9 @@ def test_wrong_addresses_are_the_advice_if_there_is_trouble() -> None:
 
 def test_nodes_of_other_machines_get_no_advice_for_the_supervisor() -> None:
     own = {"n1": Process("running")}
-    assert verdict("n4", about=own)[2] == "n4 does not answer; check its machine"
+    assert verdict("n4", about=own)[2] == "n4 does not answer; check its host"
     assert verdict("n2", about=own)[2].startswith("the others follow n2, which does not answer here")
-    assert (
-        verdict("n3", "n4", "n5", leader=None, about=own)[2] == f"start n3   (or n4, n5) on its machine; {LAST_RESORT}"
-    )
+    assert verdict("n3", "n4", "n5", leader=None, about=own)[2] == f"start n3   (or n4, n5) on its host; {LAST_RESORT}"
     assert verdict("n1", "n4", "n5", leader=None, about={"n1": Process("stopped")})[2] == "do: zraft cluster start n1"
 
 
@@ -323,7 +323,7 @@ def test_blank_voter_elects_no_leader() -> None:
     blank = status("n3", None, commit_index=0, last_applied=0, last_index=0)
     assert verdict("n1", "n2", leader=None, n3=blank)[1:] == (
         "Nothing can be written.  2 of 5 nodes up, 3 are needed.",
-        f"n3 has no data: zraft status n3; start n1   (or n2) on its machine; {LAST_RESORT}",
+        f"n3 has no data: zraft status n3; start n1   (or n2) on its host; {LAST_RESORT}",
     )
 
 
@@ -332,3 +332,26 @@ def test_conflict_is_the_advice() -> None:
     assert verdict(n3=knows) == (Level.DEGRADED, verdict()[1], knows.conflicts[0])
     assert verdict("n1", n3=knows) == (*verdict("n1")[:2], knows.conflicts[0])
     assert verdict("n1", "n2", "n4", n3=knows)[::2] == (Level.NO_LEADER, knows.conflicts[0])
+
+
+@pytest.mark.parametrize(
+    ("ending", "is_broken", "advised"),
+    [
+        ("any words", True, True),
+        ("exit code 127", False, False),
+        ("exit code 127", None, True),
+        ("exit code 1", None, False),
+    ],
+)
+def test_broken_script_is_known_by_its_field_and_from_old_nodes_by_its_ending(ending, is_broken, advised) -> None:
+    run = ScriptRun("failed", 4, 900, ending, is_broken=is_broken)
+    assert ("repair it" in verdict(n2=status("n2", script=run))[2]) == advised
+
+
+@pytest.mark.parametrize(
+    ("leader", "other", "level"),
+    [(False, True, Level.DEGRADED), (True, False, Level.OK), (False, False, Level.OK), (None, True, Level.OK)],
+)
+def test_leader_without_the_script_that_others_have_is_not_ok(leader, other, level) -> None:
+    found, _, advice = verdict(n2=status("n2", has_script=leader), n4=status("n4", has_script=other))
+    assert (found, "script of n4 runs nowhere, since n2 has none" in advice) == (level, level is Level.DEGRADED)

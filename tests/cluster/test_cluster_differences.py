@@ -82,22 +82,22 @@ def test_wrong_answer_is_named_everywhere(faulty: Clusters) -> None:
         (found,) = eventually("a difference", lambda: status(faulty)["differences"])
     assert (found["machine"], found["seen_in"], found["groups"]) == ("kv", "answers", [["n2", "n3"], ["n1"]])
     assert "loud" in faulty.run("log", "show", "n2", "--from", str(found["at"]), "--to", str(found["at"])).stdout
-    told = f"n1 differs from n2 n3 in the answers of the machine kv; it began between entries {found['after']} and {found['at']}"
+    told = f"n1 has diverged from n2 n3 in the answers of the state machine kv; it began between entries {found['after']} and {found['at']}"
     eventually("another node leads", lambda: faulty.leader() != "n1")
     verdict = status(faulty)["verdict"]
-    assert (verdict["level"], verdict["advice"]) == ("DEGRADED", "the cure: zraft member replace n1")
+    assert (verdict["level"], verdict["advice"]) == ("DEGRADED", "fix: zraft member replace n1")
     assert told in verdict["text"] and f"{told}; {verdict['advice']}" in faulty.run("cluster", "logs", "n1").stdout
     assert "its state differs" in faulty.run("leaders").stdout
     settings = config.load(faulty.directory / "cluster.yaml", env={})
     page = page_of(settings, told)
-    assert [(row["mark"], row["about"]) for row in page["nodes"] if row["name"] == "n1"] == [("!", "DIFFERS in kv")]
+    assert [(row["mark"], row["about"]) for row in page["nodes"] if row["name"] == "n1"] == [("!", "DIVERGED in kv")]
     with closing(Backend(settings, "n3")) as backend:
         text = metrics.text_of(asyncio.run(metrics.read(backend))).decode()
     labels = f'after="{found["after"]}",at="{found["at"]}",cure="zraft member replace n1",machine="kv",nodes="n1"'
     assert f"\nzraft_difference{{{labels}," in text and "\nzraft_machines_differing 1.0\n" in text
     with (
         client_of(faulty, node="n1", timeout_s=1) as client,
-        pytest.raises(Unavailable, match="n1 differs from the majority"),
+        pytest.raises(Unavailable, match="n1 has diverged from the majority"),
     ):
         client.kv.get("lost", stale=True)
 
@@ -120,7 +120,9 @@ def test_wrong_state_is_found_kept_and_cured(faulty: Clusters) -> None:
     faulty.run("cluster", "up", "--detach")
     faulty.remember()
     eventually("it is still known", lambda: status(faulty)["differences"] == [difference])
-    assert faulty.run("verify", code=5).stdout.startswith("n1 differs from n2 n3 in the state of the machine kv")
+    assert faulty.run("verify", code=5).stdout.startswith(
+        "n1 has diverged from n2 n3 in the state of the state machine kv"
+    )
 
     faulty.say("stop", "n2")
     with client_of(faulty) as client:

@@ -28,7 +28,7 @@ def test_minority_rejects_requests_until_heal(shared: Clusters) -> None:
     assert said == f"partitioned: {leader} | {', '.join(others)}; undo with: zraft cluster heal"
     table = shared.run("status").stdout
     assert f"warning: {leader}: fault: cut off from {', '.join(others)}" in table
-    assert f"{others[0]}: fault: cut off from {leader}" in shared.run("monitor", "--once").stdout
+    assert f"{' '.join(others)}: fault: cut off from {leader}" in shared.run("monitor", "--once").stdout
     eventually("another leads", lambda: leads_beside(shared, leader))
     shared.run("kv", "put", "k", "majority")
     late = shared.run("kv", "put", "k", "minority", "--node", leader, "--timeout", "1", code=3)

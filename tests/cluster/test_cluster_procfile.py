@@ -69,7 +69,7 @@ def test_honcho_says_each_thing_once_and_ends(clusters: Clusters):
     threading.Thread(target=clusters._read, daemon=True).start()
     eventually("one node leads and four follow", lambda: roles(clusters) == ["follower"] * 4 + ["leader"])
     assert "(5 nodes, " in clusters.printed("cluster ready: ")
-    clusters.printed("leader script ended well")
+    clusters.printed("leader script succeeded")
     eventually("all follower scripts have run", lambda: len({*re.findall(r"follower: n. ", str(clusters.lines))}) == 5)
     clusters.run("kv", "put", "greeting", "hello")
     lines = [line.split("| ", 1)[1] for line in list(clusters.lines) if " system " not in line]

@@ -91,7 +91,7 @@ def test_watch_outlives_a_restart_but_not_the_loss_of_all_data(clusters: Cluster
         with pytest.raises(ClusterReplaced, match=r"has gone back from revision \d+ in term 2 to"):
             changes.take(PATIENCE_S)
         code, errors = leader.finish()
-        assert code == 3 and "begun anew" in errors
+        assert code == 3 and "restarted without their data" in errors
         again = client.kv.watch("k")
         clusters.say("restart", "n1")
         client.kv.put("k", b"3")

@@ -8,6 +8,8 @@ import pytest
 
 from tests.awaiting import alive, eventually
 from tests.cluster.cluster_rig import ZRAFT, Clusters
+from zraft.cluster.processlog import ProcessLogReader
+from zraft.config import load
 
 pytestmark = pytest.mark.processes
 
@@ -119,7 +121,6 @@ def test_paused_leader_follows_after_resume(shared: Clusters):
     whole(shared)
 
 
-@pytest.mark.thorough
 def test_restart_starts_new_process(shared: Clusters):
     before = shared.status()["n2"]
     assert shared.say("restart", "n2").startswith("n2 restarted (pid ")
@@ -128,6 +129,17 @@ def test_restart_starts_new_process(shared: Clusters):
     assert not alive(before["pid"])
     assert after["restarts"] == before["restarts"] + 1
     whole(shared)
+    events = [each for each in json.loads(shared.run("events", "--json").stdout) if each["kind"] == "stopping"]
+    assert events[-1]["data"] == {"reason": "SIGTERM", "planned": True}
+    ends = [
+        each for each in ProcessLogReader(load(shared.directory / "cluster.yaml", env={})).past() if each.node == "n2"
+    ]
+    assert ends[-2].data["planned"] and "planned" not in ends[-1].data
+
+
+def test_bundled_script_takes_no_line_of_the_verdict(shared: Clusters):
+    eventually("the script has run", lambda: "leader script  " in shared.run("status", shared.leader()).stdout)
+    assert "leader script on" not in shared.run("status").stdout
 
 
 @pytest.mark.thorough

@@ -217,9 +217,7 @@ class TestListening:
 
     @pytest.mark.parametrize("text", ["eth0", "box", "0.0.0.0:99999", "0.0.0.0:0", "::", "1.2.3", "''"])
     def test_other_text_is_refused(self, load, text):
-        with pytest.raises(
-            ConfigError, match=r"nodes\[0\].listen: must be an address of this machine, such as 0.0.0.0"
-        ):
+        with pytest.raises(ConfigError, match=r"nodes\[0\].listen: must be an address of this host, such as 0.0.0.0"):
             load(self.NODE % f", listen: '{text}'" if text != "''" else self.NODE % ", listen: ''")
 
     def test_sockets_in_files_have_no_address(self, load):

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from zraft import config
+from zraft.config.edit import with_option
 from zraft.config.hooklist import set_programs
 
 NODES = "nodes:  # ours\n  - {id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}\n"
@@ -16,7 +17,16 @@ CASES = {
         '# hooks:\nlog:\n  level: INFO\nhooks:\n  leader: "/new"\n',
     ),
     "empty section": ("hooks:\nlog: {}\n", 'hooks:\n  leader: "/new"\nlog: {}\n'),
-    "other program": ("hooks:\n    stop: /s\n", 'hooks:\n    leader: "/new"\n    stop: /s\n'),
+    "other program": ("hooks:\n    stop: /s\n", 'hooks:\n    stop: /s\n    leader: "/new"\n'),
+    "section in a line": ("hooks: {leader: /old}  # mine\n", 'hooks: {leader: "/new"}  # mine\n'),
+    "section in a line without it": ("hooks: {stop: /s}\n", 'hooks: {stop: /s, leader: "/new"}\n'),
+    "empty section in a line": ("hooks: {}\n", 'hooks: {leader: "/new"}\n'),
+    "null with a comment": ("hooks: null  # later\n", 'hooks:  # later\n  leader: "/new"\n'),
+    "tabs": ("hooks:\n  leader: /old\t# mine\n", 'hooks:\n  leader: "/new"\t# mine\n'),
+    "after a block": (
+        "hooks:\n  stop:\n    run: /s  # é\n# logs\nlog: {}\n",
+        'hooks:\n  stop:\n    run: /s  # é\n  leader: "/new"\n# logs\nlog: {}\n',
+    ),
     "path": (
         "hooks:\n  # mine\n  leader: /old  # since May\n  stop: /s\n",
         'hooks:\n  # mine\n  leader: "/new"  # since May\n  stop: /s\n',
@@ -44,9 +54,22 @@ def test_program_is_written_and_the_rest_stays(tmp_path: Path, before: str, afte
     assert (hooks.leader, hooks.stop) == ("/new", stop)
 
 
-@pytest.mark.parametrize("section", ["hooks: {leader: /old}\n", "hooks:\n  leader: {run: /old,\n  }\n"])
+@pytest.mark.parametrize("section", ["hooks: {leader: {run: /old}}\n"])
 def test_file_of_unusual_format_is_not_changed(tmp_path: Path, section: str) -> None:
     file = tmp_path / "cluster.yaml"
     file.write_text(NODES + section)
     assert not set_programs(file, {"leader": Path("/new")})
     assert file.read_text() == NODES + section
+
+
+def test_file_from_windows_keeps_its_line_ends(tmp_path: Path) -> None:
+    file = tmp_path / "cluster.yaml"
+    file.write_bytes(f"\ufeff{NODES}hooks:\n  stop: /s\n".replace("\n", "\r\n").encode())
+    before = file.read_bytes()
+    assert set_programs(file, {"leader": Path("/new")})
+    assert file.read_bytes() == before + b'  leader: "/new"\r\n'
+
+
+def test_many_comments_from_windows_after_the_heading_take_no_time() -> None:
+    text = "# hooks:\r\n" + "# a comment\r\n" * 200 + "log: {}\r\n"
+    assert with_option(text, "hooks", "leader", "/new") == f'{text}hooks:\r\n  leader: "/new"\r\n'

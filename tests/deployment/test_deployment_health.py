@@ -59,7 +59,7 @@ def test_node_that_calls_itself_unhealthy_does_not_work(rig):
 def test_replica_works_while_it_waits_and_while_the_name_server_is_silent(name):
     write_secret(name.place / "secret", [new_pair()])
     own = {"ZRAFT_SECURITY_SECRET_FILE": str(name.place / "secret"), "ZRAFT_DISCOVERY_EXPECT": "1"}
-    assert "the node of this machine does not answer at tcp://127.0.0.1:" in name.run("health", "--timeout=0.1", code=3)
+    assert "the node of this host does not answer at tcp://127.0.0.1:" in name.run("health", "--timeout=0.1", code=3)
     name.start_replica("127.0.0.1", **own)
     assert " works; waiting for " in name.run("health", *PATIENT, **own)
     assert " is not ready: waiting for " in name.run("health", "--ready", "--timeout=1", code=3, **own)
@@ -112,9 +112,9 @@ def test_local_node_is_the_named_one_the_only_one_that_with_data_or_that_with_an
         (
             ("127.0.0.1", "203.0.113.2", "127.0.0.1"),
             None,
-            "several nodes are on this machine; name one with --id: n1, n3",
+            "several nodes are on this host; name one with --id: n1, n3",
         ),
-        (("203.0.113.1", "203.0.113.2"), None, "no node is on this machine; name one with --id: n1, n2"),
+        (("203.0.113.1", "203.0.113.2"), None, "no node is on this host; name one with --id: n1, n2"),
         (("127.0.0.1",), "n9", "there is no node 'n9' in it"),
     ],
 )

@@ -212,7 +212,7 @@ def test_a_socket_leaves_an_address_that_another_node_has_taken(name, surveys):
             eventually("an answer", lambda: (channel.send(Hello(0)), *channel.replies())[1:], 15)
 
 
-@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")
+@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this host has no IPv6")
 def test_a_node_may_move_to_an_address_of_ipv6(name, surveys):
     name.has(1, "::1")
     with closing(Connector("test", CLUSTER)) as connector:

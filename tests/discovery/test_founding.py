@@ -84,7 +84,7 @@ def test_founding_needs_a_look_up_that_succeeds_and_has_this_node():
 def test_founding_is_left_out_with_join_or_a_cluster_id(terms):
     a = empty(A, **terms)
     a.step(survey(a, empty(B), empty(C)), 0)
-    assert (a.identity, a.waiting.endswith("none is founded")) == (Identity(A), True)
+    assert (a.identity, a.waiting.endswith("none is bootstrapped")) == (Identity(A), True)
     a.step(survey(member(7), *([member(8)] if "cluster" in terms else [])), 0)
     assert a.identity == Identity(A, f"{7:016x}")
 

@@ -127,7 +127,7 @@ def test_replica_keeps_the_pledge_that_it_has_shown_through_a_crash(name):
     replica.wait()
     name.has(3)
     name.start_replica(3, ZRAFT_DISCOVERY_EXPECT="1")
-    name.says("3", "waiting for 00000000 to found the cluster")
+    name.says("3", "waiting for 00000000 to bootstrap the cluster")
 
 
 def test_replica_with_join_founds_nothing_and_is_not_preferred_as_a_learner(name):
@@ -135,7 +135,7 @@ def test_replica_with_join_founds_nothing_and_is_not_preferred_as_a_learner(name
     variables = {"ZRAFT_DISCOVERY_EXPECT": "1", "ZRAFT_MEMBERSHIP_PROMOTE": "manual"}
     name.has(1)
     name.start_replica(1, "--join", **variables)
-    name.says("1", "with --join, none is founded")
+    name.says("1", "with --join, none is bootstrapped")
     name.has(2)
     name.start_replica(2, **variables)
     founder = led(1)[0]["node"]

@@ -11,7 +11,7 @@ from zraft.client import watches
 from zraft.gateway import budget
 from zraft.gateway.etcd import api, http2, maintenance, overgrpc, watch
 
-PAGE = (ROOT / "zraft" / "docs" / "etcd.md").read_text()
+PAGE = " ".join((ROOT / "zraft" / "docs" / "etcd.md").read_text().split())
 
 
 @pytest.mark.processes
@@ -46,7 +46,7 @@ def test_limits_of_the_page_are_those_of_the_code() -> None:
         f"| watches | {watch.WATCHES_MAX:,} |",
         f"| snapshots at a time | {api.SNAPSHOTS_MAX} |",
         f"keeps {watches.BEHIND_BYTES_MAX >> 20} MiB or {watches.BEHIND_MAX:,} changes",
-        f"| every {watch.NOTIFY_S:g} s |",
+        f"comes every {watch.NOTIFY_S:g} s",
         f"Over {maintenance.SPOOLED_BYTES_MAX >> 20} MiB",
     ):
         assert text in PAGE

@@ -245,9 +245,9 @@ def test_protected_gateway_may_listen(settings: Settings) -> None:
 @pytest.mark.parametrize(
     ("settings", "why"),
     [
-        (Settings(host="0.0.0.0"), "other machines could read and change everything"),
-        (Settings(host="10.0.0.5", users=FILE), "other machines"),
-        (Settings(host="db.example", certificate=FILE, key=FILE), "other machines"),
+        (Settings(host="0.0.0.0"), "other hosts could read and change everything"),
+        (Settings(host="10.0.0.5", users=FILE), "other hosts"),
+        (Settings(host="db.example", certificate=FILE, key=FILE), "other hosts"),
         (Settings(certificate=FILE), "belong together"),
         (Settings(client_ca=FILE), "needs TLS"),
     ],

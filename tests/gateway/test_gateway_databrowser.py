@@ -23,6 +23,7 @@ from tests.gateway.gateway_rig import Gateway
 from tests.gateway.proxy import needs_nginx, proxying
 from tests.keys.keyed_cluster import keyed_cluster
 from tests.ports import free_port
+from zraft import DistDict
 
 pytestmark = [
     pytest.mark.processes,
@@ -144,7 +145,7 @@ def test_keys_are_found_and_paged_with_the_keyboard(browser: Browser, site: Site
             second.until("#keys", r"/app/\xff\n\u202eodd")
             assert second.text("#range") == "1 key"
             second.run("location.hash = '#data?prefix=nothing'")
-            second.until("#range", "No key begins so.")
+            second.until("#range", "No key has this prefix.")
 
 
 def test_markup_stays_text_in_every_look(browser: Browser, site: Site, url: str) -> None:
@@ -186,6 +187,25 @@ def test_markup_stays_text_in_every_look(browser: Browser, site: Site, url: str)
             tab.ask("Page.navigate", url=links[key])
             tab.until("body", ODD[key.encode()].decode())
             assert "owned" not in tab.run("document.title")
+
+
+def test_view_shows_the_data_of_the_user_first(browser: Browser) -> None:
+    with site_of(1) as small, small.client.lock("job"), opened(browser, f"{small.gateway.url}/#data") as tab:
+        DistDict(small.client, "app/")["sizes"] = [1, "two"]
+        tab.until("#keys", "msgpack [1, 'two']")
+        tab.until("#folded", "1 key of locks")
+        assert "job/" not in tab.text("#keys") and "revision" in tab.text("#key-table thead")
+        tab.run("document.getElementById('unfold').click()")
+        tab.until("#keys", "job/")
+        escort = "document.getElementById('escort-part').checkVisibility()"
+        tab.until("#march", "Has not moved yet")
+        assert not tab.run(escort)
+        with opened(browser, f"{small.gateway.url}/#data") as second:
+            second.until("#keys", "msgpack")
+            second.run("document.getElementById('show-escort').click()")
+            assert second.run(escort)
+        small.client.escort.move(1, 0)
+        eventually("the escort appears", lambda: tab.run(escort))
 
 
 def test_view_stops_asking_while_it_is_not_seen(browser: Browser, site: Site) -> None:

@@ -118,7 +118,7 @@ def test_row_follows_its_key(site: Site) -> None:
         (row,) = listed(site)["rows"]
         assert site.ask("GET", f"/{row.pop('address')}").body == row.pop("value")["text"].encode() == b"new"
     revisions = {"create_revision": created, "mod_revision": changed, "version": 2}
-    assert row == {"key": "/a &+\\xff", "lease": f"{lease.number:x}", **revisions}
+    assert row == {"key": "/a &+\\xff", "is_lock": False, "lease": f"{lease.number:x}", **revisions}
 
 
 @pytest.mark.processes
@@ -253,3 +253,42 @@ def test_trail_has_the_last_moves_of_the_escort(site: Site) -> None:
     found = eventually("all moves", lambda: (seen := site.gateway.get("/data/escort").json)["step"] == steps and seen)
     assert found["trail"] == [[x, -x / 2] for x in range(5, steps)]
     assert found["positions"] == [{"node": "n1", "role": "leader", "position": [steps, -steps / 2]}]
+
+
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [
+        (b"\xa4blue", "'blue'"),
+        (b"\x08", "8"),
+        (b"\x82\xa1a\x92\x01\xc0\x02\xc4\x01\xff", "{'a': [1, None], 2: b'\\xff'}"),
+        (b"\xa3\xe2\x80\xae", "'\\u202e'"),
+        (b"\xa4blue and more", None),
+        (b"\xdd\xff\xff\xff\xff", None),
+        (b"\x91" * 100_000 + b"\x01", None),
+        (b"\x81\x80\x01", None),
+    ],
+    ids=lambda each: repr(each)[:20],
+)
+def test_whole_value_of_msgpack_is_decoded_and_marked(value: bytes, text: str | None) -> None:
+    shown = beginning(value)
+    assert (shown["text"] if shown.get("is_msgpack") else None) == text
+
+
+def test_single_character_is_shown_as_a_number_of_msgpack_too() -> None:
+    assert (beginning(b"2")["text"], beginning(b"2")["as_msgpack"], "as_msgpack" in beginning(b"22")) == (
+        "2",
+        "50",
+        False,
+    )
+
+
+def test_keys_of_locks_are_marked(site: Site) -> None:
+    election = site.client.election("vote")
+    with site.client.lock("job"), site.client.lease() as lease:
+        election.campaign(b"me")
+        site.client.kv.put("workers/7", b"up", lease=lease)
+        site.client.kv.put("zraft.candidate.0", b"without a lease")
+        rows = listed(site)["rows"]
+        election.resign()
+    assert len(rows) == 5
+    assert [row["key"] for row in rows if not row["is_lock"]] == ["workers/7", "zraft.candidate.0"]

@@ -100,7 +100,7 @@ def test_slower_cleanup_of_oneshot_counts(load: Load) -> None:
 
 def test_unknown_user_is_error(load: Load) -> None:
     found = load("hooks: {leader: {run: good.sh, user: no-such-user}}")
-    line = "hooks.leader: user: this machine has no user 'no-such-user'; correct the name, or create the user"
+    line = "hooks.leader: user: this host has no user 'no-such-user'; correct the name, or create the user"
     assert check_hooks(found)[0] == [f"{line} (in {found.path})"]
     with pytest.raises(ConfigError, match="no user 'no-such-user'"):
         check_scripts(found)

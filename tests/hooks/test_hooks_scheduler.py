@@ -536,6 +536,7 @@ def test_retry_delay_is_reset_by_long_run() -> None:
 def test_unrelieved_leader_retries_after_delay() -> None:
     hooks = leading()
     hooks.ended(2, 1)
+    assert hooks.last_run(0).is_broken is False
     hooks.now_ms = RETRY_DELAY_LOWER_MS
     assert history(hooks, established(1)) == ["leader@1 election"]
 
@@ -547,7 +548,7 @@ def test_script_that_cannot_run_is_not_retried(code: int) -> None:
         hooks.hear(kind="failed", seq=2, exit_code=code, reason="/hooks/lead: no")
         assert hooks.take_transfer_request()
         assert hooks.is_reluctant(1e12) and hooks.deadline == float("inf")
-        assert "cannot be run" in hooks.retry_text(0)
+        assert "cannot be run" in hooks.retry_text(0) and hooks.last_run(0).is_broken
 
 
 def test_on_failure_ignore_does_nothing() -> None:

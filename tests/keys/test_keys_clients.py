@@ -183,7 +183,7 @@ def test_gateway_goes_as_far_as_its_key(cluster: KeyedCluster) -> None:
     cluster.admin.keys.revoke(file.stem)
     eventually("it is not ready", lambda: (code("/readyz"), code("/status"), code("/api/v1/raft/")) == (503, 403, 403))
     assert code("/metrics") == 200, cluster.output("gateway")
-    eventually("it says why", lambda: "the live page stands still" in cluster.output("gateway"))
+    eventually("it says why", lambda: "the live page is not updated" in cluster.output("gateway"))
     with urllib.request.urlopen(f"http://{place}/live", timeout=PATIENCE_S) as live:
         assert b"KEY REFUSED" in next(line for line in live if b'"verdict"' in line)
     gateway.terminate()

@@ -161,7 +161,7 @@ def test_memory_error_stops_node_except_in_query() -> None:
     with pytest.raises(ZraftError) as raised:
         node.apply(b"a", b"fail", b"b")
     assert str(raised.value) == (
-        "entry 2 of the log: the machine 'm' had not the memory for command 2 of 3; this node stops rather than differ"
+        "entry 2 of the log: the state machine 'm' had not the memory for command 2 of 3; this node stops rather than differ"
         " from the others: give it more, and start it again"
     )
     assert node.machines.query("m", b"q") == failed(MemoryError())

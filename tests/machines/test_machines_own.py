@@ -66,7 +66,7 @@ def test_cluster_command_is_always_applied_without_session(node: Node) -> None:
 
 def test_cluster_command_for_missing_machine_stops_node(node: Node) -> None:
     with pytest.raises(
-        ConfigError, match="entry 2 of the log is for the machine 'missing', which this node does not have"
+        ConfigError, match="entry 2 of the log is for the state machine 'missing', which this node does not have"
     ):
         node.apply(EntryKind.COMMAND, encode(Batch(0, 0, "missing", [b"a"])))
     assert not node.eager.seen

@@ -53,18 +53,18 @@ def test_configured_classes_are_mounted_beside_builtin_ones(
 @pytest.mark.parametrize(
     ("path", "text", "says"),
     [
-        ("zr_nowhere:Sound", "", "there is no module zr_nowhere; install it, or put its directory on PYTHONPATH"),
-        ("zr_nowhere.deep:Sound", "", "there is no module zr_nowhere; install it, or put its directory on PYTHONPATH"),
+        ("zr_nowhere:Sound", "", "there is no module zr_nowhere; install it, put its directory on PYTHONPATH, or start zraft there"),
+        ("zr_nowhere.deep:Sound", "", "there is no module zr_nowhere; install it, put its directory on PYTHONPATH, or start zraft there"),
         ("zr_bad:Missing", SOUND, "the module zr_bad has no Missing; correct the name"),
         ("zr_bad:Sound.Missing", SOUND, "the module zr_bad has no Sound.Missing; correct the name"),
         ("zr_bad:Sound", "import zr_other_thing", "the module zr_bad cannot be imported: ModuleNotFoundError: No module named 'zr_other_thing' (zr_bad.py, line 1); install that too"),
         ("zr_bad:Sound", "class", "the module zr_bad cannot be imported: SyntaxError: invalid syntax (zr_bad.py, line 1); correct it"),
         ("zr_bad:Sound", "1 / 0", "the module zr_bad cannot be imported: ZeroDivisionError: division by zero (zr_bad.py, line 1); correct it"),
         ("zr_bad:Bare", "class Bare:\n def apply(self): pass\n snapshot = 1", "zr_bad:Bare is no state machine: it lacks query, snapshot, restore; see zraft.machines.machine"),
-        ("zr_bad:Fussy", "class Fussy:\n def __init__(self):\n  raise ValueError('a\\nb')", "zr_bad:Fussy() cannot be created: ValueError: a\\nb (zr_bad.py, line 3); a machine is created without arguments"),
+        ("zr_bad:Fussy", "class Fussy:\n def __init__(self):\n  raise ValueError('a\\nb')", "zr_bad:Fussy() cannot be created: ValueError: a\\nb (zr_bad.py, line 3); a state machine is created without arguments"),
         ("zr_bad:Sound", "raise SystemExit(0)", "the module zr_bad cannot be imported: SystemExit: 0 (zr_bad.py, line 1); correct it"),
-        ("zr_bad:Gone", "class Gone:\n def __init__(self):\n  raise SystemExit(1)", "zr_bad:Gone() cannot be created: SystemExit: 1 (zr_bad.py, line 3); a machine is created without arguments"),
-        ("zr_bad:number", "number = 1", "zr_bad:number() cannot be created: TypeError: 'int' object is not callable; a machine is created without arguments"),
+        ("zr_bad:Gone", "class Gone:\n def __init__(self):\n  raise SystemExit(1)", "zr_bad:Gone() cannot be created: SystemExit: 1 (zr_bad.py, line 3); a state machine is created without arguments"),
+        ("zr_bad:number", "number = 1", "zr_bad:number() cannot be created: TypeError: 'int' object is not callable; a state machine is created without arguments"),
     ],
 )  # fmt: skip
 def test_unusable_class_is_reported_with_reason(
@@ -88,7 +88,7 @@ def test_all_mistakes_are_reported_at_once_with_variable() -> None:
     with pytest.raises(ConfigError) as raised:
         mount(config)
     assert [mistake.split(";")[0] for mistake in raised.value.mistakes] == [
-        "FILE: machines.kv: zraft has a machine of that name itself",
+        "FILE: machines.kv: zraft has a state machine of that name itself",
         "FILE: machines.other: there is no module zr_nowhere",
     ]
     config.origins["machines"] = "ZRAFT_MACHINES"

@@ -232,7 +232,7 @@ def test_command_for_missing_machine_stops_only_that_node() -> None:
     node = Node()
     session = node.register()
     with pytest.raises(
-        ConfigError, match="entry 2 of the log is for the machine 'missing', which this node does not have"
+        ConfigError, match="entry 2 of the log is for the state machine 'missing', which this node does not have"
     ):
         node.batch(session, 1, b"a", machine="missing")
 

@@ -74,5 +74,5 @@ def test_only_memory_error_in_machine_stops_node(three: NodeRig) -> None:
     assert node.ended() == 1
     (line,) = node.said()
     assert line.startswith(
-        f"zraft: entry {entry} of the log: the machine 'bad' had not the memory for command 1 of 1; "
+        f"zraft: entry {entry} of the log: the state machine 'bad' had not the memory for command 1 of 1; "
     )

@@ -136,6 +136,15 @@ CHECKS = {
     "patterns": Check(
         _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("turns", "singleton", "cache"))), _failed_test
     ),
+    "display": Check(
+        _pytest(
+            *(f"tests/cli/test_cli_monitor_{each}.py" for each in ("timeline", "past", "app")),
+            "tests/gateway/test_gateway_dataview.py",
+        ),
+        _failed_test,
+    ),
+    "edit": Check(_pytest("tests/config/test_config_hooklist.py"), _failed_test),
+    "keys": Check(_pytest("tests/replica/test_replica_access.py"), _failed_test),
     "export": Check(_pytest("tests/node/test_node_exportchild.py"), _failed_test),
     "lockguard": Check(_pytest(_LOCK_GUARD), _failed_test),
     "disk": Check(

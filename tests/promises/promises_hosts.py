@@ -22,7 +22,7 @@ import yaml
 from tests.networktools import needs_root_and
 from tests.promises.promises_rig import PATIENCE_S, ZRAFT, Place, Worker, wait_for
 
-needs_namespaces = needs_root_and("ip", "tc", "unshare", "nsenter", untested="several machines are")
+needs_namespaces = needs_root_and("ip", "tc", "unshare", "nsenter", untested="several hosts are")
 needs_strace = needs_root_and("strace", untested="failing system calls are")
 _HOLDER = """
 import fcntl, os, socket, struct

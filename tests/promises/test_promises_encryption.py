@@ -170,7 +170,7 @@ def test_commands_with_a_wrong_key_are_told_so(here: Host, monkeypatch: pytest.M
     monkeypatch.setenv("ZRAFT_SECURITY_SECRET_FILE", str(here.place.path / "config/secret"))
     with Client(endpoints=[listed[0]["client"]], timeout_s=30) as client:
         assert client.kv.get("a") is None
-    assert "the secret is still on the machine of n3; change it if" in here.zraft("member", "remove", "n3")
+    assert "the secret is still on the host of n3; change it if" in here.zraft("member", "remove", "n3")
     here.zraft("cluster", "down")
 
 

@@ -98,7 +98,7 @@ def test_ipv6(host: Host, place: Place, name: str):
 def test_ipv4_listener_for_an_ipv6_endpoint_is_pointed_out(host: Host, place: Place):
     configure(place, [entry(1, "[::1]", listen="0.0.0.0")])
     host.node("n1")
-    wait_for("it names the cure", lambda: 'set listen: "[::]"' in host.output)
+    wait_for("it names the fix", lambda: 'set listen: "[::]"' in host.output)
 
 
 def test_own_name_on_loopback_is_explained(host: Host, place: Place):

@@ -1,6 +1,7 @@
 """`zraft init`, `join` and `token` with several directories on this machine."""
 
 import json
+import re
 import shutil
 import socket
 import stat
@@ -44,7 +45,7 @@ def test_commands_work_while_the_own_node_is_down(here: Host, place: Place):
     assert list(members(place).values()) == ["voter"] * 3
     own = config.load(place.path / "a" / "cluster.yaml", env={})
     wait_for("a has recorded the members", lambda: read_members(own).keys() == {*names})
-    assert "this machine runs only a" in a.zraft("cluster", "restart", names[1], code=2)
+    assert "this host runs only a" in a.zraft("cluster", "restart", names[1], code=2)
     assert "zraft token create" in a.zraft("cluster", "add", code=2)
     assert "zraft member remove" in a.zraft("cluster", "remove", "a", code=2)
     a.zraft("leader", "--transfer", "a")
@@ -210,8 +211,8 @@ def test_init_and_join_destroy_nothing(here: Host, place: Place):
 @pytest.mark.parametrize(
     ("words", "says"),
     [
-        ("--listen 0.0.0.0", "must be one of this machine"),
-        ("--listen tcp://[::]:7100", "must be one of this machine"),
+        ("--listen 0.0.0.0", "must be one of this host"),
+        ("--listen tcp://[::]:7100", "must be one of this host"),
         ("--listen 127.0.0.1:7200", "such as tcp://127.0.0.1:7200"),
         ("--listen tcp://127.0.0.1", "such as tcp://127.0.0.1:7100"),
         ("--listen ::1", "such as tcp://[::1]:7100"),
@@ -229,3 +230,15 @@ def test_init_explains_a_mistake_and_writes_nothing(place: Place, words: str, sa
         done = subprocess.run([*ZRAFT, "init", *given], cwd=place.path, env=place.environment, capture_output=True, text=True, check=False)  # fmt: skip
     assert (done.returncode, says in done.stderr) == (2, True), done.stderr
     assert not (place.path / ".zraft").exists()
+
+
+def test_leader_script_that_a_host_lacks_is_missed_aloud(here: Host, place: Place):
+    script = place.script("job", "exec sleep 600")
+    invitation = here.zraft("init", "--name", "prod", "--dir", "a", "--id", "a", *listen(), "--leader-script", "job")
+    (token,) = re.findall(rf"zraft join (\w+) --listen tcp://HOST:PORT --leader-script {script}\n", invitation)
+    here.zraft("join", token, "--dir", "b", "--id", "b", *listen())
+    a = on(here, "a")
+    a.zraft("leader", "--transfer", "b")
+    wait_for("status says so", lambda: "script of a runs nowhere, since b has none" in a.zraft("status"))
+    a.zraft("snapshot", "save", "saved")
+    assert "a backup has no scripts" in here.zraft("snapshot", "restore", "saved", "--dir", "restored")

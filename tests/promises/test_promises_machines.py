@@ -214,7 +214,7 @@ def test_addresses_that_cannot_work_are_explained(bridge: Bridge):
     local = json.loads(
         b.zraft("init", "--dir", "../local", "--listen", "tcp://127.0.0.1:7200", "--json").partition("\n")[2]
     )
-    assert "which other machines cannot reach" in b.zraft("join", local["token"], *listen(b), code=2)
+    assert "which other hosts cannot reach" in b.zraft("join", local["token"], *listen(b), code=2)
     b.replace_file("/etc/hosts", "127.0.1.1 b\n")
     assert "b is the loopback address" in b.zraft("join", token, "--listen", "tcp://b:7100", code=2)
     assert list(b.directory.iterdir()) == []

@@ -14,6 +14,7 @@ from zraft.machines.keys.commands import JOIN, Create, Revoke
 from zraft.machines.keys.store import Keys
 from zraft.machines.kv.commands import LEASE_TIMES, Get, Grant, KeepAlive, Put, Watch, encode
 from zraft.raft.types import FEATURE_LEVEL
+from zraft.replica.confidential import Confidential
 from zraft.wire.requests import (
     Answer,
     BackupRequest,
@@ -302,3 +303,16 @@ def test_key_with_a_prefix_does_not_learn_what_scripts_print(cluster: Keyed) -> 
         "password",
         "",
     ]
+
+
+def test_key_with_a_prefix_gets_no_warning_about_a_class_whatever_its_words(cluster: Keyed) -> None:
+    replica = cluster.leader.replica
+    replica._host.warnings = lambda: [Confidential("slow: store('password')", "slow: store"), "the machine is hot"]
+    replica._replay_check.warnings.append("jobs has another state")
+    cluster.add("whole", "read")
+    cluster.add("part", "admin", b"p")
+    whole, part = (cluster.sends(name, StatusRequest(0)).result["warnings"] for name in ("whole", "part"))
+    assert (whole, part) == (
+        ["jobs has another state", "slow: store('password')", "the machine is hot"],
+        ["the machine is hot"],
+    )

@@ -283,7 +283,7 @@ def test_failing_machine_ends_backup_not_node() -> None:
         reply = ask(cluster, leader, 1, piece_of(reply).offset + len(piece_of(reply).data))
     assert reply.outcome == Outcome.INVALID
     assert (
-        "the machine zz cannot write its snapshot: OSError: the other half (test_replica_backup.py, line "
+        "the state machine zz cannot write its snapshot: OSError: the other half (test_replica_backup.py, line "
         in reply.message
     )
     assert cluster.answered(cluster.put(leader, cluster.open_session(leader), b"k")).outcome == Outcome.DONE

@@ -139,7 +139,7 @@ def test_follower_with_another_answer_is_named(cluster: VirtualCluster, follower
         command(cluster, b"both")
         cluster.run(1_000)
     for node in cluster.running:
-        said = [level for level, line in node.lines if "differs" in line]
+        said = [level for level, line in node.lines if "diverged" in line]
         assert said == ["ERROR" if node is follower else "WARNING"], "once, however many answers differ"
 
 
@@ -149,7 +149,10 @@ def test_outvoted_node_answers_no_reads_of_that_machine(cluster: VirtualCluster,
         assert read(cluster, follower, "own", source) == Outcome.REFUSED
         assert read(cluster, follower, "kv", source) == Outcome.DONE
     backup = cluster.call(follower, BackupRequest(0, 1, 0, From.ANY))
-    assert (backup.outcome, backup.message) == (Outcome.REFUSED, "differs from the majority in the machine own")
+    assert (backup.outcome, backup.message) == (
+        Outcome.REFUSED,
+        "has diverged from the majority in the state machine own",
+    )
     assert all(read(cluster, node, "own") == Outcome.DONE for node in cluster.running if node is not follower)
 
 
@@ -161,7 +164,7 @@ def test_node_with_another_store_sends_watches_away(cluster: VirtualCluster, fol
     assert cluster.until(lambda: cluster.answer(waiting), "a refusal", SOON_MS).outcome == Outcome.REFUSED
     assert known(cluster)[follower.id][0].cure == f"zraft member replace {follower.id}"
     for request in (watch, Queries(0, LEASE_TIMES, [encode(KeepAlive([1]))])):
-        assert cluster.call(follower, request).message == "differs from the majority in the machine kv"
+        assert cluster.call(follower, request).message == "has diverged from the majority in the state machine kv"
     assert (read(cluster, follower, "kv"), read(cluster, follower, "own")) == (Outcome.REFUSED, Outcome.DONE)
 
 

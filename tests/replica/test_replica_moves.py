@@ -20,7 +20,7 @@ def test_lost_leadership_refuses_reads_and_leaves_commands_open(
     for id in asked:
         reply = cluster.answered(id)
         assert (reply.outcome, reply.leader) == (Outcome.UNKNOWN, None)
-        assert reply.message == "leadership moved while it was under way"
+        assert reply.message == "leadership moved while it was in flight"
     assert cluster.answered(read).outcome == Outcome.REFUSED
     assert leader.role != Role.LEADER
     assert leader.replica.pending.count == 0

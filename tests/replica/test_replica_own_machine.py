@@ -114,7 +114,9 @@ def test_node_without_machine_stops_and_others_continue(
 ) -> None:
     follower.kill()
     cluster.mount = dict
-    with pytest.raises(ConfigError, match="uses the machine 'ledger', which this node does not have; mount it here"):
+    with pytest.raises(
+        ConfigError, match="uses the state machine 'ledger', which this node does not have; mount it here"
+    ):
         follower.start()
     asked = cluster.ask(leader, Commands(0), cluster.batch(session, b"1", machine="ledger"))
     assert cluster.answered(asked).result == [bytes([Answer.DONE]) + b"%d" % (session + 2)]

@@ -83,7 +83,7 @@ def test_member_that_has_lost_its_data_gets_it_again():
     cluster[id].start()
     cluster.until(lambda: cluster.membership.disk_ids.get(id, before) != before)
     cluster.until_members(THREE)
-    assert len(said(cluster.led(), f"making {id} a learner")) == 1
+    assert len(said(cluster.led(), f"{id} lost its data; demoting")) == 1
 
 
 # -- replacing ---------------------------------------------------------------------------------------------------------

@@ -109,7 +109,7 @@ def test_isolated_follower_answers_only_stale_reads(cluster: VirtualCluster, lea
     stale = cluster.ask(follower, Queries(0, "kv", [encode(Get(b"k"))], From.STALE))
     assert value_in(cluster.answered(stale).result[0]) == b"old"
     assert cluster.answer(asked) is None
-    assert cluster.answered(asked).outcome == Outcome.REFUSED, "once it stands for election, it knows that it can't"
+    assert cluster.answered(asked).outcome == Outcome.REFUSED, "once it is a candidate, it knows that it can't"
     assert follower.replica.pending.count == 0
     again = cluster.ask(follower, Queries(0, "kv", [encode(Get(b"k"))], From.ANY))
     assert cluster.answered(again).message == "this node knows no leader"

@@ -86,7 +86,7 @@ def test_compacted_log_without_snapshot_is_refused(cluster: VirtualCluster) -> N
     node.kill()
     for name in files(node):
         spoil(node, name, 3_000)
-    with pytest.raises(StorageError, match="no intact snapshot of all up to entry"):
+    with pytest.raises(StorageError, match="but no intact snapshot covers it"):
         node.start()
 
 

@@ -165,11 +165,13 @@ def test_subclass_is_refused_until_all_nodes_have_it() -> None:
     (old, _), (new, mail) = office(with_mail=False), office(with_mail=True)
     cluster = Changing(new, new, old)
     cluster.lead("n1")
-    with pytest.raises(InvalidRequest, match="the subclass Mail of the machine own is not in force: .* missing on n3"):
+    with pytest.raises(
+        InvalidRequest, match="the subclass Mail of the state machine own is not enabled: .* missing on n3"
+    ):
         cluster.do(new, "add", mail("greet"))
     with pytest.raises(Exception, match="^$") as raised:
         cluster.do(new, "close")
-    assert type(raised.value).__name__ == "Closed" and "not in force" in cluster.warnings()[0]
+    assert type(raised.value).__name__ == "Closed" and "not enabled" in cluster.warnings()[0]
     cluster.agree()
 
     cluster.change(new, "n3")
@@ -185,7 +187,7 @@ def test_new_field_of_a_subclass_is_refused_until_all_nodes_have_it() -> None:
     (old, _), (new, mail) = office(with_mail=True), office(with_mail=True, with_copy=True)
     cluster = Changing(new, old, old)
     assert cluster.do(new, "add", mail("greet", "ada")) == mail("greet", "ada")
-    with pytest.raises(InvalidRequest, match="Mail.copy of the machine own is not in force"):
+    with pytest.raises(InvalidRequest, match="Mail.copy of the state machine own is not enabled"):
         cluster.do(new, "add", mail("greet", "ada", "bob"))
     cluster.agree()
     cluster.change(new, "n2", "n3")

@@ -141,7 +141,7 @@ def test_what_is_new_is_refused_alike_until_all_have_it(leader: str, number: int
     }
     for name, call in refused.items():
         with pytest.raises(
-            InvalidRequest, match=f"^{name} of the machine own is not in force: it is missing on n2, n3;"
+            InvalidRequest, match=f"^{name} of the state machine own is not enabled: it is missing on n2, n3;"
         ):
             cluster.do(new, *call)
     with pytest.raises(InvalidRequest, match="failed: KeyError"):
@@ -149,7 +149,7 @@ def test_what_is_new_is_refused_alike_until_all_have_it(leader: str, number: int
     assert cluster.do(new, "put", {"name": "a"}).order == 0, "an old call works with the new class too"
     assert cluster.do(FIRST, "step") == 2
     (warning,) = cluster.warnings()
-    assert "of the machine own is not in force: it is missing on n2, n3;" in warning
+    assert "of the state machine own is not enabled: it is missing on n2, n3;" in warning
     cluster.agree()
 
     cluster.change(new, "n2", "n3")
@@ -194,7 +194,7 @@ def test_replay_and_snapshots_give_the_same_state() -> None:
 def test_new_query_waits_for_its_version() -> None:
     cluster = Changing(SECOND, SECOND, FIRST)
     cluster.lead("n1")
-    with pytest.raises(InvalidRequest, match="version 2 of the machine own is not in force: it is missing on n3;"):
+    with pytest.raises(InvalidRequest, match="version 2 of the state machine own is not enabled: it is missing on n3;"):
         cluster.do(SECOND, "counted")
 
 
@@ -206,7 +206,7 @@ def test_new_machine_waits_for_all_members(kind: type, leader: str) -> None:
     cluster.change(kind, "n1")
     cluster.lead(leader)
     last = cluster.led().replica.raft.log.last_index
-    with pytest.raises(InvalidRequest, match="^the machine own is not in force: it is missing on n2, n3;"):
+    with pytest.raises(InvalidRequest, match="^the state machine own is not enabled: it is missing on n2, n3;"):
         cluster.raw(b"early")
     assert cluster.led().replica.raft.log.last_index == last
     assert "own" not in contents(cluster["n1"].machines.snapshot(), {}).machines
@@ -223,7 +223,7 @@ def test_new_machine_waits_for_all_members(kind: type, leader: str) -> None:
 def test_query_of_a_machine_that_waits_is_refused_with_the_nodes() -> None:
     cluster = Changing(FIRST, FIRST, None)
     cluster.lead("n1")
-    with pytest.raises(InvalidRequest, match="^the machine own is not in force: it is missing on n3;"):
+    with pytest.raises(InvalidRequest, match="^the state machine own is not enabled: it is missing on n3;"):
         cluster.do(FIRST, "names")
 
 
@@ -273,7 +273,7 @@ def test_new_command_works_at_once_after_all_were_restarted(count: int) -> None:
 def test_class_with_four_methods_has_versions() -> None:
     cluster = Changing(PlainTwo, PlainTwo, Plain)
     assert cluster.raw(b"") == b"1"
-    with pytest.raises(InvalidRequest, match="version 2 of the machine own is not in force: it is missing on n3;"):
+    with pytest.raises(InvalidRequest, match="version 2 of the state machine own is not enabled: it is missing on n3;"):
         cluster.raw(b"new")
     cluster.change(PlainTwo, "n3")
     assert cluster.raw(b"new") == b"2"
@@ -326,8 +326,8 @@ def without_clear() -> type:
 @pytest.mark.parametrize(
     ("kind", "words"),
     [
-        (None, "uses the machine 'own', which this node does not have"),
-        (FIRST, "is too old: it has version 1, and version 2 is in force"),
+        (None, "uses the state machine 'own', which this node does not have"),
+        (FIRST, "is too old: it has version 1, and version 2 is enabled"),
         (without_clear(), "it lacks the command clear, which the cluster's data may need"),
         (with_another_hint(), "it lacks the argument by of step as int, which"),
         (with_another_default(), "it lacks the argument by of step with the default 1, which"),
@@ -395,7 +395,7 @@ def test_entry_for_a_machine_that_is_not_in_force_stops_no_node() -> None:
         node.own.check_log(entries, 0)
         assert [node.apply(each) for each in entries][1].value == [b"\x01the machine is not in force"] * 2
     assert len({b"".join(node.snapshot()) for node in nodes}) == 1
-    with pytest.raises(UnfitMachine, match="entry 2 of the log is for the machine 'own'"):
+    with pytest.raises(UnfitMachine, match="entry 2 of the log is for the state machine 'own'"):
         Machines({}).own.check_log(entries[1:], 0)
 
 
@@ -439,8 +439,8 @@ def test_status_shows_the_versions() -> None:
     cluster.do(FIRST, "step")
     cluster.agree()
     shown = [next(line for line in block(cluster.status(cluster[id])) if "machines" in line) for id in ("n1", "n2")]
-    assert [line.split(None, 1)[1] for line in shown] == ["own version 2 (in force: 1)", "own version 1"]
-    assert ("INFO", "version 1 of the machine own is in force now") in cluster["n2"].lines
+    assert [line.split(None, 2)[2] for line in shown] == ["own version 2 (enabled: 1)", "own version 1"]
+    assert ("INFO", "version 1 of the state machine own is enabled now") in cluster["n2"].lines
 
 
 def test_change_that_comes_with_a_snapshot_is_required_of_others_too() -> None:

@@ -14,7 +14,7 @@ from zraft.machines.kv.commands import Get, Put
 from zraft.machines.user.chunks import RestoreFailed
 from zraft.raft.types import Role
 from zraft.replica import loglimit
-from zraft.replica.access import shown_to
+from zraft.replica.access import sees_private_status
 from zraft.wire.requests import Answer, Commands, Outcome
 
 PERIOD, VALUE = 20_000, bytes(5_000)
@@ -65,14 +65,14 @@ def test_node_warns_and_tries_again_with_growing_pauses(story):
         story.put()
     story.cluster.run(100_000)
     for node, (warning,) in zip(story.cluster.running, story.warnings(), strict=True):
-        assert warning.startswith("the machine tags cannot write its snapshot: TypeError: ")
+        assert warning.startswith("the state machine tags cannot write its snapshot: TypeError: ")
         assert place("dumps") in warning and "the log is kept" in warning
         pauses = [int(found[1]) for _, line in node.lines if (found := re.search(r"trying again in (\d+) s", line))]
         assert pauses[:7] == [1, 2, 4, 8, 16, 30, 30] and len(pauses) < 10
         assert node.replica.raft.log.base.index == 0
     assert story.put()[0] == Answer.DONE
-    status = story.cluster.status(story.cluster.led())
-    assert not shown_to(Key("name", "public", "read", prefix=b"a/"), status).warnings
+    may_see = sees_private_status(Key("name", "public", "read", prefix=b"a/"))
+    assert not story.cluster.led().replica.status(with_private=may_see).warnings
 
 
 def test_full_log_refuses_only_commands(story):
@@ -83,7 +83,7 @@ def test_full_log_refuses_only_commands(story):
     leader = cluster.settled()
     last, refusal = leader.replica.raft.log.last_index, story.put()
     assert refusal[0] == Answer.STORE_FULL and leader.replica.raft.log.last_index == last
-    assert all(words in refusal.decode() for words in ("the machine tags", place("dumps"), "correct the class"))
+    assert all(words in refusal.decode() for words in ("the state machine tags", place("dumps"), "correct the class"))
     assert cluster.answered(cluster.read(leader, Get(b"k"))).result[0][0] == Answer.DONE
     assert story.send(cluster.batch(story.session, b"", machine=KEYS))[0] != Answer.STORE_FULL
     follower = next(node for node in cluster.running if node is not leader)
@@ -169,7 +169,7 @@ def test_follower_that_cannot_install_a_snapshot_ends_and_loses_nothing(story, m
         story.put()
     monkeypatch.setenv("MISTAKEN_RESTORE", "1")
     late.start()
-    with pytest.raises(RestoreFailed, match=f"the machine tags .*DecodeError.*{place('decodes')}") as raised:
+    with pytest.raises(RestoreFailed, match=f"the state machine tags .*DecodeError.*{place('decodes')}") as raised:
         cluster.run(5_000)
     assert "damaged" not in str(raised.value)
     late.kill()

@@ -103,7 +103,7 @@ class NeverEmpty(Tags):
 )
 def test_class_that_started_before_is_only_warned_of(kind, says):
     (warning,) = load(kind)[1]
-    assert warning.startswith("the machine own ") and says in warning
+    assert warning.startswith("the state machine own ") and says in warning
 
 
 def test_syntax_error_in_a_module_that_the_class_needs_is_named(tmp_path, monkeypatch):
@@ -140,7 +140,7 @@ def test_bytes_of_any_kind_are_taken(given):
 )
 def test_other_things_are_named(given, what):
     assert str(raised(chunks_given, given)).startswith(
-        f"the machine own cannot write its snapshot: snapshot() ({place('returns')}) has returned {what}, but must"
+        f"the state machine own cannot write its snapshot: snapshot() ({place('returns')}) has returned {what}, but must"
     )
 
 
@@ -155,7 +155,7 @@ def test_exception_of_a_machine_in_the_snapshot_process_is_no_failure_of_the_dis
     outcome = child.outcome()
     child.close()
     assert isinstance(outcome, Unsaved) and outcome.machine == "own"
-    assert outcome.reason.startswith(f"the machine own cannot write its snapshot: {type(error).__name__}: ")
+    assert outcome.reason.startswith(f"the state machine own cannot write its snapshot: {type(error).__name__}: ")
 
 
 def test_generator_begins_with_the_state_as_of_the_call():
@@ -236,12 +236,12 @@ def test_repeated_failures_are_counted(logged):
     for number in range(KINDS_MAX + 2):
         log.failed(f"m{number}", error)
     assert len(logged) == KINDS_MAX
-    assert logged[0]["message"] == f"the machine own failed: KeyError: 'a' ({place('raises')})"
+    assert logged[0]["message"] == f"the state machine own failed: KeyError: 'a' ({place('raises')})"
     assert "return self.state[secret[:1]]" in logged[0]["extra"]["trace"]
     now[0] += AGAIN_MS
     log.failed("own", error)
     assert [record["message"] for record in logged[KINDS_MAX:]] == [
-        f"the machine own failed 999 more times: KeyError ({place('raises')})",
-        "machines failed 3 more times, in other ways",
+        f"the state machine own failed 999 more times: KeyError ({place('raises')})",
+        "state machines failed 3 more times, in other ways",
         logged[0]["message"],
     ]

@@ -39,11 +39,11 @@ def test_node_gets_through_commands_that_take_longer_than_a_hung_one_may(cluster
         eventually("a status", statuses)
         assert client.command("tags", b"2.5") == b"1"
         assert eventually("the next status", lambda: [each for each in statuses() if each["warnings"]])[0]["healthy"]
-    clusters.printed(f"the machine tags failed: KeyError: 'a' ({place('raises')})")
+    clusters.printed(f"the state machine tags failed: KeyError: 'a' ({place('raises')})")
     clusters.printed(place("raises").replace(",", '",') + ", in query")
-    clusters.printed(f"the machine tags has been in a command ({place('sleeps')}) for ")
-    clusters.printed("n1 has been in a method of the machine tags for ")
-    assert " s for the command tag 2.5; " in clusters.printed("the machine tags took ")
+    clusters.printed(f"the state machine tags has been in a command ({place('sleeps')}) for ")
+    clusters.printed("n1 has been in a method of the state machine tags for ")
+    assert " s for the command tag 2.5; " in clusters.printed("the state machine tags took ")
     assert " s for the command tag 2.5; " in clusters.run("status").stdout
     assert clusters.status()["n1"]["restarts"] == 0
     assert not any("a value of a variable" in line for line in clusters.lines)
@@ -70,7 +70,7 @@ def test_start_that_fails_by_restore_ends_at_once_and_loses_nothing(clusters):
     clusters.end()
     before = {path: path.read_bytes() for path in clusters.directory.rglob("*.snap")}
     said = clusters.run("cluster", "up", "--detach", code=2, MISTAKEN_RESTORE="1").stderr
-    assert "the machine tags cannot restore" in said and place("decodes") in said and "damaged" not in said
+    assert "the state machine tags cannot restore" in said and place("decodes") in said and "damaged" not in said
     assert {path: path.read_bytes() for path in clusters.directory.rglob("*.snap")} == before
     clusters.ready()
     with connect(clusters) as client:

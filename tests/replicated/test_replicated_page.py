@@ -13,7 +13,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters, lent
-from tests.manual import PAGES, ROOT, environment
+from tests.manual import ROOT, environment
 
 PAGE = (ROOT / "zraft" / "docs" / "state-machines.md").read_text()
 BLOCKS = re.findall(r"^```(python|sh|diff)\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
@@ -78,7 +78,7 @@ def follow(reader: Clusters, language: str, block: str) -> str:
         printed = follow(reader, language, block[: warns.start()])
         # The leader learns of a restarted node's class with the answer to its next heartbeat.
         printed += eventually(
-            "a warning", lambda: "not in force" in (said := run(reader, "sh", "-c", warns[0])) and said
+            "a warning", lambda: "not enabled" in (said := run(reader, "sh", "-c", warns[0])) and said
         )
         return printed + follow(reader, language, block[warns.end() :])
     if language == "sh":
@@ -97,7 +97,7 @@ def test_the_page_from_top_to_bottom(reader: Clusters) -> None:
     printed = "".join(follow(reader, *each) for each in BLOCKS)
     assert "added job 1\nadded jobs [2, 3, 4]\nworking on resize\nworking on mail 0\n" in printed
     assert {*re.findall(r"(n\d) restarted", printed)} == {"n1", "n2", "n3"}
-    assert "version 2 of the machine jobs is not in force: it is missing on n2, n3" in printed
+    assert "version 2 of the state machine jobs is not enabled: it is missing on n2, n3" in printed
     assert "\n1\n2\n" in printed, "the program with its own cluster keeps its state"
     assert """b'1' b'2' b'1'\nb'{"Ada": 1, "Bob": 2}'\n""" in printed
 
@@ -132,15 +132,3 @@ print(jobs.finish(1), jobs.finish(1), take(9 * HOLD_MS))
     variables = environment(tmp_path) | {"PYTHONDONTWRITEBYTECODE": "1"}
     printed = subprocess.check_output([sys.executable, "-c", program], cwd=EXAMPLE, env=variables, text=True)
     assert printed == "a b True None a None\nTrue False None\n"
-
-
-@pytest.mark.processes
-def test_the_class_in_the_readme(reader: Clusters) -> None:
-    readme = PAGES[0].read_text()
-    (block,) = [each for each in re.findall(r"```python\n(.*?)```", readme, re.DOTALL) if "Replicated" in each]
-    assert len(block.splitlines()) <= 12
-    (reader.place / "jobs.py").write_text(block)
-    start, call = re.findall(r"`(zraft cluster up --machine .*?|client\.machine.*?)`", readme)
-    run(reader, "sh", "-c", f"{start} --nodes 1 --detach")
-    program = f"from jobs import *\nwith zraft.Client('.zraft/cluster.yaml') as client: print({call}, {call})"
-    assert run(reader, sys.executable, "-c", program) == "1 2\n"

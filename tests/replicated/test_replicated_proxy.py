@@ -113,8 +113,8 @@ def test_calls_are_awaited(file: Path, jobs: Queue) -> None:
 
 
 def test_proxy_describes_itself_and_has_no_state(jobs: Queue, client: Client) -> None:
-    assert repr(jobs) == "<Queue, the machine 'work' of a cluster: add, take, clear, count, has>"
-    assert repr(jobs.count) == "<query count() -> int of the machine 'work'>"
+    assert repr(jobs) == "<Queue, the state machine 'work' of a cluster: add, take, clear, count, has>"
+    assert repr(jobs.count) == "<query count() -> int of the state machine 'work'>"
     assert str(inspect.signature(jobs.add)) == "(text: str, *, once: bool = False) -> int"
     assert (jobs.__doc__, jobs.add.__doc__) == ("Jobs that wait.", "Add a job, and return its number.")
     for name, cure in (("waiting", "write a @zraft.query"), ("plain", "mark it with @zraft.query"), ("ad", "has no")):
@@ -141,7 +141,7 @@ def test_proxy_describes_itself_and_has_no_state(jobs: Queue, client: Client) ->
 )
 def test_name_of_the_machine(file: Path, machines: dict[str, str], given: str | None, name: str) -> None:
     with Client(msgspec.structs.replace(config.load(file), machines=machines)) as client:
-        assert f"the machine {name!r}" in repr(client.machine(Queue, given))
+        assert f"the state machine {name!r}" in repr(client.machine(Queue, given))
 
 
 def test_class_of_a_script_has_the_name_of_the_configuration(app: Clusters, file: Path) -> None:

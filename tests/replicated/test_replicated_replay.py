@@ -45,7 +45,7 @@ def test_another_state_after_a_restart_is_warned_of_until_the_class_is_right() -
         here = (made.place, made.environment)
         assert warnings_of(*here, "1") == "[]\n"
         for _ in range(2):
-            assert "the machine counter has another state after entry" in warnings_of(*here, "10", patience_s=30)
+            assert "the state machine counter has another state after entry" in warnings_of(*here, "10", patience_s=30)
         right = ("10 if self.at.version > 1 else 1", "version = 2; other: int = 7")
         log = made.place / "log" / "n1.log"
         assert warnings_of(*here, *right) == "[]\n"

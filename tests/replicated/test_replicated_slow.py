@@ -63,7 +63,7 @@ def test_endless_query_is_interrupted_and_then_refused(watched):
     watch.has_peers = lambda: True
     answer = machines.query("tags", b"100")
     assert answer[0] == Answer.INVALID
-    assert f"interrupted after 0.5 s in the machine tags ({place('sleeps')})" in answer.decode()
+    assert f"interrupted after 0.5 s in the state machine tags ({place('sleeps')})" in answer.decode()
     assert b"this node refuses it for 30 s more" in machines.query("tags", b"100")
     assert machines.query("tags", b"")[0] == Answer.DONE
 
@@ -73,7 +73,7 @@ def test_only_node_goes_on_answering_a_slow_query(watched):
     query = Adapter(Counts).interface.methods["nap"].encode((0.11,), {})
     assert [machines.query("counts", query)[0] for _ in range(2)] == [Answer.DONE] * 2
     (warning,) = watch.warnings()
-    assert warning.startswith("the machine counts took ") and "for the query nap(seconds=0.11)" in warning
+    assert warning.startswith("the state machine counts took ") and "for the query nap(seconds=0.11)" in warning
 
 
 def test_long_command_is_recorded_and_named_for_a_while(now, watched, record):
@@ -89,7 +89,7 @@ def test_long_command_is_recorded_and_named_for_a_while(now, watched, record):
     watch.begin("catalog", COMMAND, b"")
     assert callrecord.read(record) == CallState(ended_ms=3_500)
     assert [each.partition(";")[0] for each in watch.warnings()] == [
-        "the machine tags took 2.5 s for the command tag red"
+        "the state machine tags took 2.5 s for the command tag red"
     ]
     now[0] += slowcalls.SHOWN_MS
     assert not watch.warnings()
@@ -145,4 +145,4 @@ def test_long_restore_is_recorded(now, watched, record, monkeypatch):
     monkeypatch.setattr(Tags, "restore", restore)
     machines.restore(machines.snapshot())
     assert callrecord.read(record).ended_ms == 91_000
-    assert watch.warnings()[0].startswith("the machine tags took 90.0 s for a restore")
+    assert watch.warnings()[0].startswith("the state machine tags took 90.0 s for a restore")

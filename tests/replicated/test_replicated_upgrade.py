@@ -54,9 +54,7 @@ def change_node_by_node(cluster: Clusters, client: Client, loads: list[Load]) ->
         else:
             cluster.run("cluster", "restart", node)
         eventually(f"{node} is back", lambda: (own := client.status()[node]) and own.machines["jobs"].version == 2)  # noqa: B023
-        wanted = (
-            f"the command cancel of the machine jobs is not in force: it is missing on {', '.join(missing)}; restart"
-        )
+        wanted = f"the command cancel of the state machine jobs is not enabled: it is missing on {', '.join(missing)}; restart"
         eventually("the new command", lambda: refusal(client).startswith(wanted) if missing else not refusal(client))  # noqa: B023
         for load in loads:
             load.goes_on()
@@ -104,5 +102,5 @@ def test_the_example_is_changed_under_load() -> None:
 
         shutil.copy(EXAMPLE / "jobs.py", cluster.place)
         said = cluster.run("cluster", "restart", "n1", code=None).stderr
-        assert "is too old: it has version 1, and version 2 is in force" in said
+        assert "is too old: it has version 1, and version 2 is enabled" in said
         cluster.run("cluster", "down")

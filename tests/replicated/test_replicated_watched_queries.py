@@ -167,7 +167,7 @@ def test_leader_that_differs_lets_no_client_wait(cluster: Watching, monkeypatch:
     monkeypatch.setattr(cluster.board, "apply", lambda command, at: b"odd")
     waiting = cluster.watch("x=")
     cluster.write(b"x=1")
-    why = "differs from the majority in the machine board"
+    why = "has diverged from the majority in the state machine board"
     cluster.until(lambda: cluster.leader.replica.comparison.differences, "it knows that it differs")
     again = cluster.watch("x=", client="b")
     assert cluster.answered(waiting).message == cluster.answered(again).message == why

@@ -135,7 +135,7 @@ LIES = {
     "failed": lambda of: lie(a_write(of), ending=Ending.FAILED),
     "another batch": lambda of: lie(a_write(of), sequence=10_000),
     "another command": lambda of: lie(a_write(of), request=a_write(of).request + b"x"),
-    "another machine": lambda of: lie(a_write(of), machine=LISTS_MACHINE),
+    "another host": lambda of: lie(a_write(of), machine=LISTS_MACHINE),
     "another session": lambda of: lie(an_opening(of), session=10_000),
     "it was asked for later than that": lambda of: lie(a_write(of), invoked=10_000_000, returned=10_000_001),
     "it had ended before that": lambda of: lie(of[-1] if of[-1].is_ok else a_read(of), invoked=0, returned=1),
@@ -163,7 +163,7 @@ def test_log_checker_finds_missing_entry(truth: tuple[PretendedCluster, Workload
 
 def test_different_final_state_is_found(truth: tuple[PretendedCluster, Workload]) -> None:
     cluster, workload = truth
-    with pytest.raises(Violation, match="the state of machine kv on n2 differs"):
+    with pytest.raises(Violation, match="the state machine kv on n2 differs"):
         judge(workload.history.operations, cluster.committed, create_machines(), states={"n2": create_machines()})
 
 

@@ -303,7 +303,7 @@ def test_only_snapshot_is_used_when_readable_again() -> None:
     storage.write([Write(1, 3, HardState(3, "n2"), begins_after=named(3))])
     fs.bad = (f"snapshots/{file_name(named(3).last)}", 2_000)
     told: list[str] = []
-    with pytest.raises(StorageError, match="no intact snapshot of all up to entry 3"):
+    with pytest.raises(StorageError, match="starts after entry 3, but no intact snapshot"):
         start_from(open_log(fs), list, told.append)
     assert told == [f"/data/n1/{fs.bad[0]}: damaged: it cannot be read: Input/output error; it is not used"]
     fs.bad = ("", 0)

@@ -351,7 +351,7 @@ def test_damage_to_only_snapshot_is_reported() -> None:
         damage = told(verified(fs))
         fs.visible[path].visible[offset] ^= 1
         assert [(file, what) for file, _, what in damage[1:]] == [
-            ("snapshots", "no intact snapshot of all up to entry 400, after which the log begins")
+            ("snapshots", "the log starts after entry 400, but no intact snapshot covers it")
         ], offset
         assert damage[0][0] == path
     assert told(verified(fs)) == []
@@ -368,7 +368,7 @@ def test_misplaced_snapshot_is_reported() -> None:
     fs.visible["snapshots/0000000000000300-4.snap.damaged"] = fs.visible[path].copy()
     found = verified(fs)
     assert told(found) == [
-        ("snapshots/0000000000000500-4.snap", None, "the snapshot of all up to entry 400@4 under a wrong name"),
+        ("snapshots/0000000000000500-4.snap", None, "the snapshot at entry 400@4 under a wrong name"),
         ("snapshots/0000000000000900-9.snap", None, "a snapshot of cluster 0000000000000007"),
     ]
     assert [note.file.rpartition(".")[2] for note in found.notes] == ["damaged", "part"]

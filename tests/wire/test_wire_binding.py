@@ -130,7 +130,7 @@ def test_bind_reports_directory_that_cannot_be_created(ends: Ends, place: Path) 
 
 def test_bind_reports_address_of_other_machine(ends: Ends) -> None:
     line = refusal(ends, f"tcp://192.0.2.1:{free_port()}")
-    assert "this machine does not have the address of the client socket" in line
+    assert "this host does not have the address of the client socket" in line
 
 
 def test_bind_reports_too_long_path(ends: Ends, place: Path) -> None:

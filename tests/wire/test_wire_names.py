@@ -134,7 +134,7 @@ def test_host_with_an_ipv6_address_alone(server: NameServer, context: zmq.Contex
     try:
         target, port = listener(context, "::1")
     except zmq.ZMQError:
-        pytest.skip("this machine has no IPv6")
+        pytest.skip("this host has no IPv6")
     server.addresses["box"] = ["::1"]
     eventually("a connection", arrives(sender(context, f"tcp://box:{port}"), target))
 

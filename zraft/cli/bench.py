@@ -28,12 +28,12 @@ def bench(
     config_file: ConfigFile = None,
     as_json: AsJson = False,
 ) -> None:
-    """Measure how fast the cluster answers.
+    """Measure throughput and latency.
 
-    It keeps N requests under way at a time, as N programs would that wait for each answer. Without arguments it measures
+    It keeps N requests in flight at a time, as N programs would that wait for each answer. Without arguments it measures
     put:1, put:256, get:1 and get:256. Gets are linearizable.
 
-    The cluster goes on serving others, more slowly. All keys that are written begin with zraft-bench/, and are removed
+    The cluster keeps serving others, more slowly. All keys that are written begin with zraft-bench/, and are removed
     at the end.
     """
     wanted = [load.parse(text) for text in loads or load.DEFAULTS]

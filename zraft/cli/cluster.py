@@ -28,7 +28,7 @@ from zraft.namedfiles import standard_input
 from zraft.system.clock import boot_ms, process_start_ms
 from zraft.text import wants_colour
 
-app = typer.Typer(help="Run a cluster on this machine, and inject faults.", add_completion=False, no_args_is_help=True)
+app = typer.Typer(help="Run a cluster on this host, and inject faults.", add_completion=False, no_args_is_help=True)
 
 _KEYS = ("node", "pid", "guard_pid", "state", "restarts", "role", "term")
 _COLUMNS = ("node", "state", "role", "term", "pid", "guard", "restarts")
@@ -346,7 +346,7 @@ def remove(
 
     The leader can be removed too. Exit code 2: the cluster would lose its quorum.
 
-    If fewer nodes may fail afterwards, the command asks first. Without a terminal, it prints a warning and goes on.
+    If fewer nodes may fail afterwards, the command asks first. Without a terminal, it prints a warning and continues.
     """
     settings = _load_running(directory, config_file)
     said: list[str] = []
@@ -371,7 +371,7 @@ def recover(
 ) -> None:
     """Restart a cluster that has lost its quorum for good.
 
-    The cluster must be stopped. It continues as a single node with the best log that is left on this machine. The
+    The cluster must be stopped. It continues as a single node with the best log that is left on this host. The
     command shows all logs and what may be lost, and asks for the cluster's id. Nothing is deleted: the old data
     directories are moved aside.
 
@@ -428,7 +428,7 @@ def _load_running(directory: Path | None, config_file: Path | None) -> Config:
             return other
     if settings.security.key is not None:
         raise ConfigError(
-            f"{settings.path}: is the file of a client; give zraft cluster commands on the machine of a node"
+            f"{settings.path}: is the file of a client; give zraft cluster commands on the host of a node"
         )
     if settings.spans_machines:
         raise Unavailable(

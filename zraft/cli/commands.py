@@ -13,47 +13,47 @@ from zraft.cli.requirements import check_libzmq, check_python
 
 SECTIONS = {
     "Cluster": {
-        "cluster": "Run a cluster on this machine, and inject faults.",
-        "status": "Show how the cluster is, and the state of its nodes.",
+        "cluster": "Run a cluster on this host, and inject faults.",
+        "status": "Show the health of the cluster and of each node.",
         "monitor": "Watch the cluster live.",
-        "verify": "Check that all nodes have the same state.",
+        "verify": "Check that no replica has diverged.",
         "leader": "Print, follow or change the leader.",
         "member": "Show and change the members of the cluster.",
-        "gateway": "Speak HTTP for the cluster: a page, an API, metrics.",
+        "gateway": "Serve the live page, REST, metrics and etcd's API.",
         "secret": "Make and change the secret that all nodes share.",
+        "key": "Manage client keys of an encrypted cluster.",
         "node": "Run a single node.",
-        "health": "Check that the node of this machine works.",
-        "service": "Run the node of this machine under systemd.",
+        "health": "Check that the node of this host works.",
+        "service": "Run the node of this host under systemd.",
     },
-    "Several machines": {
-        "init": "Begin a cluster that other machines can join.",
+    "Several hosts": {
+        "init": "Bootstrap a cluster that other hosts can join.",
         "join": "Join a cluster with a token.",
-        "token": "Create, list and revoke tokens for zraft join.",
+        "token": "Create, list and revoke join tokens.",
     },
     "Data": {
         "kv": "Read and write the key-value store.",
-        "lock": "Run CMD while no other machine runs one for NAME.",
+        "lock": "Run CMD while no other host runs one for NAME.",
         "once": "Run CMD unless it has succeeded for NAME before.",
         "locks": "Show who holds each lock, and who waits for it.",
-        "lease": "Delete keys when the program that wrote them is gone.",
+        "lease": "Manage leases: keys that expire unless renewed.",
         "machine": "List replicated classes, and call their methods.",
         "catalog": "Manage a catalog of brokers, topics and partitions.",
         "log": "Print the replicated log, or check it for damage.",
         "snapshot": "Back up a cluster, and restore it.",
-        "key": "Give clients keys to an encrypted cluster.",
     },
     "History": {
-        "leaders": "List all leaders, oldest first.",
+        "leaders": "List all leaders, and why each failover happened.",
         "elections": "List all elections, oldest first.",
         "events": "Print the events that the nodes have recorded.",
     },
     "Scripts": {
         "hooks": "Check, list and pause leader scripts.",
-        "fence": "Run CMD if TOKEN is the highest seen for NAME so far.",
+        "fence": "Run CMD unless NAME has seen a higher fencing token.",
     },
     "Learning": {
-        "help": "Print a reference page, or the help of a command.",
-        "bench": "Measure how fast the cluster answers.",
+        "help": "Print a page of the manual, or a command's help.",
+        "bench": "Measure throughput and latency.",
         "simulate": "Test zraft in simulated clusters with faults.",
         "escort": "Move the formation of the nodes, and show it.",
         "completion": "Print a script that completes commands with Tab.",
@@ -105,6 +105,8 @@ app = typer.Typer(
     no_args_is_help=True,
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
+    epilog="Exit codes: 0 done; 1 not found, or a condition that is false; 2 usage or configuration; 3 unavailable; "
+    "4 outcome unknown; 5 storage failed or damaged, or replicas have diverged; 6 the store is full; 7 access denied.",
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 
@@ -121,11 +123,13 @@ def _frame(
         bool, typer.Option("--version", is_eager=True, callback=_print_version, help="Print the version and exit.")
     ] = False,
 ) -> None:
-    """Raft as ZeroMQ actors: one leader, one log, and scripts that follow them.
+    """Raft as ZeroMQ actors: failover, locks and replicated data.
 
-    Exit codes: 0 done; 1 not found, or a condition that is false; 2 usage or configuration; 3 unavailable;
-    4 outcome unknown; 5 storage failed or damaged, or nodes differ; 6 the store is full; 7 access denied.
-    """
+    \b
+      zraft cluster up --nodes 3     start a cluster on this host
+      zraft kv put greeting hello    store a value, in a second terminal
+      zraft help tutorial            learn the rest in ten minutes
+    """  # noqa: D301 - click keeps the lines of a paragraph that begins with a backspace
     check_libzmq()
 
 

@@ -26,7 +26,7 @@ def fence(
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
 ) -> None:
-    """Run CMD if TOKEN is the highest seen for NAME so far.
+    """Run CMD unless NAME has seen a higher fencing token.
 
     In a hook: zraft fence backup "$ZRAFT_FENCING_TOKEN" -- rsync ...
 

@@ -41,7 +41,7 @@ ClientAuthority = Annotated[
 Users = Annotated[
     Path | None, typer.Option(metavar="FILE", help="Lines of NAME, read|write|administer, a hash, and any prefixes.")
 ]
-Insecure = Annotated[bool, typer.Option("--insecure", help="Let other machines in without TLS and names.")]
+Insecure = Annotated[bool, typer.Option("--insecure", help="Let other hosts in without TLS and names.")]
 
 
 @app.command()
@@ -68,7 +68,7 @@ def gateway(
 ) -> None:
     """Speak HTTP for a cluster: a page, etcd's API, metrics.
 
-    It needs the packages of the extra gateway. On a loopback address it trusts all users of the machine; elsewhere it wants
+    It needs the packages of the extra gateway. On a loopback address it trusts all users of the host; elsewhere it wants
     TLS, and client certificates or users with passwords.
     """
     if supervised is not None:

@@ -20,9 +20,9 @@ def health(
     config_file: ConfigFile = None,
     timeout: Timeout = 2.0,
 ) -> None:
-    """Check that the node of this machine works.
+    """Check that the node of this host works.
 
-    That does not depend on other nodes: one without a majority works, and so does one that waits for a founding.
+    That does not depend on other nodes: one without a majority works, and so does one that waits for the bootstrap.
 
     Exit code 3: it does not work, or is not ready, within the timeout.
     """

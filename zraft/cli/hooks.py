@@ -67,7 +67,7 @@ _FAILURES = {
 
 @app.command()
 def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
-    """Check the configured programs on this machine.
+    """Check the configured programs on this host.
 
     A node makes the same checks when it starts: whether each program can be run, and whether other users could
     replace it. The output also says how long a new leader may have to wait before its script starts.

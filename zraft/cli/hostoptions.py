@@ -13,7 +13,7 @@ Listen = Annotated[
     str,
     typer.Option(
         metavar="tcp://HOST:PORT",
-        help="Where the other machines reach this one. The node takes this port and the next two.",
+        help="Where the other hosts reach this one. The node takes this port and the next two.",
         show_default=False,
     ),
 ]
@@ -21,9 +21,7 @@ Bind = Annotated[
     str | None,
     typer.Option(metavar="ADDRESS", help="Listen here instead, such as 0.0.0.0: behind NAT or in a container."),
 ]
-Id = Annotated[
-    str | None, typer.Option("--id", metavar="NODE", help="Name of the node; default: that of this machine.")
-]
+Id = Annotated[str | None, typer.Option("--id", metavar="NODE", help="Name of the node; default: that of this host.")]
 Directory = Annotated[
     Path | None, typer.Option("--dir", metavar="DIR", help="Where everything is kept; default: ZRAFT_DIR, else .zraft.")
 ]

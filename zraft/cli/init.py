@@ -1,6 +1,8 @@
 """``zraft init``: begins a cluster that other machines can join."""
 
 import json
+import os
+import shlex
 from typing import Annotated
 
 import typer
@@ -37,11 +39,11 @@ def init(
     timeout: options.StepTimeout = 30,
     as_json: AsJson = False,
 ) -> None:
-    """Begin a cluster that other machines can join.
+    """Bootstrap a cluster that other hosts can join.
 
     The cluster is encrypted. The command makes the secret,
     starts the first node in the background, and prints a token for zraft join. The token
-    lasts an hour, and is worth the secret until then.
+    lasts an hour, and gives access to the cluster's secret.
 
     It never changes a directory that holds a cluster. See zraft help machines.
     """
@@ -54,11 +56,15 @@ def init(
     try:
         state = options.not_started(settings, directory) if no_start else machine.start(timeout, process_start_ms())
     except ZraftError as error:
-        cure = f"the files are written, so go on with: zraft cluster up --detach{where}, then zraft token create{where}"
+        cure = (
+            f"the files are written, so continue with: zraft cluster up --detach{where}, then zraft token create{where}"
+        )
         raise type(error)(f"{error}; {cure}") from error
     if is_private(machine.endpoints.peer):
-        print_note(f"{machine.endpoints.peer} is a loopback address, so only nodes on this machine can join")
+        print_note(f"{machine.endpoints.peer} is a loopback address, so only nodes on this host can join")
     if as_json:
         print(json.dumps(options.node_keys(settings, started=not no_start) | token_keys(token), indent=2))
         return
-    print(f"created the cluster {name} in {machine.directory.path}", state, invitation(token), sep="\n")
+    given = {"--leader-script": leader_script, "--follower-script": follower_script}
+    again = "".join(f" {option} {shlex.quote(os.path.abspath(path))}" for option, path in given.items() if path)
+    print(f"created the cluster {name} in {machine.directory.path}", state, invitation(token, again), sep="\n")

@@ -21,7 +21,7 @@ from zraft.machines.keys.commands import JOIN, Key
 from zraft.machines.kv.commands import printable
 from zraft.text import iso, one_line
 
-app = typer.Typer(help="Give clients keys to an encrypted cluster.", add_completion=False, no_args_is_help=True)
+app = typer.Typer(help="Manage client keys of an encrypted cluster.", add_completion=False, no_args_is_help=True)
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the key, such as that of the program that uses it.")]
 
@@ -54,7 +54,7 @@ def create(
     timeout: Timeout = 5.0,
     as_json: AsJson = False,
 ) -> None:
-    """Make a key, and write the file that a client needs.
+    """Create a client key, and write the client's file.
 
     Use the file with --config FILE, or Client(FILE). Each role may do more than the one before: monitor sees status and events,
     read also values, write also writes and takes locks, and admin may do everything.
@@ -90,7 +90,7 @@ def create(
 
 @app.command("list")
 def list_keys(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
-    """List the keys, with their roles."""
+    """List the client keys, with their roles."""
     with _client(config_file, timeout) as client:
         keys = [key for key in client.keys.list() if key.role != JOIN]
     if as_json:
@@ -106,9 +106,9 @@ def list_keys(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json
 
 @app.command()
 def revoke(name: Name, *, config_file: ConfigFile = None, timeout: Timeout = 5.0) -> None:
-    """Revoke a key, also for connected clients.
+    """Revoke a client key, also for connected clients.
 
-    Their leases and locks run out. Exit code 1: there is no such key.
+    Their leases and locks expire. Exit code 1: there is no such key.
     """
     with _client(config_file, timeout) as client:
         print(f"revoked the key {described(client.keys.revoke(name))}")

@@ -36,7 +36,7 @@ def leaders(
     """List all leaders, oldest first, and why each one ended.
 
     A time of more than a second without a leader has a row of its own. The reasons come from what the nodes, and the
-    supervisor on this machine, have recorded. Without a leader, all of it is what the nodes that answer have recorded.
+    supervisor on this host, have recorded. Without a leader, all of it is what the nodes that answer have recorded.
 
     ENDED is why the next leader stood for election: transfer, timeout (it received nothing from the leader) or notice
     (it was told that the leader had ended).

@@ -15,9 +15,7 @@ from zraft.client.leases import RENEWALS, LeaseView
 from zraft.errors import ClusterReplaced, NotFound, Unavailable
 from zraft.machines.kv.commands import printable
 
-app = typer.Typer(
-    help="Delete keys when the program that wrote them is gone.", add_completion=False, no_args_is_help=True
-)
+app = typer.Typer(help="Manage leases: keys that expire unless renewed.", add_completion=False, no_args_is_help=True)
 
 Number = Annotated[str, typer.Argument(metavar="ID", help="What zraft lease grant printed.")]
 
@@ -43,7 +41,7 @@ def grant(
 def revoke(number: Number, *, config_file: ConfigFile = None, timeout: Timeout = 5.0) -> None:
     """End a lease, and delete its keys.
 
-    The next in line gets a lock that was held with it, although the command of the old holder has some seconds to end.
+    The next waiter gets a lock that was held with it, although the command of the old holder has some seconds to end.
 
     Exit code 1: there is no such lease.
     """
@@ -61,9 +59,9 @@ def keep_alive(
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
 ) -> None:
-    """Give a lease its full time again, until Ctrl-C.
+    """Renew a lease until Ctrl-C.
 
-    It goes on trying while no node answers, since a new leader gives each lease its full time. Exit code 1: it has ended.
+    The command retries while no node answers, since a new leader restarts each TTL. Exit code 1: it has ended.
     """
     with Client(client_config(config_file), timeout_s=timeout) as client:
         view = client.leases.view(lease_number(number), renews=True)
@@ -92,7 +90,7 @@ def _renewed(client: Client, number: int) -> LeaseView | None:
 
 @app.command()
 def show(number: Number, *, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
-    """Show how long a lease lasts, and its keys.
+    """Show the remaining TTL of a lease, and its keys.
 
     Exit code 1: there is no such lease.
     """
@@ -126,4 +124,4 @@ def _object(view: LeaseView) -> dict[str, Any]:
 
 
 def _missing(number: str) -> NotFound:
-    return NotFound(f"there is no lease {number}; it has run out, or was revoked")
+    return NotFound(f"there is no lease {number}; it has expired, or was revoked")

@@ -37,7 +37,7 @@ FAILED, LOST = 125, 124
 FORWARDED = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2}
 """Signals that the command gets."""
 Ttl = Annotated[
-    float, typer.Option("--ttl", min=1, metavar="SECONDS", help="When others get the lock if this machine vanishes.")
+    float, typer.Option("--ttl", min=1, metavar="SECONDS", help="When others get the lock if this host vanishes.")
 ]
 Grace = Annotated[float, typer.Option("--grace", min=0, metavar="SECONDS", help="Time between SIGTERM and SIGKILL.")]
 
@@ -62,13 +62,13 @@ def lock(
     verbose: flock.Verbose = False,
     config_file: ConfigFile = None,
 ) -> None:
-    """Run CMD while no other machine runs one for NAME.
+    """Run CMD while no other host runs one for NAME.
 
-    It waits in line for the lock, and CMD gets ZRAFT_FENCING_TOKEN, a number that rises with each holder. CMD keeps the
-    terminal and standard input. When CMD exits, processes that it has left behind are ended, and the next in line begins.
+    It waits in the lock's queue, and CMD gets ZRAFT_FENCING_TOKEN, a number that rises with each holder. CMD keeps the
+    terminal and standard input. When CMD exits, processes that it has left behind are ended, and the next waiter begins.
 
     If the cluster cannot be reached, or this command is killed or stopped, a guard ends CMD and all its descendants before
-    the lock can pass to another machine. This holds under the same conditions as for leader scripts: zraft help leader-scripts.
+    the lock can pass to another host. This holds under the same conditions as for leader scripts: zraft help leader-scripts.
 
     It takes the usual options of flock, and a command without --: zraft lock -n /var/lock/job CMD
 
@@ -185,7 +185,7 @@ def released(lock: Lock) -> Iterator[Lock]:
         try:
             lock.release()
         except ZraftError as error:
-            say(f"the lock ends by itself, since it could not be given back: {error}")
+            say(f"the lock will expire, since it could not be released: {error}")
 
 
 def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue, *, spares: bool) -> Result:

@@ -183,7 +183,7 @@ def _ask(config: Config, node: str, timeout_s: float, count: int, until: int) ->
     status = None if reply is None else read_status(reply.result)
     if status is None:
         raise Unavailable(
-            f"{node} does not answer ({config.source}); start it, or read its data directory on its machine:"
+            f"{node} does not answer ({config.source}); start it, or read its data directory on its host:"
             f" zraft log show {config.data_directory(node)}"
         )
     return status

@@ -37,7 +37,7 @@ def list_machines(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_
         print(json.dumps(msgspec.to_builtins(found)))
         return
     for name, version in versions.items():
-        print(f"{name}  {f'version {version}' if version else 'not in force; see zraft status'}")
+        print(f"{name}  {f'version {version}' if version else 'not enabled; see zraft status'}")
         for each in methods[name]:
             print(f"  {each.kind:<7}  {one_line(each.name + each.signature)}")
 
@@ -56,7 +56,7 @@ def call(
 
     As in: zraft machine call jobs add task='"resize"' priority=3
 
-    Arguments are converted to their hints: an object to its dataclass, a text to a date or a Decimal.
+    Arguments are converted to their annotated types: an object to its dataclass, a text to a date or a Decimal.
 
     Exit code 1: the method has raised an exception that its class declares.
     """

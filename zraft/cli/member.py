@@ -144,7 +144,7 @@ def remove(
 
     The leader can be removed too. The processes of the nodes keep running.
 
-    If fewer nodes may fail afterwards, the command asks first. Without a terminal, it prints a warning and goes on.
+    If fewer nodes may fail afterwards, the command asks first. Without a terminal, it prints a warning and continues.
 
     Exit code 2: one of the nodes is not a member; none is removed.
     """
@@ -162,8 +162,8 @@ def _note_secret(config: Config, removed: Sequence[NodeId]) -> None:
     """Say that removed members can still pass for nodes."""
     if config.security.secret_file is not None or config.security.key is not None:
         print_note(
-            f"the secret is still on the machine of {', '.join(removed)}; change it if you no longer control or trust that"
-            " machine, or its disk: zraft help security"
+            f"the secret is still on the host of {', '.join(removed)}; change it if you no longer control or trust that"
+            " host, or its disk: zraft help security"
         )
 
 
@@ -194,7 +194,7 @@ def replace(
     the same change that makes NEW a voter.
 
     Without NEW, a member that has lost its data joins again under its own name. A member that still has its data is not
-    changed. A node of zraft cluster up whose data is damaged, or whose state differs from that of a majority, is started
+    changed. A node of zraft cluster up whose data is damaged, or whose state has diverged from the majority, is started
     without its data; that is kept in another directory.
     """
     config = find_config(config_file)
@@ -229,7 +229,7 @@ def move(
     """Tell this host the new addresses of members.
 
     Run it on each host, with the same arguments, when the addresses of all hosts have changed, or the other voters are no majority. Otherwise
-    the leader moves a member by itself. ADDRESS is as for zraft join --listen: zraft member move b=tcp://10.0.1.2:7100
+    the leader moves a member automatically. ADDRESS is as for zraft join --listen: zraft member move b=tcp://10.0.1.2:7100
 
     A node that runs follows at once. Start the others afterwards.
 

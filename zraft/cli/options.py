@@ -47,7 +47,7 @@ ConfigFile = Annotated[
     ),
 ]
 Timeout = Annotated[float, typer.Option("--timeout", min=0.001, metavar="SECONDS", help="Give up after this long.")]
-LocalNode = Annotated[str | None, typer.Option("--id", metavar="NODE", help="Default: the only one of this machine.")]
+LocalNode = Annotated[str | None, typer.Option("--id", metavar="NODE", help="Default: the only one of this host.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Do not ask.")]
 Machines = Annotated[
     list[str] | None,

@@ -89,14 +89,14 @@ def add(file: File = None, config_file: ConfigFile = None) -> None:
 def update_clients(
     clients: Annotated[list[Path], typer.Argument(metavar="FILE...", readable=False, show_default=False)],
     keys: Annotated[
-        str | None, typer.Option(metavar="TEXT", help="The public keys, on a machine without the secret.")
+        str | None, typer.Option(metavar="TEXT", help="The public keys, on a host without the secret.")
     ] = None,
     file: File = None,
     config_file: ConfigFile = None,
 ) -> None:
     """Give clients' files the present public keys.
 
-    Their own keys stay. Programs that run read their file again by themselves.
+    Their own keys stay. Programs that run read their file again automatically.
     """
     try:
         public = [*map(read_key, keys.split() or [""])] if keys is not None else None
@@ -129,7 +129,7 @@ def switch(file: File = None, force: Force = False, config_file: ConfigFile = No
 def drop(file: File = None, force: Force = False, config_file: ConfigFile = None) -> None:
     """Round 3: remove the old secret.
 
-    Whoever has only that one is shut out.
+    Clients with only the old one are shut out.
     """
     path = _path(file, config_file)
     first, *old = read_secret(path)

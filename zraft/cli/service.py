@@ -91,7 +91,7 @@ _RELOAD = "ExecReload=/bin/sh -c 'kill -HUP \"$$MAINPID\"'\n"
 
 @app.callback()
 def _service() -> None:
-    """Run the node of this machine under systemd."""
+    """Run the node of this host under systemd."""
 
 
 @app.command()

@@ -77,9 +77,9 @@ def simulate(
     """Test zraft in simulated clusters with injected faults.
 
     The clusters run in virtual time, and their guarantees are checked. The same seed gives the same run on every
-    machine. Ctrl-C stops the simulation and prints the results so far.
+    host. Ctrl-C stops the simulation and prints the results so far.
 
-    Exit code 1: a run has failed, and the output has the command that replays it; or the machine has accepted no command.
+    Exit code 1: a run has failed, and the output has the command that replays it; or the state machine has accepted no command.
     """
     if replay is not None and seeds is not None:
         raise ConfigError("--replay runs one seed and --seeds many; give one of them")
@@ -202,7 +202,7 @@ def _untested(own: StateMachine, summary: Summary) -> str:
     """Return why runs without a failure say nothing of the user's machine; empty if they do."""
     if summary.failures or summary.machine.total(Ending.ACCEPTED):
         return ""
-    return f"no command was accepted, so the machine was not tested; {calls_of(own).cure}"
+    return f"no command was accepted, so the state machine was not tested; {calls_of(own).cure}"
 
 
 def _commands_as_data(counts: CommandCounts, untested: str) -> dict[str, Any]:

@@ -15,6 +15,7 @@ import msgspec
 import typer
 
 from zraft import namedfiles
+from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile, Machines
 from zraft.cli.target import config_here, find_config, load_config
 from zraft.client.backup import fetch_state
@@ -187,6 +188,8 @@ def restore(
         except UnfitMachine:
             _refuse_unnamed(saved.path, config, saved.pieces())
             raise
+    if config.hooks.leader is None:
+        print_note("a backup has no scripts; if the old cluster had a leader script, name it again at the start")
     elsewhere = place.absolute() != Path(config.storage.directory)
     if as_json:
         _print_restored(config, snapshot, place)
@@ -206,7 +209,7 @@ def _refuse_unnamed(file: Path, config: Config, pieces: Iterator[bytes]) -> None
     for name in contents(pieces, {}).machines:
         if name not in DESCRIBERS and name not in config.machines:
             raise UnfitMachine(
-                f"{file}: has the machine {name!r}; name its class with --machine {name}=MODULE:CLASS, or in machines of the"
+                f"{file}: has the state machine {name!r}; name its class with --machine {name}=MODULE:CLASS, or in machines of the"
                 " configuration"
             )
 

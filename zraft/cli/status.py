@@ -85,7 +85,7 @@ def status(
         typer.Option("--log", min=0, max=NUMBER_MAX, metavar="N", help="With NODE: how many entries; 10 by default."),
     ] = None,
 ) -> None:
-    """Show how the cluster is, and the state of its nodes.
+    """Show the health of the cluster and of each node.
 
     The first lines say who leads, how many nodes may still fail, and what to do.
 

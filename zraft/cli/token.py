@@ -25,7 +25,7 @@ _LASTS_S_MAX = 366 * 86_400
 
 @app.callback()
 def _token() -> None:
-    """Create, list and revoke tokens for zraft join.
+    """Create, list and revoke join tokens.
 
     A token can only join, but a node gets the secret: keep a token as you keep the secret.
     """
@@ -39,7 +39,7 @@ def create(
     timeout: Timeout = 5.0,
     as_json: AsJson = False,
 ) -> None:
-    """Print a new token for zraft join.
+    """Print a new join token.
 
     Any number of nodes can join with it until it expires. Standard output gets only the token.
     """
@@ -124,11 +124,11 @@ def token_keys(token: Token) -> dict[str, object]:
     return {"token": token.word, "name": token.name, "expires": iso(token.ends_s * 1_000)}
 
 
-def invitation(token: Token) -> str:
-    """Return the lines that tell how to use the first token."""
-    command = f"zraft join {token.word} --listen tcp://HOST:PORT"
-    return f"On each other machine, with its own address:\n\n  {command}\n\n{_warning(token)}"
+def invitation(token: Token, options: str) -> str:
+    """Return the lines that tell how to use the first token. `options` are those that each host needs too."""
+    command = f"zraft join {token.word} --listen tcp://HOST:PORT{options}"
+    return f"On each other host, with its own address:\n\n  {command}\n\n{_warning(token)}"
 
 
 def _warning(token: Token) -> str:
-    return f"{token.name} is worth the secret until {iso(token.ends_s * 1_000)}"
+    return f"{token.name} gives access to the cluster's secret until {iso(token.ends_s * 1_000)}"

@@ -29,11 +29,11 @@ def verify(
     ] = 120.0,
     as_json: AsJson = False,
 ) -> None:
-    """Check that all nodes have the same state.
+    """Check that no replica has diverged.
 
-    Each node makes a digest of each state machine at the same log entry. The cluster goes on serving meanwhile.
+    Each node makes a digest of each state machine at the same log entry. The cluster keeps serving meanwhile.
 
-    Exit code 5: nodes differ. Exit code 3: not all nodes could be compared.
+    Exit code 5: replicas have diverged. Exit code 3: not all nodes could be compared.
     """
     config = find_config(config_file)
     found = verification.verify(config, timeout)
@@ -45,7 +45,7 @@ def verify(
         print("\n".join(lines(found)))
     if found.differences:
         machines = ", ".join(each.machine for each in found.differences)
-        raise StorageError(one_line(f"the nodes differ in {machines}; see zraft help watching"))
+        raise StorageError(one_line(f"replicas have diverged in {machines}; see zraft help watching"))
     if found.not_compared:
         reasons = ", ".join(f"{node} {why}" for node, why in found.not_compared.items())
         raise Unavailable(one_line(f"could not compare all nodes: {reasons}"))
@@ -70,7 +70,7 @@ def lines(found: Verification) -> list[str]:
 def _agreement(found: Verification) -> str:
     count, compared = len(found.nodes), len(found.nodes) - len(found.not_compared)
     if found.not_compared:
-        return f"no difference found at entry {found.index}, but only {compared} of {count} nodes could be compared"
+        return f"no divergence found at entry {found.index}, but only {compared} of {count} nodes could be compared"
     if count == 1:
         return f"{found.nodes[0]} is the only node; this is its state at entry {found.index}"
     return f"all {count} nodes agree at entry {found.index}"

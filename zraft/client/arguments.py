@@ -27,10 +27,10 @@ def machine_name(machine: object) -> str:
     """Return the name of a machine as it is sent."""
     name = machine if type(machine) is str or not isinstance(machine, Enum) else machine.value
     if not isinstance(name, str):
-        raise WrongArgument(f"the name of a machine must be a str, not {type(name).__name__}")
+        raise WrongArgument(f"the name of a state machine must be a str, not {type(name).__name__}")
     if len(name) > NAME_MAX or not name.isascii():
         raise WrongArgument(
-            f"{name[:NAME_MAX]!a} is no name of a machine: that has at most {NAME_MAX} ASCII characters"
+            f"{name[:NAME_MAX]!a} is no name of a state machine: that has at most {NAME_MAX} ASCII characters"
         )
     return str.__str__(name)
 

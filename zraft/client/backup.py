@@ -103,7 +103,7 @@ def _fetch_piece(client: LeaderClient, backup: int, offset: int, source: From, t
         if heard_at is not None and heard_at >= began + limit_s:
             raise Unavailable(
                 f"the node has not made the next piece of the backup within {limit_s:g} s; "
-                "check that the snapshot of each machine ends, or try a node with less load (--node)"
+                "check that the snapshot of each state machine ends, or try a node with less load (--node)"
             ) from error
         if offset or heard_at is not None:
             raise BackupLost(str(error)) from error

@@ -35,7 +35,7 @@ def node_here(config: Config) -> NodeId:
         found = [each.id for each in config.nodes if _is_here(each)]
     if len(found) != 1:
         how_many = "several nodes are" if found else "no node is"
-        raise ConfigError(f"{config.path}: {how_many} on this machine; name one with --id: {', '.join(found or known)}")
+        raise ConfigError(f"{config.path}: {how_many} on this host; name one with --id: {', '.join(found or known)}")
     return found[0]
 
 
@@ -104,9 +104,7 @@ class _Probe:
 
     @property
     def _silence(self) -> str:
-        return (
-            f"{self._node or 'the node of this machine'} does not answer at {self._endpoint}; start it, or see its log"
-        )
+        return f"{self._node or 'the node of this host'} does not answer at {self._endpoint}; start it, or see its log"
 
     def _ask(self, request: Callable[[int], Request], silence: str) -> Reply:
         within_s = min(max(self.until - time.monotonic(), TIMEOUT_S), ATTEMPT_MAX_S)

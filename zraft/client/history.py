@@ -87,7 +87,7 @@ class HistoryClient:
         if 2 * len(past.unanswered) < len(self._client.topology().endpoints):
             with suppress(Unavailable):
                 return self._client.wait(submit())
-        who = "this machine has" if self.silence else "the other nodes have"
+        who = "this host has" if self.silence else "the other nodes have"
         note(f"not confirmed: there is no leader; this is what {who} recorded")
         return []
 

@@ -186,7 +186,7 @@ class Leadership(Subscriptions):
         self._forgetful &= self.nodes.keys()
         if 2 * len(self._forgetful) > len(self.nodes):
             raise ClusterReplaced(
-                f"the nodes of {self.config.cluster.name} have begun anew, without their data: the cluster was replaced;"
+                f"the nodes of {self.config.cluster.name} have restarted without their data: the cluster was replaced;"
                 " start the command again"
             )
         term, leader = self._newest

@@ -191,7 +191,7 @@ def _end(clues: Sequence[_Clue], until: float, following: _Won | None) -> _Clue 
         or first.get("started")
     )
     if found is None and following is not None:
-        return _Clue("", following.at_ms, _BY_CAUSE.get(following.cause or "", _BY_CAUSE[Cause.TIMEOUT]))
+        return _Clue("", following.at_ms, _BY_CAUSE.get(following.cause or "", "cause unknown"))
     return found or _unheard(clues)
 
 

@@ -50,7 +50,7 @@ def parse(text: str) -> Load:
     counts = [int(number) if number.isascii() and number.isdecimal() else 0 for number in numbers]
     if operation not in OPERATIONS or len(counts) not in (1, 2) or 0 in counts or counts[0] > IN_FLIGHT_MAX:
         raise ConfigError(
-            f"{text!r} is no load; write put, get or mixed, a colon, and how many requests are under way at a time, up to "
+            f"{text!r} is no load; write put, get or mixed, a colon, and how many requests are in flight at a time, up to "
             f"{IN_FLIGHT_MAX:,}: put:256"
         )
     return Load(operation, *counts)

@@ -144,7 +144,7 @@ def _name_of(key: bytes, lease: int) -> bytes:
 
 def is_lock_key(key: bytes, lease: int) -> bool:
     """Return whether a lock or an election has written a key."""
-    return bool(_name_of(key, lease)) or key == _NOTE_KEY % lease
+    return bool(lease and (_name_of(key, lease) or key == _NOTE_KEY % lease))
 
 
 def _names(caller: Caller) -> Program[list[bytes]]:

@@ -121,7 +121,9 @@ class Place(ABC):
         if self.lease.cause:
             raise type(self.lease.cause)(str(self.lease.cause))
         if not has_key or self.lease.lost.is_set() or self.lease.valid_until_ms <= now_ms:
-            raise Unavailable("the place in the line was lost: no node answered for too long, or its key was deleted")
+            raise Unavailable(
+                "the place in the lock's queue was lost: no node answered for too long, or its key was deleted"
+            )
 
     @contextmanager
     def watch_before(self, wake: Callable[[], None]) -> Iterator[None]:

@@ -73,7 +73,7 @@ class RemoteMethod:
 
     def __repr__(self) -> str:
         what = "command" if self._source is None else "query"
-        return f"<{what} {self.__name__}{self.__signature__} of the machine {self._machine!r}>"
+        return f"<{what} {self.__name__}{self.__signature__} of the state machine {self._machine!r}>"
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self._target, self.__name__)
@@ -116,7 +116,9 @@ class Proxy:
 
     def __repr__(self) -> str:
         _, kind, name = self.__target__
-        return f"<{kind.__qualname__}, the machine {name!r} of a cluster: {', '.join(interface_of(kind).methods)}>"
+        return (
+            f"<{kind.__qualname__}, the state machine {name!r} of a cluster: {', '.join(interface_of(kind).methods)}>"
+        )
 
     def __reduce__(self) -> tuple[Any, ...]:
         return Proxy, (self.__target__, self.__method_type__)

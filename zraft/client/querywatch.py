@@ -37,7 +37,7 @@ class Following(Generic[Result]):
         """The query after its first answer. That of a `Replicated` class then makes no time pass."""
 
     def __repr__(self) -> str:
-        return f"<watch of a query of the machine {self._machine!r}>"
+        return f"<watch of a query of the state machine {self._machine!r}>"
 
     def _ask(self, query: bytes = b"") -> Call[bytes]:
         return Call(self._machine, query or self._query, bytes, From.LEADER)
@@ -58,7 +58,7 @@ class Following(Generic[Result]):
         answer = yield self._ask()
         while not predicate(result := self._read(answer)):
             if (answer := (yield from self._other_than(answer, until))) is None:
-                raise TimeoutError(f"the machine {self._machine} had no such answer within {timeout_s:g} s")
+                raise TimeoutError(f"the state machine {self._machine} had no such answer within {timeout_s:g} s")
         return result
 
     def _other_than(self, answer: bytes, until: float) -> Program[bytes | None]:

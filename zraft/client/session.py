@@ -866,7 +866,7 @@ def _watched_too_much_error() -> TooLarge:
 
 def _session_expired_error() -> SessionExpired:
     return SessionExpired(
-        "the session expired while a command was under way; it was applied before that or never; "
+        "the session expired while a command was in flight; it was applied before that or never; "
         "read back the data that it changes"
     )
 
@@ -876,7 +876,7 @@ def _closed_error() -> Unavailable:
 
 
 def _closed_under_way_error() -> OutcomeUnknown:
-    return OutcomeUnknown("the client was closed while the command was under way; it is applied once or never")
+    return OutcomeUnknown("the client was closed while the command was in flight; it is applied once or never")
 
 
 def _interrupted_error() -> OutcomeUnknown:

@@ -35,7 +35,7 @@ _FILLING = re.compile(r"[\s\\\0\u00ad\u200b-\u200d\u2060\ufeff]")
 _CRC_BYTES = 4
 _PATIENCE_S = 1.0
 _Key = Annotated[bytes, msgspec.Meta(min_length=KEY_BYTES, max_length=KEY_BYTES)]
-_NEW_ONE = "make a new one on a machine of the cluster: zraft token create"
+_NEW_ONE = "make a new one on a host of the cluster: zraft token create"
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True):
@@ -154,5 +154,5 @@ def _why_unanswered(token: Token, reasons: Mapping[NodeId, str], timeout_s: floa
     said = ", ".join(f"{places.get(node, node)}: {reason}" for node, reason in reasons.items())
     cure = f"check zraft status there and the firewall, then repeat this command; if these nodes are gone, {_NEW_ONE}"
     if all(map(is_private, token.nodes.values())) and {*reasons.values()} == {NOT_CONNECTED}:
-        cure = f"these are loopback addresses, so only nodes on the machine of the cluster can join; {cure}"
+        cure = f"these are loopback addresses, so only nodes on the host of the cluster can join; {cure}"
     return f"no leader of {token.cluster} has let this node in within {timeout_s:g} s ({said}); {cure}"

@@ -30,7 +30,7 @@ class Level(StrEnum):
     OK = "OK"
     """All voters are up, and the leader script does its work."""
     DEGRADED = "DEGRADED"
-    """The cluster serves, but a voter is not up or not healthy, nodes differ, or there is a conflict of addresses."""
+    """The cluster serves, but a voter is not up or not healthy, nodes differ, addresses conflict, or only others have a leader script."""
     FAILING = "FAILING"
     """The cluster serves, but its leader script fails."""
     NO_LEADER = "NO LEADER"
@@ -122,6 +122,9 @@ def _serving(nodes: Headcount, processes: Processes, leader: Status, who: str) -
         return Verdict(Level.DEGRADED, text, missing)
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
         return Verdict(Level.DEGRADED, text, f"{_are(ill)} not healthy: zraft status {ill[0]}")
+    if leader.has_script is False and (others := [name for name in nodes.answering if nodes.known[name].has_script]):
+        lacks = f"the leader script of {' '.join(others)} runs nowhere, since {leader.node} has none"
+        return Verdict(Level.DEGRADED, text, f"{lacks}: see zraft help leader-scripts")
     waits = leader.office.waits_for if leader.office is not None else ""
     about = f"the leader script waits for {waits}" if waits else _about_learners(nodes) or _script(leader)
     return Verdict(Level.OK, text, _failed_before(nodes, leader) or about)
@@ -188,7 +191,7 @@ def _failed_before(nodes: Headcount, leader: Status) -> str:
     if not failed:
         return ""
     own = leader.script.state if leader.script is not None and leader.script.term >= leader.term else ""
-    now = {"runs": f", and runs on {leader.node}", "done": f", and has ended well on {leader.node}"}.get(own, "")
+    now = {"runs": f", and runs on {leader.node}", "done": f", and succeeded on {leader.node}"}.get(own, "")
     return f"the leader script has failed on {' '.join(failed)}{now}: zraft hooks history"
 
 
@@ -274,11 +277,11 @@ def _to_start(nodes: Headcount, processes: Processes) -> str:
     if not down:
         return LAST_RESORT
     if not processes:
-        where = "" if hosts_of(nodes.known.values()) else " on its machine"
+        where = "" if hosts_of(nodes.known.values()) else " on its host"
         return (
             f"start {down[0]}{_or(down[1:])}{where}; {LAST_RESORT}"
             if nodes.known
-            else "do: zraft cluster up, or start the nodes on their machines"
+            else "do: zraft cluster up, or start the nodes on their hosts"
         )
     paused = [name for name in down if name in processes and processes[name].state == "paused"]
     if all(_starts_by_itself(processes.get(name)) for name in down):
@@ -298,10 +301,9 @@ def _about_down(nodes: Headcount, processes: Processes) -> str:
     down = nodes.down
     first = processes.get(down[0])
     if all(_starts_by_itself(processes.get(name)) for name in down):
-        them = ("it is", "itself") if len(down) == 1 else ("they are", "themselves")
         reasons = [brief(process.reason) for name in down if (process := processes[name]).state == "backoff"]
         why = f" ({reasons[0]})" if any(reasons) else ""
-        return f"{_are(down)} down{why}; {them[0]} started again by {them[1]}"
+        return f"{_are(down)} down{why} and will be restarted"
     if first is not None and first.state == "stopped":
         return f"{down[0]} was stopped: zraft cluster start {down[0]}"
     if first is not None and first.state == "paused":
@@ -309,7 +311,7 @@ def _about_down(nodes: Headcount, processes: Processes) -> str:
     if first is not None and first.state == "failed":
         return f"{down[0]} has failed: {brief(first.reason)}; see zraft cluster status"
     does = f"{', '.join(down)} {'does' if len(down) == 1 else 'do'} not answer"
-    place = "container" if telling(hosts_of(nodes.known.values())) else "machine"
+    place = "container" if telling(hosts_of(nodes.known.values())) else "host"
     return f"{does}: zraft cluster status" if processes else f"{does}; check its {place}"
 
 
@@ -351,7 +353,7 @@ def _script(leader: Status) -> str:
     if run is None or run.term != leader.term or run.is_bundled:
         return ""
     ago = spoken(run.ago_ms / 1_000)
-    said = {"runs": f"has run for {ago}", "done": f"ended well, {ago} ago ({run.ending})"}
+    said = {"runs": f"has run for {ago}", "done": f"succeeded {ago} ago"}
     return f"leader script on {leader.node}: {said.get(run.state, f'{run.ending}, {ago} ago')}"
 
 

@@ -179,7 +179,7 @@ def _down(cluster: SupervisedCluster, request: Request) -> Steps:
         raise ZraftError(
             f"{stopped}, but their scripts have left what this user cannot end: {', '.join(cluster.survivors)}; end it as root"
         )
-    where = " on this machine" if cluster.config.spans_machines else ""
+    where = " on this host" if cluster.config.spans_machines else ""
     return Answer(f"{stopped}; no process of the cluster is left{where}")
 
 
@@ -262,9 +262,7 @@ def _which(cluster: SupervisedCluster, request: Request) -> Steps:
 def _add(cluster: SupervisedCluster, request: Request) -> Steps:
     """Add a node to the configuration and start it; the client then makes it a member."""
     if cluster.config.spans_machines:
-        raise InvalidRequest(
-            "nodes join this cluster with a token: zraft token create, then zraft join on their machine"
-        )
+        raise InvalidRequest("nodes join this cluster with a token: zraft token create, then zraft join on their host")
     name = request.node or nodelist.next_name(cluster.config)
     if name not in cluster.nodes:
         data = cluster.config.data_directory(name)
@@ -335,9 +333,7 @@ def _node(cluster: SupervisedCluster, request: Request) -> Generator[Wait, bool,
     if cluster.config.spans_machines:
         found = _by_role((yield from _poll(cluster)), name) if name == Role.LEADER else None
         if found is None:
-            raise InvalidRequest(
-                f"{name}: this machine runs only {known}; give this command on the machine of that node"
-            )
+            raise InvalidRequest(f"{name}: this host runs only {known}; give this command on the host of that node")
         return cluster.nodes[found]
     if name not in _ROLES:
         raise InvalidRequest(f"{name or 'no name'}: no such node; there are {known}, and leader and follower")

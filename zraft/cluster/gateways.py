@@ -207,7 +207,7 @@ def check_gateways(config: Config) -> None:
             raise ConfigError(f"{node.http}: {other} and {node.id} have this http endpoint; give each its own")
         if not is_free(host, 0):
             raise ConfigError(
-                f"{node.http}: this machine, which runs {node.id} and its gateway, does not have this address"
+                f"{node.http}: this host, which runs {node.id} and its gateway, does not have this address"
             )
         if not is_free(host, port):
             raise ConfigError(

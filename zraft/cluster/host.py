@@ -89,7 +89,7 @@ class Machine(NamedTuple):
             "# One node of a cluster; you may change this file. config/cluster.yaml of zraft explains every option.",
             "# Paths are relative to the directory of this file.",
             *_section("cluster", {"name": cluster, "id": f"{cluster_id:016x}", "faults": "disabled"}),
-            f"# Only the node of this machine. It records the other members in {MEMBERS}.",
+            f"# Only the node of this host. It records the other members in {MEMBERS}.",
             "nodes:",
             f"  - {{{', '.join(_pairs(own | ({'listen': self.bind} if self.bind else {})))}}}",
             *(line for name, options in sections.items() for line in _section(name, options)),
@@ -178,7 +178,7 @@ def endpoints_at(listen: str, option: str = "--listen") -> Endpoints:
     host, port = place.rsplit(":", 1) if re.search(r"^[^:]*:\d*$|\]:\d*$", place) else (place, "")
     if host in ("0.0.0.0", "*", "[::]", "::", ""):  # noqa: S104 - refused
         raise ConfigError(
-            f"{option} {listen}: the other machines connect to this address, so it must be one of this machine, such as"
+            f"{option} {listen}: the other hosts connect to this address, so it must be one of this host, such as"
             f" tcp://10.0.0.1:{port or 7100}; behind NAT, add --bind 0.0.0.0"
         )
     if not listen.startswith("tcp://") or not port:
@@ -202,7 +202,7 @@ def _check_ports(settings: Config, environment: Mapping[str, str]) -> None:
         host, _, port = address.removeprefix("tcp://").rpartition(":")
         if (name := names.host_name(endpoint)) and endpoints.is_private(address):
             raise ConfigError(
-                f"--listen: on this machine, {name} is the loopback address {host}, which other machines cannot reach; give"
+                f"--listen: on this host, {name} is the loopback address {host}, which other hosts cannot reach; give"
                 " an address in the network, or add --bind 0.0.0.0"
             )
         if (error := bind_error(host.strip("[]"), int(port))) is not None:
@@ -212,6 +212,6 @@ def _check_ports(settings: Config, environment: Mapping[str, str]) -> None:
 
 _CURES = {
     errno.EADDRINUSE: "the port is in use; a node takes the port of --listen and the next two, so choose others",
-    errno.EADDRNOTAVAIL: "this machine does not have that address; give --listen one that it has, or behind NAT add --bind 0.0.0.0",
+    errno.EADDRNOTAVAIL: "this host does not have that address; give --listen one that it has, or behind NAT add --bind 0.0.0.0",
     errno.EACCES: "only root may use that port; choose one from 1024 up",
 }

@@ -44,7 +44,7 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
         machine.write(text, [pair_of(key) for key in welcome.secret], welcome.members)
     if welcome.has_script and settings.hooks.leader is None:
         note(
-            f"the leader has a leader script, and {welcome.node} has none; scripts are not copied: see zraft help machines"
+            f"the leader has a leader script, and {welcome.node} has none; scripts are not copied: see zraft help leader-scripts"
         )
     return settings
 
@@ -60,7 +60,7 @@ def _entered(machine: Machine, token: Token) -> Config:
     own = settings.nodes[0]
     if own.peer != machine.endpoints.peer or machine.names[1:] == () and machine.names[0] != own.id:
         raise ConfigError(
-            f"{path}: holds the node {own.id} of this cluster already, at {own.peer}; for another node on this machine,"
+            f"{path}: holds the node {own.id} of this cluster already, at {own.peer}; for another node on this host,"
             " choose another directory with --dir"
         )
     return settings
@@ -125,6 +125,6 @@ def _own(settings: Config, known: Members) -> Member:
 def _unreachable(settings: Config, leader: NodeId) -> str:
     own = settings.nodes[0]
     return (
-        f"{own.id} is running, but the leader {leader} gets no answer from {own.peer}; let the machines reach each other's"
+        f"{own.id} is running, but the leader {leader} gets no answer from {own.peer}; let the hosts reach each other's"
         f" three ports, and repeat this command; or give up: zraft member remove {own.id}, then zraft cluster down"
     )

@@ -335,7 +335,7 @@ def _refuse_one_of_several(directory: RunDirectory, flag: str) -> None:
     """Raise `ConfigError` if `flag` would put a cluster on this machine in the place of a node of a larger one."""
     if directory.is_one_of_several():
         raise ConfigError(
-            f"{flag} is for a cluster on one machine, and {directory.path} holds one node of a cluster on several; start it"
+            f"{flag} is for a cluster on one host, and {directory.path} holds one node of a cluster on several; start it"
             f" without {flag}, or choose another directory with --dir"
         )
 

@@ -245,7 +245,7 @@ class ManagedNode:
             self.health.reset_timeout(now_ms)
             seconds = (now_ms - call.began_ms) / 1_000
             self._log(
-                f"{self.id} has been in a method of the machine {call.machine} for {seconds:.0f} s; waiting for it"
+                f"{self.id} has been in a method of the state machine {call.machine} for {seconds:.0f} s; waiting for it"
             )
         return now_ms < self.health.hung_at_ms(self._hung_after_ms)
 

@@ -74,7 +74,7 @@ def pass_on(file: Path, choice: Choice, environment: dict[str, str]) -> tuple[st
         environment |= as_variables(choice.added_to(settings))
     kept = config.load(file, env={}).machines
     return tuple(
-        f"note: machine {name}: {class_path}, for this start only; to keep it, add it to machines in {file}"
+        f"note: state machine {name}: {class_path}, for this start only; to keep it, add it to machines in {file}"
         for name, class_path in choice.machines.items()
         if kept.get(name) != class_path
     )
@@ -87,7 +87,7 @@ def describe_forgotten(file: Path, choice: Choice) -> tuple[str, ...]:
     except ConfigError:  # There is none, or that is why it is replaced.
         return ()
     return tuple(
-        f"note: the new cluster lacks the machine {name}; to have it, start with --machine {name}={class_path}"
+        f"note: the new cluster lacks the state machine {name}; to have it, start with --machine {name}={class_path}"
         for name, class_path in machines.items()
         if class_path not in choice.machines.values()
     )

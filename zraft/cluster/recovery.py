@@ -157,7 +157,7 @@ def _read(
     survivor.snapshot = snapshot = newest_snapshot(fs, cluster_id)
     if replay.base.index and (snapshot is None or snapshot.last.index < replay.base.index):
         survivor.damage = (
-            f"{directory}: the log begins after entry {replay.base.index}, and no intact snapshot has the earlier ones"
+            f"{directory}: the log starts after entry {replay.base.index}, but no intact snapshot covers it"
         )
         return survivor
     if snapshot is not None and _replaces_log(snapshot, survivor):

@@ -103,7 +103,7 @@ def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[str
     """
     if settings.spans_machines:
         raise InvalidRequest(
-            f"the nodes run on several machines: zraft member remove {node}, then zraft cluster down on its machine"
+            f"the nodes run on several hosts: zraft member remove {node}, then zraft cluster down on its host"
         )
     with ControlClient.of(settings) as supervisor:
         name = str(supervisor.ask("which", node, timeout_s=timeout_s).result["node"])
@@ -134,7 +134,7 @@ def start_without_data(settings: Config, node: NodeId, timeout_s: float) -> str:
         row = next((row for row in rows if row["node"] == node), None)
         if differs and row is None:
             raise InvalidRequest(
-                f"{node} differs from the others, and still has its data; on its machine, stop it, move its data directory"
+                f"{node} has diverged from the others, and still has its data; on its host, stop it, move its data directory"
                 " aside and start it; then repeat this command"
             )
         if differs:

@@ -46,9 +46,9 @@ def _differing(settings: Config, timeout_s: float) -> set[str]:
 
 def _changed_state(node: NodeId, machine: str) -> ZraftError:
     return ZraftError(
-        f"after the restart of {node}, nodes differ in the machine {machine}: does a command mean something else now? Then"
+        f"after the restart of {node}, replicas have diverged in the state machine {machine}: does a command mean something else now? Then"
         " keep its old way for the entries of the old version (at.version), and restart each node that has run the"
-        " changed command; zraft verify names those that differ. To go on all the same, restart each node by its name"
+        " changed command; zraft verify names the diverged nodes. To go on all the same, restart each node by its name"
     )
 
 

@@ -161,7 +161,7 @@ def own_diagnosis(own: Status) -> str:
     if not own.last_index:
         return f"{own.node} is running without data, and waits for a leader to send them; see zraft status"
     return (
-        f"{own.node} is running, and waits for a majority of {', '.join(own.members)}; on the other machines:"
+        f"{own.node} is running, and waits for a majority of {', '.join(own.members)}; on the other hosts:"
         " zraft cluster up --detach"
     )
 

@@ -365,7 +365,7 @@ class Supervisor:
             self.shut_down()
         elif self._now_ms >= self._unready_at_ms:
             self._unready_at_ms = math.inf
-            self._log(f"cluster not ready yet: {self.diagnosis()}")
+            self._log(f"cluster still starting: {self.diagnosis()}")
 
     def _verdict(self) -> Verdict:
         statuses = self._statuses()

@@ -32,5 +32,7 @@ def _with_keys(file: Path, keys: Sequence[str]) -> str:
         )
     changed = with_option(text, "security", "cluster_keys", " ".join(keys))
     if load(file, text=changed, env={}).security != msgspec.structs.replace(before, cluster_keys=" ".join(keys)):
-        raise ConfigError(f"{file}: write security.cluster_keys without a YAML merge, so that it can be changed")
+        raise ConfigError(
+            f"{file}: security.cluster_keys cannot be changed automatically in this format; set it by hand"
+        )
     return changed

@@ -16,14 +16,15 @@ _PLAIN_KEY = re.compile(r"(?!(?:yes|no|on|off|true|false|null)$)[a-z][a-z_]*")
 
 
 def with_option(text: str, section: str, key: str, value: Any) -> str:
-    """Return valid YAML with one option set. Load the result to check it: an alias or a merge may defeat the change."""
+    """Return valid YAML with one option set. Load the result to check it: an unusual format may defeat the change."""
     newline = "\r\n" if "\r\n" in text else "\n"
     written = json.dumps(value, ensure_ascii=False)
     pair = f"{key if _PLAIN_KEY.fullmatch(key) else json.dumps(key)}: {written}"
-    found = _find(yaml.compose(text, yaml.SafeLoader), section)
+    # The loader in Python counts characters as `str` does, but refuses tabs that libyaml takes.
+    found = _find(yaml.compose(text.replace("\t", " "), yaml.SafeLoader), section)
     if found is None:
         # The file of a run directory has the heading as a comment, above commented examples.
-        heading = re.search(rf"^# {section}:(?=(\r?\n(#.*)?)*\Z)", text, re.MULTILINE)
+        heading = re.search(rf"^# {section}:(?=(\r?\n(#[^\r\n]*)?)*\Z)", text, re.MULTILINE)
         if heading:
             return f"{text[: heading.start()]}{section}:{newline}  {pair}{text[heading.end() :]}"
         return newline.join([text.removesuffix(newline), f"{section}:", f"  {pair}", ""])

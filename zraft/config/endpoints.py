@@ -86,7 +86,7 @@ def listener(text: str) -> str:
             raise ValueError
     except ValueError:
         raise ValueError(
-            f"must be an address of this machine, such as 0.0.0.0, [::] or 10.0.0.5, or 0.0.0.0:9000 for other ports, not {text!r}"
+            f"must be an address of this host, such as 0.0.0.0, [::] or 10.0.0.5, or 0.0.0.0:9000 for other ports, not {text!r}"
         ) from None
     shown = f"[{address}]" if address.version == 6 else str(address)  # noqa: PLR2004
     return shown if match["port"] is None else f"{shown}:{int(match['port'])}"

@@ -81,7 +81,7 @@ def _plain_text(settings: Settings) -> Iterator[str]:
     if exposed or name:
         more = f" and {len(exposed) - 1} more" if len(exposed) > 1 else ""
         yield (
-            f"{settings.sources[key]}: {key}: {exposed[0] if exposed else name}{more} can be reached from other machines, and"
+            f"{settings.sources[key]}: {key}: {exposed[0] if exposed else name}{more} can be reached from other hosts, and"
             " messages are neither encrypted nor authenticated: any process that reaches it can vote, read and write; use it"
             " only in a network that you trust, or set security.secret_file"
         )

@@ -176,7 +176,7 @@ class Founding:
         if twins := _twins_in(survey):
             return f"until one process runs as {twins}; stop the copy, and delete its directory"
         if self._terms.cluster is not None or self._terms.join:
-            return f"for a node of the cluster at {dns}; with {'--join' if self._terms.join else 'cluster.id'}, none is founded"
+            return f"for a node of the cluster at {dns}; with {'--join' if self._terms.join else 'cluster.id'}, none is bootstrapped"
         if silent := [address for address, each in survey.answers.items() if each is None]:
             why = f"a node there {survey.obstacle}" if survey.obstacle else f"every address of {dns} must run a node"
             return f"for an answer from {_some(silent)}: {why}"
@@ -244,9 +244,9 @@ class Founding:
             return obstacle or f"for the pledges of {_some(set(pledge.founders) - self._pledged)}"
         self._missed_since = inf if pledge.proposer in standings else min(self._missed_since, now_ms)
         if now_ms < self._missed_since + PATIENCE_MS:
-            return f"for {pledge.proposer} to found the cluster of {_some(pledge.founders)}"
+            return f"for {pledge.proposer} to bootstrap the cluster of {_some(pledge.founders)}"
         return (
-            f"for an answer from {pledge.proposer}, which may have founded a cluster with this node; if it is gone for"
+            f"for an answer from {pledge.proposer}, which may have bootstrapped a cluster with this node; if it is gone for"
             " good, stop all nodes and empty their storage.directory"
         )
 

@@ -195,6 +195,6 @@ def check_protection(settings: Settings) -> None:
         return
     if settings.certificate is None or (settings.client_ca is None and settings.users is None):
         raise ConfigError(
-            f"--listen {settings.host}: other machines could read and change everything; add --cert, --key and"
-            " --client-ca or --users, or --insecure if only machines that you trust can reach it"
+            f"--listen {settings.host}: other hosts could read and change everything; add --cert, --key and"
+            " --client-ca or --users, or --insecure if only hosts that you trust can reach it"
         )

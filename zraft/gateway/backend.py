@@ -84,7 +84,7 @@ class Backend:
             Too many calls wait already.
         """
         if self._questions >= THREADS + WAITING_MAX:
-            raise Unavailable("the gateway has too many requests under way; try again")
+            raise Unavailable("the gateway has too many requests in flight; try again")
         self._questions += 1
         try:
             call = functools.partial(function, *arguments, **named)

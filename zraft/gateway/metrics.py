@@ -109,7 +109,7 @@ _COUNTERS: list[Value[Counters]] = [
     ),
     ("etcd_network_client_grpc_received_bytes", "Bytes from clients.", lambda seen: seen.from_clients.bytes),
     ("etcd_network_client_grpc_sent_bytes", "Bytes to clients.", lambda seen: seen.to_clients.bytes),
-    ("process_cpu_seconds", "Processor time.", lambda seen: seen.process.processor_s),
+    ("process_cpu_seconds", "CPU time.", lambda seen: seen.process.processor_s),
 ]
 _HISTOGRAMS: list[tuple[str, str, Callable[[Counters], Histogram]]] = [
     (
@@ -175,10 +175,12 @@ def _from_voters(count: Headcount) -> Iterator[Metric]:
 
 def _from_differences(differences: Sequence[Difference]) -> Iterator[Metric]:
     machines = {each.machine for each in differences}
-    yield GaugeMetricFamily("zraft_machines_differing", "State machines in which nodes differ.", len(machines))
+    yield GaugeMetricFamily(
+        "zraft_machines_differing", "State machines in which replicas have diverged.", len(machines)
+    )
     labels = ["machine", "nodes", "seen_in", "after", "at", "cure"]
     details = GaugeMetricFamily(
-        "zraft_difference", "Nodes that differ, and between which entries it began.", labels=labels
+        "zraft_difference", "Nodes that have diverged, and between which entries it began.", labels=labels
     )
     for values in {
         (one.machine, " ".join(one.nodes), one.seen_in, f"{one.after}", f"{one.at}", one.cure) for one in differences

@@ -63,7 +63,7 @@ class Tls:
         if near and (now >= self._warned_at + REMIND_S or any(self._warned_at < end <= now for end in near.values())):
             self._warned_at = now
             for option, end in near.items():
-                logger.warning("{}; renew it, and the gateway reads it again by itself", self._about_end(option, end))
+                logger.warning("{}; renew it, and the gateway reloads it", self._about_end(option, end))
 
     def _about_end(self, option: str, end: float) -> str:
         path = self._settings.certificate if option == "cert" else self._settings.client_ca

@@ -317,7 +317,7 @@ def account_of(name: str | None) -> Account | None:
     try:
         found = pwd.getpwnam(name)
     except KeyError:
-        raise ValueError(f"user: this machine has no user {name!r}; correct the name, or create the user") from None
+        raise ValueError(f"user: this host has no user {name!r}; correct the name, or create the user") from None
     if found.pw_uid == os.geteuid():
         return None
     if os.geteuid() != 0:

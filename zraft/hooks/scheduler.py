@@ -166,8 +166,13 @@ class HookScheduler:
 
     def last_run(self, now_ms: float) -> ScriptRun | None:
         """Return the newest run of the `leader` script at this node, for people; None if there was none."""
+        return self._last_run.view(now_ms, self._retry_at, is_bundled=not self.has_own_script)
+
+    @property
+    def has_own_script(self) -> bool:
+        """Whether there is a `leader` script other than the bundled one."""
         program = self.settings.programs.get("leader")
-        return self._last_run.view(now_ms, self._retry_at, is_bundled=program is not None and program.is_bundled)
+        return program is not None and not program.is_bundled
 
     def take_transfer_request(self) -> bool:
         """Return whether to transfer leadership because the `leader` script has failed; true only once per failure."""

@@ -83,7 +83,8 @@ class Applied(msgspec.Struct, frozen=True, gc=False):
             raise not_in_force(f"version {version}")
 
 
-NOT_IN_FORCE = " is not in force"
+NOT_IN_FORCE, NOT_ENABLED = " is not in force", " is not enabled"
+"""The end of the replicated refusal, which must never change; and how a leader explains that refusal to a client."""
 
 
 def not_in_force(name: str) -> InvalidRequest:

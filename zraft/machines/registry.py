@@ -120,7 +120,7 @@ def configured_machines(
     for name, path in config.machines.items():
         try:
             if name in taken:
-                raise Unfit("zraft has a machine of that name itself; choose another")
+                raise Unfit("zraft has a state machine of that name itself; choose another")
             machines[name] = _create(path)
             if (spare := loadcheck.spare_of(machines[name])) is not None:
                 loadcheck.try_snapshot(name, spare, warn)
@@ -200,7 +200,7 @@ def _create(path: str) -> StateMachine:
     except BaseException as error:
         reraise_ctrl_c(error)
         raise Unfit(
-            f"{path}() cannot be created: {locate_error(error)}; a machine is created without arguments"
+            f"{path}() cannot be created: {locate_error(error)}; a state machine is created without arguments"
         ) from error
     loadcheck.check_methods(path, machine)
     return machine

@@ -113,10 +113,12 @@ def read_snapshot(
                 own.replace(editions)
                 continue
             if name not in machines:
-                raise StorageError(f"the snapshot holds the machine {name!r}, which is not mounted; mount it")
+                raise StorageError(f"the snapshot holds the state machine {name!r}, which is not mounted; mount it")
             restore_machine(name, machines[name], section, watch)
             for _ in section:
-                raise StorageError(f"the machine {name!r} left a part of its snapshot unread; it cannot be restored")
+                raise StorageError(
+                    f"the state machine {name!r} left a part of its snapshot unread; it cannot be restored"
+                )
             restored.add(name)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise StorageError(f"the snapshot is damaged: {error}; restore it from another node") from error

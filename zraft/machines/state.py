@@ -648,6 +648,6 @@ def _apply_whole(
 
 def _no_memory(at: Applied, machine: str, what: str) -> ZraftError:
     return ZraftError(
-        f"entry {at.index} of the log: the machine {machine!r} had not the memory for {what}; this node stops rather than"
+        f"entry {at.index} of the log: the state machine {machine!r} had not the memory for {what}; this node stops rather than"
         " differ from the others: give it more, and start it again"
     )

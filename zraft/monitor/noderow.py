@@ -81,10 +81,10 @@ def _down(seen: Seen, process: Process | None) -> tuple[str, str]:
     if seen.reached:
         return "DOWN", f"its address leads to {seen.reached}"
     if seen.has_stopped:
-        return "stopped", "has stopped by itself, or by a signal"
+        return "stopped", "has exited"
     if process is not None:
-        return ("DOWN", f"{process.reason}; starts again") if process.reason else ("starting", "")
-    return "DOWN", "not heard of yet" if seen.age_s is None else "not heard of"
+        return ("DOWN", f"{process.reason}; restarting") if process.reason else ("starting", "")
+    return "DOWN", "no contact yet" if seen.age_s is None else "no contact"
 
 
 def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
@@ -99,13 +99,13 @@ def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
         return "!", "CUT OFF", f"serves nothing; reaches {others or 'no other node'}"
     if status.differences and status.role not in (Role.PRE_CANDIDATE, Role.CANDIDATE):
         state = "LEADER" if status.role == Role.LEADER else str(status.role)
-        return "!", state, f"DIFFERS in {', '.join(each.machine for each in status.differences)}"
+        return "!", state, f"DIVERGED in {', '.join(each.machine for each in status.differences)}"
     if status.role == Role.LEADER:
         return _leader(status)
     if status.role in (Role.PRE_CANDIDATE, Role.CANDIDATE):
         up = [node for node in group or cluster.headcount.answering if node in cluster.headcount.answering]
         can = "" if voters.has_majority(up) else f", can get {len(up)}"
-        return "?", "stands", f"needs {voters.majority} votes{can}"
+        return "?", "candidate", f"needs {voters.majority} votes{can}"
     why = str(cluster.headcount.hindered.get(status.node, ""))
     return " " if status.healthy and not why else "!", str(status.role or "-"), why or _about(status)
 

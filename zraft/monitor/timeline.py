@@ -145,7 +145,7 @@ def _script_end(data: dict[str, Any]) -> str | None:
     program, script = data.get("hook", ""), f"{data.get('event')} script"
     match data.get("state"):
         case "ended" if data.get("exit_code") == 0:
-            return f"{script} ended well (exit code 0)"
+            return f"{script} succeeded"
         case "ended":
             how = f"signal {data['signal']}" if data.get("signal") else f"exit code {data.get('exit_code')}"
             return f"{script} FAILED: {how} ({program})"
@@ -286,8 +286,8 @@ def _fold_restarts(lines: Sequence[Happening]) -> Iterator[Happening]:
 
 def _of_difference(event: Event) -> Happening:
     if event.data.get("what") == "ended":
-        return Happening(event.wall_ms, event.node, f"agrees again in the machine {event.data.get('machine')}")
-    return Happening(event.wall_ms, event.node, f"DIFFERENCE: {event.data.get('text')}", is_bad=True)
+        return Happening(event.wall_ms, event.node, f"agrees again in the state machine {event.data.get('machine')}")
+    return Happening(event.wall_ms, event.node, f"DIVERGED: {event.data.get('text')}", is_bad=True)
 
 
 def _of_starts(events: Iterable[Event]) -> Iterator[Happening]:
@@ -312,9 +312,9 @@ def _of_process(event: Event, what: str, reason: str) -> Happening | None:
     texts = {
         "ended": f"DOWN: {brief(reason)}",
         "stopped": reason,
-        "failed": f"FAILED, and is not started again: {brief(reason)}",
+        "failed": f"FAILED, and will not be restarted: {brief(reason)}",
         "paused": reason,
-        "resumed": "goes on",
+        "resumed": "resumed",
     }
     kind = "down" if what == "ended" else ""
     return Happening(event.wall_ms, event.node, texts[what], kind, what != "resumed") if what in texts else None

@@ -204,7 +204,7 @@ def check_reachable(config: Config, listening: Node) -> None:
     others = [node for node in others if _is_elsewhere(node)]
     if others:
         raise ConfigError(
-            f"{listening.peer}: on this machine, {name} is the address {address[len('tcp://') :].rpartition(':')[0]}, at which"
+            f"{listening.peer}: on this host, {name} is the address {address[len('tcp://') :].rpartition(':')[0]}, at which"
             f" {others[0].id} cannot reach {listening.id}; remove {name} from the line of that address in /etc/hosts, or add"
             f' listen: "0.0.0.0" to {listening.id} in the configuration'
         )

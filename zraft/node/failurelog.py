@@ -38,7 +38,7 @@ class FailureLog:
             self._others += 1
         else:
             self._repeated[kind] = 0
-            head = f"the machine {machine} failed: "
+            head = f"the state machine {machine} failed: "
             line = Confidential(head + locate_error(error), head + with_place(*kind[1:]))
             logsinks.log("ERROR", line, traceback_text(error))
 
@@ -49,8 +49,8 @@ class FailureLog:
         for (machine, kind, place), count in self._repeated.items():
             if count:
                 logger.error(
-                    "the machine {} failed {:,} more times: {}{}", machine, count, kind, place and f" ({place})"
+                    "the state machine {} failed {:,} more times: {}{}", machine, count, kind, place and f" ({place})"
                 )
         if self._others:
-            logger.error("machines failed {:,} more times, in other ways", self._others)
+            logger.error("state machines failed {:,} more times, in other ways", self._others)
         self._repeated, self._others = {}, 0

@@ -60,7 +60,7 @@ def _terms(config: Config, join: bool) -> Terms:
 
 def _say_cluster(identity: Identity) -> None:
     if identity.founders:
-        logger.info("founded the cluster {}: {}", identity.cluster, ", ".join(identity.founders))
+        logger.info("bootstrapped the cluster {}: {}", identity.cluster, ", ".join(identity.founders))
     else:
         logger.info("joining the cluster {}, which exists already", identity.cluster)
 

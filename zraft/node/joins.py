@@ -85,7 +85,7 @@ class Joins:
             for endpoint in sorted(wanted & {*msgspec.structs.astuple(at)}):
                 raise Refused(
                     f"{endpoint} is an address of the member {node}; choose other ports with --listen, or if {node} is gone"
-                    f" for good, first run on another machine: zraft member remove {node}"
+                    f" for good, first run on another host: zraft member remove {node}"
                 )
         return None
 
@@ -96,7 +96,7 @@ class Joins:
                 return name
         raise Refused(
             f"there is a member {request.names[0]} already; choose another name with --id, or if that node is gone for good,"
-            f" first run on another machine: zraft member remove {request.names[0]}"
+            f" first run on another host: zraft member remove {request.names[0]}"
         )
 
     def _secret(self) -> tuple[str, ...]:
@@ -129,11 +129,11 @@ def _check(request: JoinRequest, members: dict[NodeId, Endpoints]) -> None:
         if is_private(request.endpoints.peer) and not is_private(at.peer):
             raise Refused(
                 f"{node} at {at.peer} could not reach {request.endpoints.peer}, a loopback address; give --listen an address"
-                " of this machine in the network of the cluster"
+                " of this host in the network of the cluster"
             )
         if is_private(at.peer) and not is_private(request.endpoints.peer):
             raise Refused(
-                f"{node} listens at {at.peer}, which other machines cannot reach; join on its machine with a loopback"
+                f"{node} listens at {at.peer}, which other hosts cannot reach; join on its host with a loopback"
                 " address, or begin again with zraft init and an address in the network"
             )
 

@@ -92,7 +92,7 @@ class OtherClusters:
         """Return a sentence for each peer at whose address another cluster runs, or may run."""
         found = []
         for node, (endpoint, handshake, cluster_id) in sorted(refusals.items()):
-            cure = f"if that machine was installed again, {_REJOIN}"
+            cure = f"if that host was installed again, {_REJOIN}"
             if handshake:
                 found.append(
                     f"{node} {handshake}, so another cluster may run at {endpoint}; {cure}; otherwise give all nodes the same"
@@ -110,7 +110,7 @@ class OtherClusters:
         return [
             one_line(
                 f"another cluster, {cluster:016x}, expects {each.addressee} at the address of this node, and {each.who} calls"
-                f" here; if this machine was installed again, {_REJOIN}; otherwise correct the address in that cluster"
+                f" here; if this host was installed again, {_REJOIN}; otherwise correct the address in that cluster"
             )
             for cluster, each in sorted(self._callers.items())
             if each.last_at >= each.first_at + LASTING_MS
@@ -122,7 +122,7 @@ class OtherClusters:
             return []
         line = (
             "a process with another secret keeps calling at the peer port, so another cluster may expect a member here; if this"
-            f" machine was installed again, {_REJOIN}; otherwise give all nodes the same security.secret_file"
+            f" host was installed again, {_REJOIN}; otherwise give all nodes the same security.secret_file"
         )
         return [line]
 

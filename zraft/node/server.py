@@ -489,7 +489,7 @@ class Node:
         """
         self._guard.leave_alone()
         is_confidential = self._secret and isinstance(error, RestoreFailed)  # It has the text of a user's exception.
-        text = "a machine cannot restore its snapshot; see the log of the node" if is_confidential else error
+        text = "a state machine cannot restore its snapshot; see the log of the node" if is_confidential else error
         self._publisher.publish("stopping", reason=f"{type(error).__name__}: {text}")
 
     def close(self) -> None:

@@ -143,7 +143,7 @@ class SlowCalls:
         self.spent_ms += took_ms
         if kind == QUERY and self.has_peers():
             self._slow_queries.note(machine, data, took_ms, now)
-        head, whole = f"the machine {machine} took {took_ms / 1_000:.1f} s for ", self._describe(call)
+        head, whole = f"the state machine {machine} took {took_ms / 1_000:.1f} s for ", self._describe(call)
         public = f"the {kind} {self._size_describers[machine](data)}" if kind in (COMMAND, QUERY) else whole
         text = Confidential(head + whole, head + public).extended(
             f"; a node does nothing else meanwhile, so keep each call below {self._long_ms:.0f} ms"
@@ -175,7 +175,7 @@ class SlowCalls:
         call = self._call
         if call is not None and self._is_overdue() and (place := _place_within_call(frame)):
             raise _Interrupted(
-                f"the query was interrupted after {self._query_ms_max / 1_000:g} s in the machine {call[0]} ({place}), since"
+                f"the query was interrupted after {self._query_ms_max / 1_000:g} s in the state machine {call[0]} ({place}), since"
                 " a node does nothing else meanwhile; make it faster, or raise supervisor.hung_after_ms"
             )
 
@@ -192,7 +192,7 @@ class SlowCalls:
             if (took_ms := boot_ms() - began_ms) >= due_ms:
                 due_ms = took_ms + min(took_ms, REMINDED_MS_MAX)
                 where = with_place(f"a {call[1]}", _place_within_call(sys._current_frames().get(main)))
-                logger.warning("the machine {} has been in {} for {:.0f} s", call[0], where, took_ms / 1_000)
+                logger.warning("the state machine {} has been in {} for {:.0f} s", call[0], where, took_ms / 1_000)
             if self._is_overdue():
                 signal.pthread_kill(main, _INTERRUPTING)
 

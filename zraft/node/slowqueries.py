@@ -50,7 +50,7 @@ class SlowQueries:
             return
         if query.startswith(bar.query) if bar.is_prefix else query == bar.query:
             raise InvalidRequest(
-                f"the machine {machine} took {bar.took_ms / 1_000:.1f} s for such a query, which costs a leader its role, so"
+                f"the state machine {machine} took {bar.took_ms / 1_000:.1f} s for such a query, which costs a leader its role, so"
                 f" this node refuses it for {(bar.until_ms - now_ms) / 1_000:.0f} s more; make it faster, or raise the"
                 " election timeouts"
             )

@@ -188,7 +188,7 @@ class Pilot:
     def _renewals(self, leader: Leader, answering: list[NodeId]) -> Iterable[tuple[Change, str]]:
         for node in answering:
             if node in leader.reconfiguration.lost:
-                yield Change(renew=(node,)), f"making {node} a learner until it has the data again that it has lost"
+                yield Change(renew=(node,)), f"{node} lost its data; demoting it to learner until it catches up"
 
     def _removals(self, now: float) -> Iterable[tuple[Change, str]]:
         voters = self._raft.memberships.current.voters

@@ -199,7 +199,7 @@ class Compaction:
     def _end_failures(self) -> None:
         """Note that the snapshot which was started or installed last is on disk."""
         if self.limit.failure is not None:
-            self._log("INFO", f"there is a snapshot of the machine {self.limit.failure.machine} again")
+            self._log("INFO", f"there is a snapshot of the state machine {self.limit.failure.machine} again")
         self.limit.saved(self._started_at)
         self._pause_ms = PAUSE_LOWER_MS
 

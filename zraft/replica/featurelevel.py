@@ -7,7 +7,7 @@ import msgspec
 from zraft.machines import featurelevel
 from zraft.machines.catalog.commands import NOT_A_SIMPLE_NAME
 from zraft.machines.kv import commands as kv
-from zraft.machines.machine import NOT_IN_FORCE
+from zraft.machines.machine import NOT_ENABLED, NOT_IN_FORCE
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.state import OWN_SESSION, Machines, Result
 from zraft.machines.user.versions import THE_MACHINE, merged
@@ -167,8 +167,8 @@ class LevelRaiser:
         reason = (
             "not all members have it; zraft status shows which" if rollout is None else rollout.reason(machine, name)
         )
-        what = f"the machine {machine}" if name == THE_MACHINE else f"{name} of the machine {machine}"
-        return f"{what}{NOT_IN_FORCE}: {reason}"
+        what = f"the state machine {machine}" if name == THE_MACHINE else f"{name} of the state machine {machine}"
+        return f"{what}{NOT_ENABLED}: {reason}"
 
     def warnings(self, now: float) -> list[str]:
         """Return what waits of the users' machines, and for which members; only a leader knows."""

@@ -91,7 +91,7 @@ class Handovers:
             if piece is None and now >= self._until:
                 raise StorageError("it did not finish in time")
         except StorageError as error:
-            public = f"the machine {name} is not upgraded, so its nodes may have diverged"
+            public = f"the state machine {name} is not upgraded, so its nodes may have diverged"
             self._warn(
                 name,
                 Confidential(f"{public}: {error}; send a command that removes the cause, or fix the class", public),
@@ -127,11 +127,11 @@ class Handovers:
         if done.difference and not is_replayed:
             self._warn(
                 done.machine,
-                f"the machine {done.machine} had diverged from the leader in {done.difference}, by what snapshots before"
+                f"the state machine {done.machine} had diverged from the leader in {done.difference}, by what snapshots before"
                 " zraft 0.11 have lost; this node has taken the leader's state: check these values",
             )
         else:
-            self._log("INFO", f"the machine {done.machine} has the leader's state, in the codec of zraft 0.11")
+            self._log("INFO", f"the state machine {done.machine} has the leader's state, in the codec of zraft 0.11")
 
     def _warn(self, name: str, text: str) -> None:
         self._warnings[name] = text

@@ -68,7 +68,9 @@ class LogLimit:
             return Confidential("", "")
         limit = size_text(self._bytes_max)
         effect = f"has reached {limit}, so" if self.is_reached else f"is kept, and from {limit} on"
-        reason = Confidential(self.failure.reason, f"the machine {self.failure.machine} cannot write its snapshot")
+        reason = Confidential(
+            self.failure.reason, f"the state machine {self.failure.machine} cannot write its snapshot"
+        )
         return reason.extended(f"; the log {effect} a leader refuses commands; {self._cure(self.failure.machine)}")
 
     @staticmethod

@@ -107,7 +107,7 @@ class MembershipRequests:
         for caller in reads.values():
             self._refuse(caller, Outcome.REFUSED, "leadership moved")
         for caller in changes:
-            self._refuse(caller, Outcome.UNKNOWN, "leadership moved while it was under way")
+            self._refuse(caller, Outcome.UNKNOWN, "leadership moved while it was in flight")
 
     # -- changes -------------------------------------------------------------------------------------------------------
 

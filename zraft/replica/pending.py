@@ -387,7 +387,7 @@ class PendingRequests:
         self._batches_waiting.clear()
         self._newest.clear()
         for client, request in (each for proposal in proposals.values() for each in proposal.requests):
-            self._refuse(client, request, Outcome.UNKNOWN, "leadership moved while it was under way")
+            self._refuse(client, request, Outcome.UNKNOWN, "leadership moved while it was in flight")
         led = [self._reads.pop(context) for context, read in list(self._reads.items()) if read.led]
         keep_alives, self._keep_alives = self._keep_alives, deque()
         timed, self._timed = self._timed, deque()

@@ -102,7 +102,7 @@ class QueryWatches:
         if why := self._refusal(client, watched):
             self._refuse(name, request.id, Outcome.REFUSED, why)
         elif any(each.machine in rights.QUERIES for each in watched):  # These have rights of their own.
-            self._refuse(name, request.id, Outcome.INVALID, "only queries of your own machines can be watched")
+            self._refuse(name, request.id, Outcome.INVALID, "only queries of your own state machines can be watched")
         else:
             self._add(client, watched)
 

@@ -463,7 +463,7 @@ class Replica:
         for name, edition in self._machines.own.in_force.items():
             if edition != editions.get(name):
                 self.pending.usage.note(name)
-                self._log("INFO", f"version {edition.version} of the machine {name} is in force now")
+                self._log("INFO", f"version {edition.version} of the state machine {name} is enabled now")
 
     def _report_applied(self, entry: Entry, result: Result) -> None:
         self.pending.applied(entry, result)
@@ -580,6 +580,7 @@ class Replica:
             office=self.lease_holder.view(),
             role_s=round((self._environment.clock.now_ms() - self._role_since) / 1_000, 1),
             script=script,
+            has_script=self.lease_holder.has_script,
             differences=list(self.comparison.differences.values()),
             lost_data=sorted(role.reconfiguration.lost) if isinstance(role, Leader) else [],
             store_bytes=self._machines.quota.used_bytes,

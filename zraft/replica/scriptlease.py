@@ -385,6 +385,11 @@ class LeaseHolder:
             self._lease_seen = view.term, now - view.since_ms if is_first else now
         return msgspec.structs.replace(view, since_ms=max(0, int(now - self._lease_seen[1])))
 
+    @property
+    def has_script(self) -> bool:
+        """Whether this node has a `leader` script other than the bundled one."""
+        return self._scheduler.has_own_script
+
     def last_run(self) -> ScriptRun | None:
         """Return the newest run of the `leader` script at this node; None if there was none."""
         return self._scheduler.last_run(self._clock.now_ms())
@@ -550,6 +555,6 @@ def _waits_for(
         return (
             f"proof that {whose} has ended; it has no deadline because scripts were paused."
             f" Run zraft leader --transfer {node}, which does not wait for itself;"
-            f" or zraft member remove {node}, if its machine is off for good"
+            f" or zraft member remove {node}, if its host is off for good"
         )
     return f"{whose} to end, {left_ms / 1_000:.1f} s at most"

@@ -744,7 +744,7 @@ class CheckedMachines(Machines):
 def _machine_failed(name: str, error: BaseException) -> None:
     if name == USER_MACHINE:
         return  # Its exception is the result, equal on every node; see `zraft.machines.machine`.
-    raise Violation("I22", f"the machine {name} raised {error!r}")
+    raise Violation("I22", f"the state machine {name} raised {error!r}")
 
 
 def _unexpected(event: Event) -> None:

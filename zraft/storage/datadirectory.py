@@ -52,7 +52,7 @@ def start_from(storage: Storage, restore: Callable[[Iterable[bytes]], None], log
         newest = files.kept[-1] if files.kept else None
         if found.base.index and (newest is None or newest.last.index < found.base.index):
             raise StorageError(
-                f"{files}: no intact snapshot of all up to entry {found.base.index}, after which the log begins; put back an"
+                f"{files}: the log starts after entry {found.base.index}, but no intact snapshot covers it; put back an"
                 f" intact copy, or keep the directory aside, start the node without it, and replace this member:"
                 f" {failures.replace_command(storage.node)}"
             )

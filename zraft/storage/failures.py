@@ -24,7 +24,7 @@ _ADVICE = {
     errno.ELOOP: "symbolic links are not followed here: replace the link by the file itself",
     errno.ENOENT: "it was removed while in use: find out by what, and {again}",
     errno.EMFILE: "raise the limit of open files (ulimit -n), and {again}",
-    errno.ENFILE: "raise the limit of open files of this machine (fs.file-max), and {again}",
+    errno.ENFILE: "raise the limit of open files of this host (fs.file-max), and {again}",
     errno.ENOMEM: "free some memory, and {again}",
 }
 NO_ROOM = frozenset((errno.ENOSPC, errno.EDQUOT, errno.EFBIG))

@@ -464,7 +464,7 @@ class SnapshotFiles:
         if file_name(snapshot.last) == name:
             self.kept.append(snapshot)
         else:
-            self._damaged[name] = f"it is the snapshot of all up to entry {snapshot.last.index}"
+            self._damaged[name] = f"it is the snapshot at entry {snapshot.last.index}"
 
     def _damage(self, snapshot: Snapshot) -> str:
         """Read all of the file; return what is wrong with it, or an empty string."""

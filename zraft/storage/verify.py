@@ -569,7 +569,7 @@ def _check_snapshots(fs: FileSystem, found: Findings, names: list[str]) -> None:
             _check_snapshot(fs, found, path, name)
     intact = [each.last for each in found.snapshots if each.intact and each.last is not None]
     if found.base.index and max((last.index for last in intact), default=0) < found.base.index:
-        what = f"no intact snapshot of all up to entry {found.base.index}, after which the log begins"
+        what = f"the log starts after entry {found.base.index}, but no intact snapshot covers it"
         found.add_damage(DIRECTORY, None, what)
     slot_term = found.acknowledged.hard_state.term if found.acknowledged is not None else 0
     term = max(found.hard_state.term, slot_term)
@@ -600,7 +600,7 @@ def _check_snapshot(fs: FileSystem, found: Findings, path: str, name: str) -> No
     if found.cluster_id is not None and cluster_id != found.cluster_id:
         found.add_damage(path, None, f"a snapshot of cluster {cluster_id:016x}", "move it away")
     elif file_name(snapshot.last) != name:
-        what = f"the snapshot of all up to entry {_shown(snapshot.last)} under a wrong name"
+        what = f"the snapshot at entry {_shown(snapshot.last)} under a wrong name"
         found.add_damage(path, None, what, advice)
     else:
         shown.intact = True

@@ -77,7 +77,7 @@ def memory_limit() -> MemoryLimit | None:
         if (soft := resource.getrlimit(kind)[0]) != resource.RLIM_INFINITY:
             found.append(MemoryLimit(soft, source))
     with suppress(ValueError, OSError):  # The system does not tell.
-        found.append(MemoryLimit(os.sysconf("SC_PHYS_PAGES") * resource.getpagesize(), "the memory of this machine"))
+        found.append(MemoryLimit(os.sysconf("SC_PHYS_PAGES") * resource.getpagesize(), "the memory of this host"))
     return min((each for each in found if each.bytes > 0), default=None)
 
 

@@ -80,7 +80,7 @@ class Authenticator:
             stranger.close(0)
         if outcome is None:
             raise ConfigError(
-                f"{bound}: cannot test that an unknown key is refused, since this machine does not reach that port of its own;"
+                f"{bound}: cannot test that an unknown key is refused, since this host does not reach that port of its own;"
                 " bring up its loopback device, and allow that in its firewall"
             )
         if outcome != zmq.EVENT_HANDSHAKE_FAILED_AUTH:

@@ -39,17 +39,17 @@ class Difference(msgspec.Struct, frozen=True):
     @property
     def text(self) -> str:
         """One sentence that names the nodes, the machine and the entries."""
-        what = f"in the {self.seen_in} of the machine {self.machine}"
+        what = f"in the {self.seen_in} of the state machine {self.machine}"
         when = f"it began between entries {self.after} and {self.at}"
         if not self.majority:
-            return f"{' | '.join(map(' '.join, self.groups))} differ {what}, and no majority agrees; {when}"
-        verb = "differs" if len(self.nodes) == 1 else "differ"
+            return f"{' | '.join(map(' '.join, self.groups))} have diverged {what}, and no majority agrees; {when}"
+        verb = "has diverged" if len(self.nodes) == 1 else "have diverged"
         return f"{' '.join(self.nodes)} {verb} from {' '.join(self.majority)} {what}; {when}"
 
     @property
     def advice(self) -> str:
         """The cure, as it follows `text`."""
-        return f"the cure: {self.cure}"
+        return f"fix: {self.cure}"
 
 
 class DigestOrder(msgspec.Struct, frozen=True, array_like=True):

@@ -424,7 +424,7 @@ class Hindrance(StrEnum):
     NOT_COUNTED = "is not counted by the leader"
     UNHEARD = "does not answer the leader"
     TOO_OLD = "runs a version of zraft that is too old"
-    LACKS_MACHINE = "lacks a state machine in the version in force"
+    LACKS_MACHINE = "lacks a state machine in the enabled version"
     REFILLED = "has lost log entries, and waits for them"
     STUCK = "gets no further"
 
@@ -506,6 +506,8 @@ class Status(msgspec.Struct, frozen=True):
     """The name of its host, container or pod; empty from a version up to 0.10."""
     hosts: dict[NodeId, str] = {}
     """Of a replica that is found by a name: the host of each replica, when that has last answered."""
+    has_script: bool | None = None
+    """Whether it has a leader script other than the bundled one; None from a version up to 0.10."""
 
 
 class Member(msgspec.Struct, frozen=True):

@@ -279,7 +279,7 @@ def _why(error: zmq.ZMQError, endpoint: str, purpose: str) -> str:
             f"{endpoint}: the {purpose}'s port is in use by another process; stop that one, or configure another port"
         )
     if error.errno in (errno.EADDRNOTAVAIL, errno.ENODEV):
-        return f"{endpoint}: this machine does not have the address of the {purpose}; correct it in the configuration"
+        return f"{endpoint}: this host does not have the address of the {purpose}; correct it in the configuration"
     if error.errno in (errno.EACCES, errno.EPERM):
         return f"{endpoint}: not allowed to bind the {purpose}; use a port above 1023, or a directory of your own"
     return f"{endpoint}: cannot bind the {purpose}: {error.strerror}"

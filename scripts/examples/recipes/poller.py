@@ -19,7 +19,7 @@ async def poll_forever() -> None:
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    """Stand in line while the app serves."""
+    """Compete for the task while the app serves."""
     async with zraft.AsyncClient() as client, client.singleton("poller", poll_forever):
         yield
 

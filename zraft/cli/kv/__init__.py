@@ -338,9 +338,9 @@ def compact(
     config_file: ConfigFile = None,
     timeout: Timeout = 5.0,
 ) -> None:
-    """Forget what the entries were before REVISION.
+    """Compact the history: drop versions before REVISION.
 
-    The store does so by itself when its history is larger than limits.history_bytes_max.
+    The store does so automatically when its history is larger than limits.history_bytes_max.
     """
     with _client(config_file, timeout, None) as client, _compacted_as_wrong_argument():
         client.kv.compact(revision)

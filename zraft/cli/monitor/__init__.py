@@ -65,7 +65,7 @@ def monitor(
         float, typer.Option(min=0.01, max=1_000, metavar="X", help="Replay X times as fast as it happened.")
     ] = 1.0,
 ) -> None:
-    """Watch the cluster: how it is, and what happens.
+    """Watch the cluster live: its health and its events.
 
     The screen says whether all is well and what to do, shows the nodes, and has a line for each thing that happened. The
     key ? lists all keys; q ends it. It can be started before the cluster, and continues when the cluster stops and starts.

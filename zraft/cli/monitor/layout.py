@@ -27,7 +27,7 @@ HELP = (
     "up, down     choose a node; in a text, go back and forth",
     "PgUp, PgDn   scroll the list",
     "Enter        show the chosen node alone; Esc goes back",
-    "Space        freeze the screen; again: go on",
+    "Space        freeze the screen; again: continue",
     "left, right  while frozen: one event back, one event on",
     "l            log lines of the nodes",
     "v            votes, terms and election timers",
@@ -35,7 +35,7 @@ HELP = (
     "",
     "* leads   ? asks for votes   ! something is wrong",
     "BEHIND   log entries that a node lacks",
-    "SEEN     how old the newest word from it is",
+    "SEEN     time since the last event of the node",
 )
 _STYLES = {Level.OK: "leader", Level.DEGRADED: "warning", Level.FAILING: "down", Level.NO_LEADER: "down"}
 _TIMER_WIDTH = 30
@@ -239,7 +239,7 @@ def _age_of_run(node: NodeRow) -> float:
 def _group(group: Sequence[str], scene: Scene) -> str:
     count = f"{len(group)} of {len(scene.nodes)}"
     side = "majority" if len(group) >= scene.majority else "minority"
-    then = "elects a leader, and goes on" if side == "majority" else "elects no leader"
+    then = "elects a leader, and keeps serving" if side == "majority" else "elects no leader"
     return f"  {' - '.join(group):<30}  {side}: {count}, {then}"
 
 
@@ -263,9 +263,9 @@ def _election(term: int, candidacy: Candidacy) -> str:
     took = "" if candidacy.duration_ms is None else f" in {candidacy.duration_ms} ms"
     against = f"   against: {' '.join(candidacy.votes_against)}" if candidacy.votes_against else ""
     cause = {
-        "timeout": "no leader was heard",
-        "notice": "the end of the leader was noticed",
-        "transfer": "the leader told it to",
+        "timeout": "election timeout",
+        "notice": "the leader's process ended",
+        "transfer": "leadership transfer",
     }.get(str(candidacy.cause), "unknown")
     outcome = "asks for votes" if candidacy.outcome == "unknown" else candidacy.outcome
     return f"  term {term}  {candidacy.node} {outcome}{took}   for: {' '.join(candidacy.votes_for)}{against}   cause: {cause}"

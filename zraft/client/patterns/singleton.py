@@ -139,7 +139,7 @@ class Singleton:
                     is_in_outage = True
                     self._sleep(self._closing.is_set, boot_ms() + RETRY_MS)
                     continue
-                log.error("singleton %s cannot stand in line, and tries again: %s", self._name, error)
+                log.error("singleton %s cannot join the lock's queue, and retries: %s", self._name, error)
                 has_failed, lasted_ms = True, 0
             is_in_outage, delay_ms = False, delay_ms if lasted_ms < DELAY_MAX_MS else 0
             if has_failed:

@@ -9,7 +9,7 @@ from zraft.wire.requests import Status
 
 _CURES = {
     pb.NOSPACE: "the store is still full; delete keys, or raise limits.store_bytes_max on all nodes",
-    pb.CORRUPT: "the node still differs from the others; zraft verify names the cure",
+    pb.CORRUPT: "the node has diverged from the others; zraft verify names the fix",
 }
 
 

@@ -201,7 +201,7 @@ class Watcher:
                     self._config = refreshed(configuration.load(self._config.path or None))
             except AccessDenied as error:  # Its file may get a new key.
                 if not self._is_refused:
-                    _warn(f"the live page stands still: {error}")
+                    _warn(f"the live page is not updated: {error}")
                 self._is_refused = True
                 self._send(refused_parts(self._config, str(error)), [])
                 self._ended.wait(_AGAIN_S)

@@ -39,9 +39,9 @@ _SILENT = ("DOWN", "FAILED", "stopped", "paused", "restarting")
 _ENDED = ("ended", "stopped", "paused", "failed")
 """What the supervisor says of a process that will not answer."""
 _WHY: dict[str, str] = {
-    Cause.TIMEOUT: "no leader was heard",
-    Cause.NOTICE: "the end of the leader was noticed",
-    Cause.TRANSFER: "the leader gave up leadership",
+    Cause.TIMEOUT: "election timeout",
+    Cause.NOTICE: "the leader's process ended",
+    Cause.TRANSFER: "leadership transfer",
 }
 """Why a node stood for election."""
 _OUTCOMES = {
@@ -269,7 +269,7 @@ def run_text(node: NodeId, run: ScriptRun) -> str:
     if run.state == "runs":
         return f"Runs on {node}, for {since}."
     if run.state == "done":
-        return f"Ended well on {node}, {when}."
+        return f"Succeeded on {node}, {when}."
     if run.state == "failed":
         again = "" if run.retry_ms is None else f" Next try in {spoken(run.retry_ms / 1_000)}."
         return f"Failed on {node}, {when}: {run.ending}.{again}"

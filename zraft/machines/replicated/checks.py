@@ -36,7 +36,7 @@ def _mistakes_in_attributes(kind: Any) -> Iterator[str]:
     attributes, owner = attributes_of(kind), kind.__name__
     taken = [name for name in _RESERVED if name in kind.__struct_fields__ or name in marked_in(kind)]
     for name in taken:
-        own_use = f", or write it without a hint: {_RESERVED[name]}" if _RESERVED[name] else ""
+        own_use = f", or write it without a type annotation: {_RESERVED[name]}" if _RESERVED[name] else ""
         yield f"{owner}.{name}: zraft uses this name; choose another{own_use}"
     if "version" not in taken and (type(kind.version) is not int or not 1 <= kind.version < 1 << 31):
         yield f"{owner}.version is {kind.version!r}; it must be a whole number from 1 on"
@@ -46,7 +46,7 @@ def _mistakes_in_attributes(kind: Any) -> Iterator[str]:
     for name, value in attributes.items():
         if isinstance(value, _DATA) and name not in hinted and not name.startswith("__") and not name.isupper():
             yield (
-                f"{owner}.{name} has no hint, so it is no field, and would not be stored; write {name}: "
+                f"{owner}.{name} has no type annotation, so it is no field, and would not be stored; write {name}: "
                 f"{type(value).__name__} = ..., or for a constant {name.upper()} or {name}: ClassVar"
             )
 
@@ -73,7 +73,7 @@ def _mistake_in_default(field: msgspec.structs.FieldInfo) -> str:
             Writer().write([("its default", default, shape)])  # To convert it would lose what its class does.
         Writer().write([("its default", Converter(keeps_ints=True).convert(default, shape, field.name), shape)])
     except Misfit as error:
-        return f"its default {default!r:.40} does not fit its hint: {error.why}"
+        return f"its default {default!r:.40} does not fit its type annotation: {error.why}"
     except Refused as error:
         return "" if _has_always_loaded(default, field.type) else str(error)
     return ""
@@ -107,7 +107,7 @@ def _mistakes_in_method(function: Any, where: str, version: Any) -> Iterator[str
     try:
         hints, result = hints_of(function)
     except (NameError, TypeError) as error:
-        yield f"{where}: its hints cannot be read: {error}; define or import that at the top of the module"
+        yield f"{where}: its type annotations cannot be read: {error}; define or import that at the top of the module"
         return
     for place, hint in [
         *((f"{where}({name})", each) for name, each in hints.items()),

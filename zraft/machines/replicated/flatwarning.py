@@ -29,7 +29,10 @@ class FlatWarning:
         """What follows the name of the machine in its warning; empty if there is none."""
         in_state = self._in_state[: self._in_state.find(b"\0", 0)].decode(errors="replace")
         places = ", ".join(filter(None, [in_state, *self._in_calls]))
-        return places and f"has no hint for {places}, so that comes back in plain types; name its class in a hint"
+        return (
+            places
+            and f"has no type annotation for {places}, so that comes back in plain types; name its class in a type annotation"
+        )
 
 
 def described(flattened: Mapping[str, type]) -> str:

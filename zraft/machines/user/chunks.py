@@ -21,7 +21,7 @@ class SnapshotFailed(StorageError):
     """A machine has not returned its state. A node goes on, and keeps its log."""
 
     def __init__(self, machine: str, why: str) -> None:
-        super().__init__(f"the machine {machine} cannot write its snapshot: {why}")
+        super().__init__(f"the state machine {machine} cannot write its snapshot: {why}")
         self.machine, self.why = machine, why
 
 
@@ -30,7 +30,7 @@ class RestoreFailed(StorageError):
 
     def __init__(self, machine: str, why: str) -> None:
         super().__init__(
-            f"the machine {machine} cannot restore its snapshot: {why}; the data is intact: correct the class, and try again"
+            f"the state machine {machine} cannot restore its snapshot: {why}; the data is intact: correct the class, and try again"
         )
         self.why = why
 

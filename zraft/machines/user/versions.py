@@ -83,7 +83,7 @@ def listed(names: list[str]) -> str:
 def not_mounted(name: str, holder: str) -> UnfitMachine:
     """Return the error of a node that lacks a machine; `holder` says what needs it."""
     return UnfitMachine(
-        f"{holder} the machine {name!r}, which this node does not have; mount it here as on the other nodes "
+        f"{holder} the state machine {name!r}, which this node does not have; mount it here as on the other nodes "
         f"(machines, in the configuration, or zraft cluster up --machine). {_AFRESH}"
     )
 
@@ -150,12 +150,12 @@ class OwnMachines:
             machine, own = self._machines[name], self.offered[name]
             if own.version < edition.version:
                 raise UnfitMachine(
-                    f"the class of the machine {name} is too old: it has version {own.version}, and version "
-                    f"{edition.version} is in force; give this node the class that the others have"
+                    f"the class of the state machine {name} is too old: it has version {own.version}, and version "
+                    f"{edition.version} is enabled; give this node the class that the others have"
                 )
             if lacking := own.lacks(edition):
                 raise UnfitMachine(
-                    f"the class of the machine {name} is too old, or has lost something: it lacks {listed(lacking)}, which "
+                    f"the class of the state machine {name} is too old, or has lost something: it lacks {listed(lacking)}, which "
                     f"the cluster's data may need; put that back, even if you use it no more. {_AFRESH}"
                 )
             if isinstance(machine, Adapter):
@@ -178,18 +178,18 @@ class OwnMachines:
     def warnings(self) -> list[str]:
         """Return which classes hold records that come back as dicts."""
         texts = {name: machine.flat_warning.text for name, machine in self.classes.items()}
-        return [one_line(f"the machine {name} {text}") for name, text in texts.items() if text]
+        return [one_line(f"the state machine {name} {text}") for name, text in texts.items() if text]
 
 
 def _require_fit(name: str, machine: Adapter, edition: Edition) -> None:
     if narrowed := machine.offer.narrowed(edition):
         raise UnfitMachine(
-            f"the class of the machine {name} has a narrower hint, or another type: it lacks {listed(narrowed)}, which "
-            f"the cluster's data may need; keep the old hint, and add a new field or argument. {_AFRESH}"
+            f"the class of the state machine {name} has a narrower type annotation, or another type: it lacks {listed(narrowed)}, which "
+            f"the cluster's data may need; keep the old annotation, and add a new field or argument. {_AFRESH}"
         )
     if required := machine.offer.without_default(edition):
         raise UnfitMachine(
-            f"the class of the machine {name} needs a default for what is new, since the cluster's data lacks "
+            f"the class of the state machine {name} needs a default for what is new, since the cluster's data lacks "
             f"it: {listed(required)}. {_AFRESH}"
         )
 
@@ -198,7 +198,7 @@ def require_steady_defaults(name: str, machine: Adapter, edition: Edition) -> No
     """Raise `UnfitMachine` if a field that is new since an edition would begin with another value on each node."""
     if varying := machine.offer.varying(edition):
         raise UnfitMachine(
-            f"the class of the machine {name} has a new field whose default differs from call to call, so nodes would "
+            f"the class of the state machine {name} has a new field whose default differs from call to call, so nodes would "
             f"diverge: {listed(varying)}; give it a constant default such as None, and set it by a command"
         )
 

@@ -139,7 +139,7 @@ class Comparison:
         wanted = None if machine is None else _MACHINE_OF.get(machine, machine)
         found = (each for each in self.differences.values() if wanted in (None, each.machine))
         outvoted = next((each for each in found if each.outvotes(self._raft.id)), None)
-        return "" if outvoted is None else f"differs from the majority in the machine {outvoted.machine}"
+        return "" if outvoted is None else f"has diverged from the majority in the state machine {outvoted.machine}"
 
     # -- the leader's questions ----------------------------------------------------------------------------------------
 
@@ -198,7 +198,9 @@ class Comparison:
             return
         if finding.seen_in == STATE or (known.seen_in, known.at) == (finding.seen_in, finding.at):
             del self.differences[finding.machine]
-            self._log("INFO", f"agrees with the majority again in the machine {finding.machine}, at entry {finding.at}")
+            self._log(
+                "INFO", f"agrees with the majority again in the state machine {finding.machine}, at entry {finding.at}"
+            )
             self._changed(known)
 
     def _differ(self, found: Difference) -> None:
@@ -251,5 +253,5 @@ def _cure(finding: Finding) -> str:
         steps += (f"zraft member replace {node}" for node in sorted(finding.values.keys() - {*finding.majority}))
     else:
         save = "before any restart, save the state that is to stay: zraft snapshot save --node NODE"
-        steps = [save, *steps, "zraft snapshot restore, if the nodes still differ"]
+        steps = [save, *steps, "zraft snapshot restore, if the divergence remains"]
     return "; then ".join(steps)

@@ -64,7 +64,7 @@ class ReplayCheck:
         for name, digest in self._before.machines.items():
             if found.machines.get(name, digest) != digest:
                 self.warnings.append(
-                    f"the machine {name} has another state after entry {self.at} than before this node's restart: its class"
+                    f"the state machine {name} has another state after entry {self.at} than before this node's restart: its class"
                     " makes something else of the log now. Unless you want that, keep the old way for the entries of the old"
                     " version (self.at.version), and restart before the next snapshot"
                 )

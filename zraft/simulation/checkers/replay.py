@@ -25,7 +25,7 @@ from zraft.errors import InvalidRequest, StoreFull
 from zraft.machines import failures, featurelevel
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
-from zraft.machines.machine import NOT_IN_FORCE, Applied, Observer, StateMachine
+from zraft.machines.machine import NOT_ENABLED, NOT_IN_FORCE, Applied, Observer, StateMachine
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.user.versions import WAITS, OwnMachines
 from zraft.raft.types import FEATURE_LEVEL, Ballot, Entry, EntryKind, Membership, decode_membership
@@ -149,7 +149,7 @@ class LogChecker:
         for operation, answer in zip(operations, outcome.answers or [], strict=True):
             self.places[operation.number] = (index, operation.position)
             if operation.machine != batch.machine:
-                raise _violation(operation, f"entry {index} is for the machine {batch.machine}")
+                raise _violation(operation, f"entry {index} is for the state machine {batch.machine}")
             if operation.ending is Ending.FAILED:
                 raise _violation(operation, f"it took effect at {index}")
             if operation.is_ok and not _is_same(operation.answer, answer):
@@ -187,7 +187,7 @@ class LogChecker:
 def _is_same(answer: bytes, wanted: bytes) -> bool:
     """Return whether a client got the right answer. A leader adds the reason if the cluster does not know a command yet."""
     if answer[0] == wanted[0] == Answer.INVALID and wanted.endswith(NOT_IN_FORCE.encode()):
-        return NOT_IN_FORCE.encode() in answer
+        return NOT_IN_FORCE.encode() in answer or NOT_ENABLED.encode() in answer
     return answer == wanted or (wanted in _UNKNOWN and answer.startswith(wanted))
 
 

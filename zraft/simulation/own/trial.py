@@ -104,7 +104,7 @@ class Trial:
         sign = f"AttributeError: '{type(self._machine.state).__name__}' object "
         for number, outcome in enumerate(self._expected.outcomes, 1):
             if outcome.error.startswith(sign):
-                cure = "Only fields are stored: declare it in the class, with a hint and a default"
+                cure = "Only fields are stored: declare it in the class, with a type annotation and a default"
                 return Finding("I16", f"{self._call(number)} raises {outcome.error}. {cure}", outcome.where)
         return None
 
@@ -162,7 +162,7 @@ class Trial:
                 "the snapshot forgets something: a variable outside the object, or that two places hold the same object"
             )
         if isinstance(self._machine, Adapter):
-            return "the snapshot forgets it; keep it in a field, with a hint that fits its values"
+            return "the snapshot forgets it; keep it in a field, with a type annotation that fits its values"
         return "the snapshot forgets it; keep it in the object, and let snapshot() write it and restore() read it as it was"
 
     def _sharing(self, twin: Twin) -> Finding | None:

@@ -60,7 +60,7 @@ def test_nodes_that_start_together_are_one_line() -> None:
 @pytest.mark.parametrize(
     ("data", "text"),
     [
-        ({"state": "ended", "exit_code": 0}, ["n1 leader script ended well (exit code 0)"]),
+        ({"state": "ended", "exit_code": 0}, ["n1 leader script succeeded"]),
         ({"state": "ended", "exit_code": 32}, ["n1 leader script FAILED: exit code 32 (./lead)"]),
         ({"state": "ended", "exit_code": None, "signal": 11}, ["n1 leader script FAILED: signal 11 (./lead)"]),
         ({"state": "killed", "reason": "timeout", "exit_code": None}, ["n1 leader script FAILED: timeout (./lead)"]),
@@ -77,9 +77,7 @@ def test_end_of_a_leader_script(data: dict[str, Any], text: list[str]) -> None:
 def test_script_that_runs_for_longer_has_a_line() -> None:
     begun = script(2_000, "n1", state="started")
     assert lines(begun) == ["n1 leader script runs"]
-    assert lines(begun, script(2_500, "n1", state="ended", exit_code=0)) == [
-        "n1 leader script ended well (exit code 0)"
-    ]
+    assert lines(begun, script(2_500, "n1", state="ended", exit_code=0)) == ["n1 leader script succeeded"]
     assert len(lines(begun, script(9_000, "n1", state="ended", exit_code=0))) == 2
 
 
@@ -158,3 +156,44 @@ def test_other_events_are_not_relevant() -> None:
     assert happenings([event(1, "n1", "entry", index=3), event(2, "n1", "log", message="x")]) == []
     assert not is_relevant(event(1, "n1", "entry")) and not is_relevant(script(1, "n1", state="output"))
     assert is_relevant(script(1, "n1", state="ended")) and CLUSTER == "--"
+
+
+def restart(at: int, node: str) -> list[Event]:
+    """Return what node and supervisor record of ``zraft cluster restart``."""
+    return [
+        event(at, node, "stopping", reason="SIGTERM", planned=True),
+        event(at + 100, node, "process", what="ended", reason="any words", planned=True),
+        event(at + 110, node, "process", what="started"),
+        event(at + 600, node, "started"),
+    ]
+
+
+@pytest.mark.parametrize("known", [2, 3, 4])
+@pytest.mark.parametrize("folds", [True, False])
+def test_restart_by_command_is_one_calm_line_from_its_beginning(known: int, folds: bool) -> None:
+    found = happenings(restart(1_000, "n2")[:known], folds=folds)
+    assert [(each.node, each.text, each.is_bad) for each in found] == [("n2", "restarted", False)]
+
+
+def test_rolling_restart_is_one_line_and_the_next_round_another() -> None:
+    first = [*restart(1_000, "n1"), *restart(3_000, "n2"), *restart(5_000, "n3")]
+    assert lines(*first, *restart(9_000, "n1")) == [f"{CLUSTER} n1 n2 n3 restarted", "n1 restarted"]
+
+
+@pytest.mark.parametrize(
+    ("planned", "after_ms", "told"),
+    [
+        (True, 2_000, ["n1 restarted"]),
+        (True, 90_000, ["n1 stops: SIGTERM", "n1 started"]),
+        (False, 2_000, ["n1 stops: SIGTERM", "n1 started"]),
+    ],
+)
+def test_clean_stop_under_systemd_is_a_restart_if_a_start_follows_soon(planned, after_ms, told) -> None:
+    stop = event(1_000, "n1", "stopping", reason="SIGTERM", planned=planned)
+    assert lines(stop, event(1_000 + after_ms, "n1", "started")) == told
+
+
+def test_node_that_fails_after_a_restart_is_an_alarm() -> None:
+    failed = event(1_500, "n1", "process", what="failed", reason="exit code 2")
+    found = happenings([*restart(1_000, "n1")[:3], failed])
+    assert [(each.text.split(",")[0], each.is_bad) for each in found] == [("restarted", False), ("FAILED", True)]
