@@ -1,4 +1,4 @@
-"""``zraft help``: the reference pages in `zraft/docs/`."""
+"""``zraft help``: the manual in `zraft/docs/`."""
 
 from importlib.resources import files
 from typing import Annotated
@@ -15,35 +15,37 @@ _PAGES = files("zraft") / "docs"
 _SUFFIX = ".md"
 _CONFIGURATION = "configuration"
 """The topic whose page is the documented configuration file."""
+PARTS = {
+    "Start": "tutorial concepts",
+    "Guides": "clusters machines containers security backup upgrading leader-scripts coordination recipes"
+    " state-machines python etcd watching",
+    "Reference": f"commands {_CONFIGURATION} python-api gateway catalog limits speed systems versions",
+    "Internals": "architecture",
+}
+"""The pages, in the order of reading."""
+TOPICS = " ".join(PARTS.values()).split()
 
 
 @app.command()
 def show(
     words: Annotated[list[str] | None, typer.Argument(metavar="[TOPIC]", help="A page, or a command.")] = None,
 ) -> None:
-    """Print a reference page, or the help of a command.
+    """Print a page of the manual, or a command's help.
 
     Without TOPIC, list all pages.
     """
-    known = topics()
     if not words:
-        width = max(map(len, known))
-        print("\n".join(f"{name:<{width}}  {summary}" for name, summary in known.items()))
-        print("\nzraft help TOPIC prints one of them; zraft --help lists the commands.")
+        width = max(map(len, TOPICS))
+        for part, names in PARTS.items():
+            print(f"{part}:", *(f"  {name:<{width}}  {_summary(name)}" for name in names.split()), sep="\n", end="\n\n")
+        print("zraft help TOPIC prints a page; zraft --help lists the commands.")
         return
-    if len(words) == 1 and words[0] in known:
+    if len(words) == 1 and words[0] in TOPICS:
         print(_text(words[0]), end="")
         return
     if words[0] in commands.NAMES:
         raise typer.Exit(commands.run([*words, "--help"]))
-    raise ConfigError(f"TOPIC: no page {' '.join(words)!r}; the pages are {', '.join(known)}; see also zraft --help")
-
-
-def topics() -> dict[str, str]:
-    """Return the names of all pages in alphabetical order, each with its first sentence."""
-    names = [page.name.removesuffix(_SUFFIX) for page in _PAGES.iterdir() if page.name.endswith(_SUFFIX)]
-    found = {name: _summary(_text(name)) for name in names} | {_CONFIGURATION: "Every option, with its default"}
-    return dict(sorted(found.items()))
+    raise ConfigError(f"TOPIC: no page {' '.join(words)!r}; the pages are {', '.join(TOPICS)}; see also zraft --help")
 
 
 def _text(topic: str) -> str:
@@ -52,7 +54,9 @@ def _text(topic: str) -> str:
     return (_PAGES / f"{topic}{_SUFFIX}").read_text(encoding="utf-8")
 
 
-def _summary(page: str) -> str:
+def _summary(topic: str) -> str:
     """Return the first sentence after the heading."""
-    paragraph = page.split("\n\n")[1]
+    if topic == _CONFIGURATION:
+        return "Every option, with its default"
+    paragraph = _text(topic).split("\n\n")[1]
     return " ".join(paragraph.split()).partition(". ")[0].rstrip(".")

@@ -1,0 +1,164 @@
+"""The README and the manual: their examples print what they show, and their links and lists are complete."""
+
+import os
+import re
+import subprocess
+import sys
+import sysconfig
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from tests.manual import PAGES, ROOT, TEXT
+from tests.reader import fits, reading
+from zraft.cli.help import TOPICS, show
+from zraft.hooks.programs import REASONS, VARIABLES
+
+README, DOCS = PAGES[0], ROOT / "zraft" / "docs"
+FOLLOWED = "clusters backup upgrading leader-scripts coordination python watching commands catalog speed architecture"
+"""These pages begin with a cluster of three, and the key `greeting`."""
+ELSEWHERE = {"README", "tutorial", "containers", "machines", "gateway"}
+"""The last three need engines or hosts: see `tests/engines` and `tests/promises`."""
+
+
+@pytest.fixture(scope="module")
+def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("wheel")
+    subprocess.run([sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", folder], cwd=ROOT, check=True)
+    return next(folder.glob("*.whl"))
+
+
+@pytest.fixture(scope="module")
+def installed(wheel: Path) -> Path:
+    """Give the Python of a new environment with the wheel. The dependencies are those of the tests, so no index is needed."""
+    python = wheel.parent / "venv" / "bin" / "python"
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", python.parents[1]], check=True)
+    subprocess.run(
+        [sys.executable, "-m", "pip", "--python", python, "install", "--no-deps", "--no-index", wheel], check=True
+    )
+    (packages,) = python.parents[1].glob("lib/*/site-packages")
+    (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    where = subprocess.check_output([python, "-I", "-c", "import zraft; print(zraft.__file__)"], text=True)
+    assert where.startswith(str(packages))
+    return python
+
+
+@pytest.mark.processes
+def test_readme_works_from_a_wheel(installed: Path) -> None:
+    with reading(installed, from_checkout=False) as reader:
+        install, up, monitor = re.search(r"```sh\n(.*?)```", reader.localised(README.read_text()), re.DOTALL)[
+            1
+        ].splitlines()
+        assert install.endswith("pip install --quiet '.[gateway]'") and up.startswith("zraft cluster up ")
+        assert "(5 nodes" in reader.clusters.ready(*up.partition("#")[0].split()[3:])
+        reader.type(f"curl -s {up.split()[-1]} | grep -o '<title>.*'", ["<title>zraft</title>"])
+        reader.type(f"{monitor.partition('#')[0]} --once | grep -c '^n[1-5] '", ["5"])
+        reader.follow(README)
+
+
+@pytest.mark.processes
+def test_tutorial_works_from_a_wheel(installed: Path) -> None:
+    with reading(installed, from_checkout=False) as reader:
+        reader.follow(DOCS / "tutorial.md")
+
+
+@pytest.mark.processes
+def test_wheel_has_the_pages_and_no_pictures(wheel: Path) -> None:
+    names = {name for name in zipfile.ZipFile(wheel).namelist() if name.startswith("zraft/docs/")}
+    assert names == {str(page.relative_to(ROOT)) for page in PAGES[1:]}
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("name", FOLLOWED.split())
+def test_page_prints_what_it_shows(name: str) -> None:
+    with reading(Path(sys.executable), from_checkout=True) as reader:
+        reader.type("zraft cluster up --nodes 3 --detach && zraft kv put greeting hello", [])
+        reader.follow(DOCS / f"{name}.md")
+
+
+def test_each_page_with_a_transcript_is_followed() -> None:
+    with_transcripts = {
+        page.stem for page in PAGES if re.search("^```(console|pycon)$", page.read_text(), re.MULTILINE)
+    }
+    assert with_transcripts == {*FOLLOWED.split(), *ELSEWHERE}
+
+
+@pytest.mark.parametrize(
+    ("shown", "printed", "is_same"),
+    [
+        (["n3 leads term 1 (3 nodes, 1.2 s)"], "n1 leads term 2 (3 nodes, 10.0 s)\n", True),
+        (["n3 leads term 1 (3 nodes, 1.2 s)"], "n1 leads term 2 (5 nodes, 10.0 s)\n", False),
+        (["5"], "6\n", False),
+        (["a"], "a\nb\n", False),
+        (["a", "..."], "a\nb\n", True),
+        (["a", "..."], "b\n", False),
+    ],
+)
+def test_reader_ignores_only_what_varies(shown: list[str], printed: str, is_same: bool) -> None:
+    assert fits(shown, printed) == is_same
+
+
+def test_readme_has_commands_for_hosts_and_compose_that_their_pages_run() -> None:
+    shown = re.findall(r"^(\w\$ .*?)(?: +#.*)?$|`(docker .*?)`", README.read_text(), re.MULTILINE)
+    pages = (DOCS / "machines.md").read_text() + (DOCS / "containers.md").read_text()
+    assert len(shown) == 4 and all("".join(each) in pages for each in shown)
+
+
+def test_readme_names_the_test_command() -> None:
+    assert "`scripts/test` runs the tests" in TEXT
+    assert "scripts/test\n" in (ROOT / ".ci" / "run").read_text()
+
+
+@pytest.mark.parametrize(("words", "length"), [([], "two to three minutes"), (["--all"], "more than 15 minutes")])
+def test_test_command_says_how_long_it_takes(tmp_path: Path, words: list[str], length: str) -> None:
+    """It uses a Python that does nothing."""
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin" / "python").write_text("#!/bin/sh\n")
+    (tmp_path / "bin" / "python").chmod(0o755)
+    done = subprocess.run(
+        [ROOT / "scripts" / "test", *words],
+        env={"PATH": os.environ["PATH"], "ZRAFT_VENV": str(tmp_path)},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=True,
+    )
+    assert length in done.stdout.splitlines()[0]
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+def test_relative_links_exist(page: Path) -> None:
+    links = re.findall(r"\]\((?!https?:)([^)#]*)(?:#([^)]*))?\)", page.read_text())
+    for link, anchor in links:
+        target = page.parent / link if link else page
+        assert target.exists()
+        if anchor:
+            headings = re.findall(r"^#+ (.*)$", target.read_text(), re.MULTILINE)
+            assert anchor in [re.sub(r"[^\w -]", "", each).lower().replace(" ", "-") for each in headings], link
+
+
+def test_each_variable_of_scripts_and_commands_is_in_a_table() -> None:
+    """The code sets them as keys of dicts. So are all reasons of a run."""
+    files = [
+        *(ROOT / "zraft" / "hooks").rglob("*.py"),
+        *(ROOT / "zraft" / "cli").glob("*watch.py"),
+        ROOT / "zraft/cli/kv/follow.py",
+    ]
+    variables = {name for file in files for name in re.findall(r'"(ZRAFT_\w+)":', file.read_text())}
+    assert variables >= {*VARIABLES, "ZRAFT_KEY"}
+    in_tables = re.findall(r"`(\w+)`", "\n".join(line for line in TEXT.splitlines() if line.startswith("|")))
+    assert {*variables, *REASONS} - {*in_tables} == set()
+
+
+def test_help_lists_and_prints_every_page(capfd: pytest.CaptureFixture[str]) -> None:
+    assert sorted(TOPICS) == sorted(["configuration", *(page.stem for page in PAGES[1:])])
+    show()
+    listed = capfd.readouterr().out
+    assert max(map(len, listed.splitlines())) <= 80
+    assert re.findall(r"^(\w+):$", listed, re.MULTILINE) == ["Start", "Guides", "Reference", "Internals"]
+    in_readme = re.findall(r"\[([\w-]+)\]\((?:zraft/docs|config)/", README.read_text().partition("## Documentation")[2])
+    assert re.findall(r"^  (\S+) +\S", listed, re.MULTILINE) == in_readme[: len(TOPICS)]
+    for page in PAGES[1:]:
+        show([page.stem])
+        assert capfd.readouterr().out == page.read_text()
