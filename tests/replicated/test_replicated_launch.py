@@ -220,9 +220,7 @@ def test_a_restart_stops_at_a_class_that_makes_another_state_of_the_log(here: Cl
         (here.place / "tally.py").write_text(TALLY.replace("self.n += 1", "self.n += 100"))
         for _ in range(2):  # A script may try again.
             stopped = here.run("cluster", "restart", code=1)
-            assert (
-                stopped.stdout.count("restarted") == 1 and "diverged in the state machine tally" in stopped.stderr
-            )
+            assert stopped.stdout.count("restarted") == 1 and "diverged in the state machine tally" in stopped.stderr
         assert client.command("tally", b"") == b"2"
 
 

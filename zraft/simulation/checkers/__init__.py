@@ -100,9 +100,7 @@ def _check_final_states(operations: Sequence[Operation], checker: LogChecker, st
     for node, machines in states.items():
         for name, digest in expected.items():
             if digest_of(machines[name].snapshot()) != digest:
-                raise Violation(
-                    "C1", f"the state machine {name} on {node} differs from that of the replayed log"
-                )
+                raise Violation("C1", f"the state machine {name} on {node} differs from that of the replayed log")
     lists = [machines[LISTS_MACHINE] for machines in states.values()] or [checker.machines[LISTS_MACHINE]]
     count = 0
     for each in lists:
