@@ -92,9 +92,10 @@ def test_events_are_filtered_by_time_and_kind(shared: Clusters, handed_over: tup
     }
     assert not {"status", "entry", "log", "heartbeat"} & {event["kind"] for event in events}
     assert [event["wall_ms"] for event in events] == sorted(event["wall_ms"] for event in events)
-    left, told = [event["data"] for event in events if event["kind"] == "transfer"]
-    assert left == {"target": second, "done": True, "why": "stopping"}
-    assert told == {"leader": first, "done": True, "why": "stopping"}
+    transfers = [(event["node"], event["data"]) for event in events if event["kind"] == "transfer"]
+    assert len(transfers) == 2  # Two nodes write them at the same moment, so their order is open.
+    assert (first, {"target": second, "done": True, "why": "stopping"}) in transfers
+    assert (second, {"leader": first, "done": True, "why": "stopping"}) in transfers
     votes = shown(shared, "events --kind vote --kind candidacy")
     assert votes == [event for event in events if event["kind"] in ("vote", "candidacy")]
     assert {vote["data"].get("what") for vote in votes} >= {"requested", "granted"}

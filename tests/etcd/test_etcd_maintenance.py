@@ -178,4 +178,4 @@ def test_new_node_is_listed() -> None:
     with served(1) as cluster:
         cluster.clusters.run("cluster", "add")
         cluster.clusters.remember()
-        assert [*ids(Json(cluster.all))] == ["n1", "n2"]
+        eventually("the shared answer is renewed", lambda: [*ids(Json(cluster.all))] == ["n1", "n2"])

@@ -165,7 +165,8 @@ def test_commands_with_a_wrong_key_are_told_so(here: Host, monkeypatch: pytest.M
         assert said in here.under("env", f"ZRAFT_CONFIG={file}").zraft(
             *command.split(), code=125 if "lock" in command else 7
         ), command
-    with Client(endpoints=[listed[0]["client"]]) as client, pytest.raises(errors.KeyRefused, match="needs a key"):
+    plain = Client(endpoints=[listed[0]["client"]], timeout_s=30)  # The port often closes before it shows the reason.
+    with plain as client, pytest.raises(errors.KeyRefused, match="needs a key"):
         client.kv.get("a")
     monkeypatch.setenv("ZRAFT_SECURITY_SECRET_FILE", str(here.place.path / "config/secret"))
     with Client(endpoints=[listed[0]["client"]], timeout_s=30) as client:

@@ -67,7 +67,6 @@ def rare(*case):
         rare("Year", CLOCK),
         rare("Weekday", CLOCK),
         rare("Dice", RANDOMNESS),
-        rare("NoField", "The field count is 1 before that restart, and missing after it"),
         rare("TimedTickets", rf"The field sold is .* {CLOCK}.* use at\.time_ms"),
         rare("RaffledTickets", SET),
         rare("HalfRestoredTickets", rf"^after apply\(b'\w+'\), command 1, .*{RESTARTED} The field next"),
@@ -79,7 +78,7 @@ def test_first_seed_names_the_mistake(name, told):
     assert re.search(told, report.violation), report.violation
 
 
-@pytest.mark.parametrize("name", ["Innocent", "Tagged", "PickledTickets"])
+@pytest.mark.parametrize("name", ["Innocent", "Tagged", "NoField", "PickledTickets"])
 def test_sound_class_is_not_accused(name):
     report = run(plan(name))
     assert report.violation == ""

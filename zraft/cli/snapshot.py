@@ -188,8 +188,6 @@ def restore(
         except UnfitMachine:
             _refuse_unnamed(saved.path, config, saved.pieces())
             raise
-    if config.hooks.leader is None:
-        print_note("a backup has no scripts; if the old cluster had a leader script, name it again at the start")
     elsewhere = place.absolute() != Path(config.storage.directory)
     if as_json:
         _print_restored(config, snapshot, place)
@@ -202,6 +200,8 @@ def restore(
     if elsewhere:
         print(f"move each node's directory from {place} to {config.storage.directory}, where the node expects it")
     print(f"start it with: {start}")
+    if config.hooks.leader is None:
+        print_note("a backup has no scripts; if the old cluster had a leader script, name it again at the start")
 
 
 def _refuse_unnamed(file: Path, config: Config, pieces: Iterator[bytes]) -> None:

@@ -332,13 +332,21 @@ class StoreUse(NamedTuple):
         """Whether nodes warn of it."""
         return bool(self.bytes_max and self.used_bytes >= STORE_WARNED_FROM * self.bytes_max)
 
-    def __str__(self) -> str:
+    @property
+    def figure(self) -> str:
+        """The size and the quota, for people."""
         if not self.bytes_max:
             return f"{size_text(self.used_bytes)}, no quota yet"
-        text = (
-            f"{size_text(self.used_bytes)} of {size_text(self.bytes_max)} ({100 * self.used_bytes // self.bytes_max} %)"
-        )
-        return f"{text}; delete keys, or raise limits.store_bytes_max" if self.is_nearly_full else text
+        percent = 100 * self.used_bytes // self.bytes_max
+        return f"{size_text(self.used_bytes)} of {size_text(self.bytes_max)} ({percent} %)"
+
+    @property
+    def advice(self) -> str:
+        """What to do about a nearly full store; otherwise empty."""
+        return "delete keys, or raise limits.store_bytes_max" if self.is_nearly_full else ""
+
+    def __str__(self) -> str:
+        return f"{self.figure}; {self.advice}" if self.advice else self.figure
 
 
 def machine_texts(statuses: Iterable[Status | None]) -> list[str]:

@@ -166,10 +166,10 @@ class HookScheduler:
 
     def last_run(self, now_ms: float) -> ScriptRun | None:
         """Return the newest run of the `leader` script at this node, for people; None if there was none."""
-        return self._last_run.view(now_ms, self._retry_at, is_bundled=not self.has_own_script)
+        return self._last_run.view(now_ms, self._retry_at, is_bundled=not self.has_script)
 
     @property
-    def has_own_script(self) -> bool:
+    def has_script(self) -> bool:
         """Whether there is a `leader` script other than the bundled one."""
         program = self.settings.programs.get("leader")
         return program is not None and not program.is_bundled

@@ -246,8 +246,10 @@ def _split_restarts(events: Sequence[Event], *, looks_ahead: bool) -> tuple[list
     restarts: list[list[Event]] = []
     for event in events:
         stop = stops.get(event.node)
-        if event.kind == "started" and stop and event.wall_ms - stops.pop(event.node)[0].wall_ms < RESTART_MS:
-            restarts.append([*stop, event])
+        if event.kind == "started" and stop:
+            del stops[event.node]
+            if event.wall_ms - stop[0].wall_ms < RESTART_MS:
+                restarts.append([*stop, event])
         elif event.kind == "process" and event.data.get("what") == "started":
             continue
         elif event.data.get("planned") and (looks_ahead or event.kind == "process"):

@@ -388,7 +388,7 @@ class LeaseHolder:
     @property
     def has_script(self) -> bool:
         """Whether this node has a `leader` script other than the bundled one."""
-        return self._scheduler.has_own_script
+        return self._scheduler.has_script
 
     def last_run(self) -> ScriptRun | None:
         """Return the newest run of the `leader` script at this node; None if there was none."""

@@ -48,7 +48,7 @@ class Difference(msgspec.Struct, frozen=True):
 
     @property
     def advice(self) -> str:
-        """The cure, as it follows `text`."""
+        """The fix, as it follows `text`."""
         return f"fix: {self.cure}"
 
 

@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import tempfile
 import zlib
+from contextlib import ExitStack
 from typing import IO
 
 from zraft.client.leader import transfer
@@ -142,16 +143,31 @@ async def snapshot(call: Call, request: pb.Empty, send: Send) -> None:
     if call.common.snapshots.locked():
         raise too_many()
     backend, timeout_s = call.member.backend, call.member.settings.timeout_s
-    async with call.common.snapshots:
-        try:
-            with tempfile.SpooledTemporaryFile(SPOOLED_BYTES_MAX) as file:
-                size = await backend.run(write_padded, backend.config, file, node=backend.node, timeout_s=timeout_s)
-                await _send_file(file, size, send)
-        except Unavailable as error:
-            raise Failure(Code.UNAVAILABLE, f"zraft: {error}") from error
-        except OSError as error:
-            reason = f"the gateway cannot keep the snapshot in a temporary file ({error}); give it a TMPDIR with room"
-            raise Failure(Code.RESOURCE_EXHAUSTED, f"zraft: {reason}") from error
+    try:
+        with ExitStack() as held:
+            await call.common.snapshots.acquire()
+            held.callback(call.common.snapshots.release)
+            file = held.enter_context(tempfile.SpooledTemporaryFile(SPOOLED_BYTES_MAX))
+            fetch = backend.run(write_padded, backend.config, file, node=backend.node, timeout_s=timeout_s)
+            await _send_file(file, await _outlasting(asyncio.create_task(fetch), held), send)
+    except Unavailable as error:
+        raise Failure(Code.UNAVAILABLE, f"zraft: {error}") from error
+    except OSError as error:
+        reason = f"the gateway cannot keep the snapshot in a temporary file ({error}); give it a TMPDIR with room"
+        raise Failure(Code.RESOURCE_EXHAUSTED, f"zraft: {reason}") from error
+
+
+async def _outlasting(fetching: asyncio.Task[int], held: ExitStack) -> int:
+    """Wait for a fetch. If the client leaves, the fetch goes on, and keeps what is `held` until its end.
+
+    A node keeps a half-read backup for 30 s, and only a few, so broken fetches would block all backups.
+    """
+    try:
+        return await asyncio.shield(fetching)
+    except asyncio.CancelledError:
+        kept = held.pop_all()  # Nobody is left to tell of a failure.
+        asyncio.gather(fetching, return_exceptions=True).add_done_callback(lambda _: kept.close())
+        raise
 
 
 async def _send_file(file: IO[bytes], size: int, send: Send) -> None:

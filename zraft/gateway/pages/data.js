@@ -28,10 +28,9 @@ export function tellData(news) {
 
 // -- size and writes --------------------------------------------------------------------------------------------------
 
-export function drawSize({size, share, is_bad: isBad}) {
-  const [figure, advice = 'Nodes warn above the mark.'] = size.split('; ');
+export function drawSize({figure, advice, share, is_bad: isBad}) {
   say('size', figure || '–');
-  say('size-advice', size ? advice : 'No node reports its size.');
+  say('size-advice', figure ? advice || 'Nodes warn above the mark.' : 'No node reports its size.');
   byId('size-part').classList.toggle('bad', isBad);
   byId('gauge').hidden = share === null;
   byId('used').style.width = `${100 * Math.min(1, share)}%`;

@@ -191,9 +191,10 @@ class Picture:
 def store_part(use: StoreUse | None) -> dict[str, Any]:
     """Return what the page says of the size of the store."""
     if use is None:
-        return {"text": "", "is_bad": False, "size": "", "share": None}
+        return {"text": "", "is_bad": False, "size": "", "share": None, "figure": "", "advice": ""}
     share = round(use.used_bytes / use.bytes_max, 3) if use.bytes_max else None
-    return {"text": f"Store: {use}", "is_bad": use.is_nearly_full, "size": str(use), "share": share}
+    whole = {"text": f"Store: {use}", "is_bad": use.is_nearly_full, "size": str(use), "share": share}
+    return whole | {"figure": use.figure, "advice": use.advice}
 
 
 def move_of(event: Event, heartbeat_ms: int) -> dict[str, Any] | None:
