@@ -8,7 +8,8 @@ import socket
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
 from typing import Any, NamedTuple
 from unittest import mock
 
@@ -60,6 +61,15 @@ class Gateway(gateway_rig.Gateway):
     @property
     def descriptors(self) -> int:
         return len(os.listdir(f"/proc/{self.process.pid}/fd"))
+
+    @property
+    def tcp_sockets(self) -> int:
+        """Count also those that the other end has reset; /proc/net/tcp no longer lists them."""
+        count = 0
+        for descriptor in Path(f"/proc/{self.process.pid}/fd").iterdir():
+            with suppress(OSError):  # It is no socket, or was closed just now.
+                count += os.getxattr(descriptor, "system.sockprotoname").startswith(b"TCP")
+        return count
 
     def blocks(self) -> int:
         """Return how many blocks of memory its Python objects have, without the garbage that waits to be collected."""

@@ -343,7 +343,7 @@ def test_clients_that_vanish_leave_no_trace(yard):
     with closing(Grpc(gateway.address)) as first, first.watch(key=b64("/vanish")) as stream:
         first.put("/vanish")
         stream.events(1)
-    descriptors = gateway.descriptors
+    descriptors = gateway.descriptors + 11  # A watch that lags may start the one thread that catches up.
     with yard_of(yard.clusters) as short:
         for at, encoding in enumerate(ENCODINGS):
             for stream in begin_all(short, short.caller(encoding, gateway), f"/vanish/{at}/cancelled/"):
@@ -367,7 +367,8 @@ def test_clients_that_vanish_leave_no_trace(yard):
                 end.sendall(begun)
                 close(end)
     eventually("only the leaders are left in the lines", lambda: len(caller.keys("/vanish/")) == 4)
-    eventually("its connections are closed", lambda: gateway.descriptors <= descriptors)
+    eventually("only the listener is left", lambda: gateway.tcp_sockets == 1)
+    eventually("its files are closed", lambda: gateway.descriptors <= descriptors)
     gateway.end_quietly()
 
 

@@ -325,10 +325,9 @@ def test_view_goes_as_far_as_the_key_of_the_gateway(browser: Browser) -> None:
         confined = Gateway(cluster.shell, "--config", str(cluster.file("read", b"app/")))
         cluster.shell.pids |= {monitor.process.pid, confined.process.pid}
         with opened(browser, f"{monitor.url}/#data") as tab:
-            tab.until("#show-escort", "Show the escort")
-            tab.run("document.querySelector('#show-escort').click()")
-            for part in ("keys", "locks", "writes", "escort"):
+            for part in ("keys", "locks", "writes"):
                 assert tab.until(f"#{part}-problem", "has the role monitor").startswith("Not allowed: ")
+            tab.until("#march", "Has not moved yet")  # This role may read the escort.
             tab.until("#size", " of 1 GiB")
             if pictures := os.environ.get("ZRAFT_PICTURES"):
                 tab.photograph(Path(pictures) / "monitor.png")

@@ -123,7 +123,7 @@ CHECKS = {
     "files": Check(_pytest("tests/test_logwriter.py", "tests/cli/test_cli_snapshot.py"), _failed_test),
     "gateway": Check(
         _pytest(
-            "tests/etcd/test_etcd_http2.py",
+            *(f"tests/etcd/test_etcd_{each}.py" for each in ("http2", "snapshot")),
             *(f"tests/gateway/test_gateway_{each}.py" for each in ("budget", "accepted")),
             "tests/machines/test_machines_kv_users.py",
         ),
