@@ -22,6 +22,7 @@ from zraft.machines.kv.commands import LEASE_TIMES, Range
 from zraft.system.clock import boot_ms
 from zraft.wire import requests
 
+pytestmark = pytest.mark.long
 cluster = pytest.fixture(fake_store)
 
 

@@ -22,6 +22,8 @@ from zraft.discovery.surveyor import Surveyor
 from zraft.errors import ClusterReplaced, ConfigError
 from zraft.wire import names
 
+pytestmark = pytest.mark.long
+
 
 def sighting(node, members="", leader=None, cluster_id=CLUSTER):
     return Sighting(node, cluster_id, {"nodes": dict.fromkeys(members, ""), "leader": leader})

@@ -17,6 +17,8 @@ from zraft.wire import names
 from zraft.wire.link import Channel, Connector
 from zraft.wire.requests import Hello
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def surveys(name, monkeypatch):

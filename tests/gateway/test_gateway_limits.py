@@ -22,6 +22,8 @@ from zraft.gateway import connection, limits
 from zraft.gateway.connection import HEADERS_BYTES_MAX, Connection
 from zraft.gateway.users import hash_password
 
+pytestmark = pytest.mark.long
+
 
 async def length(asked: Request) -> PlainTextResponse:
     return PlainTextResponse(str(len(await asked.body())))

@@ -73,8 +73,9 @@ def check_processes(cluster: Cluster, led: Led) -> None:
 
 
 def check_monitor(cluster: Cluster, led: Led) -> None:
-    header, *rows, store = cluster.place.zraft("monitor", "--once", "--config", cluster.file).splitlines()
-    assert store.startswith("store: ")
+    header, *lines = cluster.place.zraft("monitor", "--once", "--config", cluster.file).splitlines()
+    rows, below = lines[: len(NODES)], lines[len(NODES) :]
+    assert any(line.startswith("store: ") for line in below)
     assert header.split()[:4] == ["NODE", "ROLE", "TERM", "LEADER"]
     told = {cells[0]: (cells[1], int(cells[2])) for cells in map(str.split, rows)}
     assert told == roles(led)

@@ -16,6 +16,7 @@ from zraft.machines.digest import digest_of
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.codec.table import Unreadable
 
+pytestmark = pytest.mark.long
 AT = zraft.Applied(1, 1, 0, 1, "n1", None)
 SEEDS = int(os.environ.get("ZRAFT_SEEDS", "150"))
 

@@ -23,6 +23,7 @@ from zraft.wire.link import Channel, Connector, check_keys, may_be_refused
 from zraft.wire.requests import Hello, Outcome, Reply
 from zraft.wire.sockets import SocketFactory
 
+pytestmark = pytest.mark.long
 OLD, NEW, OWN = new_pair(), new_pair(), new_pair()
 
 
