@@ -40,6 +40,9 @@ def test_patterns_hold_under_faults(three, tmp_path):
     def holders(name):
         return [each.pid for each in client.locks(name) if each.holds and each.pid in workers]
 
+    def turns():
+        return log.read_text().count(" takes job\n")
+
     with Client(three.config, timeout_s=PATIENCE_S) as client:
         try:
             for _ in range(5):
@@ -59,6 +62,9 @@ def test_patterns_hold_under_faults(three, tmp_path):
                 else:
                     end(random.choice(pids), signal.Signals[f"SIG{fault}"])
                     start()
+            eventually("the singleton has run", turns)  # The random faults may all have missed its holder.
+            end(eventually("the singleton has a holder", lambda: holders("job"))[0], signal.SIGKILL)
+            eventually("the singleton fails over", lambda: turns() > 1)
         finally:
             for pid in [*workers]:
                 end(pid, signal.SIGKILL)
@@ -78,6 +84,4 @@ def test_patterns_hold_under_faults(three, tmp_path):
     assert ended <= {each.key.decode().removeprefix("zraft.once.").replace("%2F", "/") for each in records}
     sums = [int(line[3]) for line in lines if line[2] == "counts"]
     assert len({*sums}) == len(sums) <= max(sums) <= total <= count["asks"] - count["refused"]
-    turns = sum(line[2:] == ("takes", "job") for line in lines)
-    print(f"{FAULTS} faults: {turns} turns of the singleton, {len(records)} onces, counter {total}; {dict(count)}")
-    assert turns > 1
+    print(f"{FAULTS} faults: {turns()} turns of the singleton, {len(records)} onces, counter {total}; {dict(count)}")
