@@ -21,8 +21,10 @@ FOURTH = "232baa3"
 """Version 0.6.0; its data format is number 4."""
 FIFTH = "8664eba"
 """Version 0.8.0; its data format is number 5."""
-LATEST = "333c29ca"
+SIXTH = "333c29ca"
 """Version 0.10.0; its data format is number 6."""
+SEVENTH = LATEST = "ac530597"
+"""Version 0.11.0; its data format is number 7."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 

@@ -13,7 +13,7 @@ import pytest
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters
 from tests.compatibility import agenda
-from tests.compatibility.released_versions import LATEST, NEW, ROOT, old_cluster
+from tests.compatibility.released_versions import NEW, ROOT, SIXTH, old_cluster
 from zraft import Client
 
 NODES = ("n1", "n2", "n3")
@@ -85,7 +85,7 @@ class Nodes:
 
 @contextmanager
 def released_nodes() -> Iterator[Nodes]:
-    with old_cluster("zk", LATEST) as (cluster, code):
+    with old_cluster("zk", SIXTH) as (cluster, code):
         cluster.run("cluster", "down")
         nodes = Nodes(cluster, code)
         nodes.begin_load()

@@ -10,7 +10,18 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import eventually
-from tests.compatibility.released_versions import FIFTH, FIRST, FOURTH, LATEST, NEW, ROOT, THIRD, old_cluster, unpack
+from tests.compatibility.released_versions import (
+    FIFTH,
+    FIRST,
+    FOURTH,
+    NEW,
+    ROOT,
+    SEVENTH,
+    SIXTH,
+    THIRD,
+    old_cluster,
+    unpack,
+)
 from zraft import Client
 from zraft.client.transactions import Put
 from zraft.machines.kv.commands import Field, Range
@@ -27,7 +38,7 @@ def replayed(code: Path, level: int) -> list[str]:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("commit", "level"), [(FIRST, 0), (THIRD, 1), (THIRD, 2), (FOURTH, 3), (FIFTH, 4), (LATEST, 5)]
+    ("commit", "level"), [(FIRST, 0), (THIRD, 1), (THIRD, 2), (FOURTH, 3), (FIFTH, 4), (SIXTH, 5), (SEVENTH, 6)]
 )
 def test_log_gives_the_same_answers_and_snapshots(commit: str, level: int, tmp_path: Path) -> None:
     wanted = replayed(unpack(commit, tmp_path), level)

@@ -15,10 +15,10 @@ from tests.cluster.cluster_rig import Clusters
 from tests.compatibility.released_versions import (
     FIFTH,
     FIRST,
-    LATEST,
     NEW,
     ROOT,
     SECOND,
+    SIXTH,
     THIRD,
     mount_tally,
     old_cluster,
@@ -46,7 +46,7 @@ def install_over(code: Path) -> None:
 
 @pytest.mark.processes
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("commit", [FIRST, LATEST])
+@pytest.mark.parametrize("commit", [FIRST, SIXTH])
 def test_installing_over_a_running_version(commit: str) -> None:
     with old_cluster("zi", commit) as (cluster, code):
         writer = Writer(cluster.directory / "cluster.yaml")
