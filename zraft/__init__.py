@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from zraft.machines.machine import Applied, StateMachine
     from zraft.machines.replicated.base import Replicated, command, query
 
-__version__ = "0.11.0"
+__version__ = "0.12.0"
 __all__ = [
     "AccessDenied",
     "Applied",

@@ -18,6 +18,19 @@ groups:
         annotations:
           summary: No majority of the voters is up, so nothing can be written. zraft status says what to do.
 
+      - alert: ZraftSplitBrain
+        expr: max by (job) (zraft_split_brain) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "SPLIT BRAIN: two generations of the cluster serve after a recovery. zraft status has the steps that keep one."
+
+      - alert: ZraftNodeStaysOut
+        expr: zraft_stays_out == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "The node of {{ $labels.instance }} stays out after a recovery. zraft status there says how it joins again."
+
       # "and zraft_up" leaves out servers of etcd, whose metrics have the same names.
       - alert: ZraftNoLeader
         expr: max by (job) (etcd_server_has_leader and zraft_up) == 0

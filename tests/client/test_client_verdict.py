@@ -355,3 +355,7 @@ def test_broken_script_is_known_by_its_field_and_from_old_nodes_by_its_ending(en
 def test_leader_without_the_script_that_others_have_is_not_ok(leader, other, level) -> None:
     found, _, advice = verdict(n2=status("n2", has_script=leader), n4=status("n4", has_script=other))
     assert (found, "script of n4 runs nowhere, since n2 has none" in advice) == (level, level is Level.DEGRADED)
+
+
+def test_advice_names_enough_nodes_for_a_majority() -> None:
+    assert verdict("n1", "n2", "n3", "n4", leader=None)[2].startswith("start n1 and n2   (or n3, n4) on their hosts")

@@ -2,6 +2,8 @@
 
 import errno
 import os
+import random
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,19 +17,31 @@ from zraft.cli.snapshot import restore
 from zraft.cluster import recovery as recover
 from zraft.cluster.recovery import Survivor, find, newest_snapshot
 from zraft.errors import ConfigError, InvalidRequest, NotFound, StorageError
-from zraft.node.bootstrap import open_storage
+from zraft.node.bootstrap import open_storage, read_mark
 from zraft.raft.membership import Change, enter_joint, target_membership
 from zraft.raft.types import Entry, EntryId, EntryKind, Membership, Snapshot, encode_membership
 from zraft.storage import datadirectory as directories
+from zraft.storage import generationfile
 from zraft.storage import snapshots as snapshotfile
 from zraft.storage.filesystem import File, OsFileSystem
 from zraft.storage.snapshots import DIRECTORY, NewFile, file_name
 from zraft.storage.wal import Storage
 from zraft.storage.writequeue import Draft
+from zraft.wire.generations import Generation, Mark
 
 pytestmark = pytest.mark.long
 
 CLUSTER = "0123456789abcdef"
+
+
+@pytest.fixture(autouse=True)
+def least_leap() -> Iterator[None]:
+    """Take clock and chance away, so that a leap shows which numbers were found. No node runs, so none is awaited."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time_ns", lambda: 0)
+        patch.setattr(random.SystemRandom, "randrange", lambda self, *limits: len(limits) - 1)
+        patch.setattr("zraft.cluster.othersides.TIMEOUT_S", 0.0)
+        yield
 
 
 @contextmanager
@@ -132,7 +146,7 @@ def test_short_log_does_not_count_for_quorum(stopped: Place, capsys: pytest.Capt
     command.recover(stopped.config, node=None, typed=None, dry_run=True, as_json=False)
     assert "* n1     log up to entry 9 of term 1, damaged: entries 10..12, which it had" in capsys.readouterr().out
     done = carried_out(stopped)
-    assert done.snapshot.last == EntryId(1_000_005, 1_000_012), "above all acknowledged entries"
+    assert done.snapshot.last == EntryId(1_000_012, 1_000_012), "above all acknowledged entries"
     with survivors(stopped) as left:
         assert [(each.node, each.is_whole) for each in left] == [("n1", True)]
 
@@ -224,14 +238,14 @@ def test_recover_advances_state_above_all_logs(stopped: Place) -> None:
     stopped.begin("n2", log_of_five(9, term=4), term=6)
     stopped.begin("n4", log_of_five(12, term=3), term=40)
     done = carried_out(stopped)
-    assert done.snapshot.last == EntryId(1_000_040, 1_000_012), "above the highest term and index of all logs"
+    assert done.snapshot.last == EntryId(1_000_040, 1_000_040), "above the highest term and index of all logs"
     (found,) = find(stopped.config, lambda line: None)
     found.fs.close()
     assert (found.node, found.damage, found.term) == ("n2", "", 1_000_040)
     assert found.membership == Membership(("n2",), disk_ids={"n2": found.disk_id})
     assert found.disk_id != disk_id("n2"), "returning old members treat it as a node that has lost its data"
     machines = recover.read_state(stopped.config, found)
-    assert machines._machines["kv"].revision == 1_000_006
+    assert machines._machines["kv"].revision == 1_000_040
     assert [session.number for session in machines.sessions] == [SESSION], "repeated requests are not applied twice"
 
 
@@ -290,7 +304,7 @@ def test_recover_uses_snapshot_and_later_log(stopped: Place) -> None:
     done = carried_out(stopped)
     assert done.snapshot.last == EntryId(entry.term + 1_000_000, entry.index + 1_000_000)
     with survivors(stopped) as found:
-        assert recover.read_state(stopped.config, found[0])._machines["kv"].revision == 2_000_006
+        assert recover.read_state(stopped.config, found[0])._machines["kv"].revision == 2_000_010
 
 
 def test_find_refuses_running_node(stopped: Place) -> None:
@@ -337,7 +351,7 @@ def test_losses_name_missing_entries(stopped: Place) -> None:
     lines = recover.losses(planned(stopped))
     assert lines[0].startswith("n1 continues alone with its whole log, up to entry 9 of term 2; its last entries are")
     assert lines[1].startswith("lost: entries after 9 of term 2 that only n3, n4, n5 had")
-    assert lines[2].startswith("never start n3, n4, n5, n2 again with their old data")
+    assert lines[2].startswith("n3, n4, n5, n2 must join again without data")
     other = recover.losses(planned(stopped, "n2"))
     assert other[2] == "lost: entries that only n1 has, up to entry 9 of term 2, although its log is here"
     with pytest.raises(InvalidRequest, match="n5: no readable log of this node is here; there are logs of n1, n2"):
@@ -388,9 +402,9 @@ def test_repeated_recover_finishes_interrupted_one(
     assert [node.id for node in stopped.config.nodes] == ["n2"]
     with survivors(stopped) as found:
         assert [(each.node, each.membership.voters, each.last) for each in found] == [
-            ("n2", ("n2",), EntryId(1_000_001, 1_000_009))
+            ("n2", ("n2",), EntryId(1_000_009, 1_000_009))
         ]
-        assert recover.read_state(stopped.config, found[0])._machines["kv"].revision == 1_000_006
+        assert recover.read_state(stopped.config, found[0])._machines["kv"].revision == 1_000_009
 
 
 # -- the command -------------------------------------------------------------------------------------------------------
@@ -433,7 +447,7 @@ def test_dry_run_shows_plan_and_changes_nothing(
     ]
     command.recover(stopped.config, node=None, typed="0123456789ABCDEF", dry_run=False, as_json=True)
     done = msgspec.json.decode(capsys.readouterr().out)["recovered"]
-    assert (done["index"], done["term"], list(done["aside"])) == (1_000_009, 1_000_001, ["n2"])
+    assert (done["index"], done["term"], list(done["aside"])) == (1_000_009, 1_000_009, ["n2"])
 
 
 def test_recover_command_finishes_interrupted_last_step(
@@ -544,3 +558,44 @@ def test_incomplete_directory_is_not_put_in_place(stopped: Place, monkeypatch: p
         command.recover(stopped.config, node=None, typed=CLUSTER, dry_run=False, as_json=False)
     (stopped.path / "moved").rename(stopped.data("n2"))
     assert carried_out(stopped).snapshot.last.index == 1_000_009
+
+
+# -- generations -------------------------------------------------------------------------------------------------------
+
+
+def mark_of(stopped: Place, node: str) -> Mark:
+    return Mark.decode((stopped.data(node) / generationfile.NAME).read_bytes())
+
+
+def test_recovery_records_former_members_with_addresses_and_disks(stopped: Place) -> None:
+    expected = {(each.id, each.peer, disk_id(each.id)) for each in stopped.config.nodes}
+    stopped.begin("n2", log(9))
+    carried_out(stopped)
+    assert {(each.node, each.endpoints.peer, each.disk_id) for each in mark_of(stopped, "n2").former} == expected
+
+
+@pytest.mark.parametrize("why", [{"stays_out_for": ("n1",)}, {"rival": Generation(5_000_000, 7)}])
+def test_superseded_node_is_recovered_above_its_rival_though_it_has_a_quorum(stopped: Place, why: dict) -> None:
+    stopped.begin("n2", log(9))
+    carried_out(stopped)
+    with pytest.raises(InvalidRequest, match="the quorum is not lost"):
+        planned(stopped)
+    first = msgspec.structs.replace(mark_of(stopped, "n2"), **why)
+    (stopped.data("n2") / generationfile.NAME).write_bytes(first.encode())
+    carried_out(stopped)
+    second = mark_of(stopped, "n2")
+    assert second.generation.time_us >= max(first.generation, first.rival).time_us + 1_000_000
+    assert {*first.former} < {*second.former} and not second.is_superseded
+
+
+@pytest.mark.parametrize("content", [b"", b"{}", b"\xff\xfe", b'{"generation": [1'])
+def test_damaged_generation_file_stops_the_node_and_allows_a_recovery(stopped: Place, content: bytes, capsys) -> None:
+    stopped.begin("n2", log(9))
+    carried_out(stopped)
+    (stopped.data("n2") / generationfile.NAME).write_bytes(content)
+    with pytest.raises(StorageError, match="generation.json: damaged"):
+        read_mark(stopped.config, "n2")
+    command.recover(stopped.config, node=None, typed=CLUSTER, dry_run=False, as_json=False)
+    said = capsys.readouterr()
+    assert "generation.json of n2 is damaged" in said.out and "the clock of this host is behind" in said.err
+    assert read_mark(stopped.config, "n2").generation.time_us == 2_000_009

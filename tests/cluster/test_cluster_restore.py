@@ -1,5 +1,6 @@
 """A new cluster from a saved snapshot: equal state on all nodes, and no term, index or revision used twice."""
 
+import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import count
 from pathlib import Path
@@ -13,7 +14,7 @@ from zraft.machines.kv.commands import Get, decode_entry, encode
 from zraft.machines.registry import mount
 from zraft.machines.state import Machines
 from zraft.node.bootstrap import open_storage
-from zraft.raft.types import EntryId, HardState, Recovered, Snapshot
+from zraft.raft.types import HardState, Recovered, Snapshot
 from zraft.storage import datadirectory as directories
 from zraft.storage.backupfile import opened
 from zraft.storage.datadirectory import start_from
@@ -51,18 +52,20 @@ def started(stopped: Place, node: str) -> tuple[Machines, Recovered]:
 def test_restore_gives_all_nodes_equal_advanced_state(stopped: Place) -> None:
     file = stopped.save(log(9, term=7))
     stopped.write_config(NEW)
+    before_us = time.time_ns() // 1_000
     snapshot = restored(stopped, file)
-    assert snapshot.last == EntryId(1_000_007, 1_000_009)
+    leap = snapshot.last.term
+    assert before_us <= leap == snapshot.last.index <= time.time_ns() // 1_000 + 1_000
     assert snapshot.membership.voters == VOTERS
     states = []
     for node in VOTERS:
         assert verify(OsFileSystem(stopped.data(node), writable=False)).damage == []
         machines, recovered = started(stopped, node)
-        assert (recovered.base, recovered.hard_state, recovered.entries) == (snapshot.last, HardState(1_000_007), [])
+        assert (recovered.base, recovered.hard_state, recovered.entries) == (snapshot.last, HardState(leap), [])
         assert recovered.membership == snapshot.membership
         states.append(b"".join(machines.snapshot()))
         store = machines._machines["kv"]
-        assert (store.revision, store.compacted) == (1_000_006, 1_000_006)
+        assert (store.revision, store.compacted) == (leap, leap)
         entry = decode_entry(store.query(encode(Get(b"key 9"))))
         assert entry is not None and (entry.value, entry.mod_revision) == (b"value", 6)
         assert len(machines.sessions) == 0, f"session {SESSION} is ended: the cluster has another id"
@@ -182,7 +185,7 @@ def test_failed_restore_leaves_no_files(
     with directories.beside(stopped.data("n1"), directories.RESTORING) as fs:  # As after SIGKILL.
         fs.mkdir("")
         fs.open("left over", create=True).close()
-    assert restored(stopped, file).last.index == 1_000_009
+    assert restored(stopped, file).last.index >= 1_000_009
     assert verify(OsFileSystem(stopped.data("n1"), writable=False)).damage == []
 
 

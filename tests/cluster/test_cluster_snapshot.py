@@ -172,7 +172,7 @@ def test_restored_cluster_has_saved_state(clusters: Clusters, shared: Clusters) 
     clusters.ready("--config", "new.yaml")
     config = ("--config", "new.yaml")
     assert clusters.run("kv", "get", "greeting", *config).stdout == "hello"
-    assert int(clusters.run("kv", "put", "more", "1", *config).stdout) == revision + 1_000_001
+    assert int(clusters.run("kv", "put", "more", "1", *config).stdout) > revision + 1_000_000
     status = json.loads(clusters.run("status", "--json", *config).stdout)
     assert min(node["term"] for node in status["nodes"]) > 1_000_000
     assert clusters.end() == 130

@@ -23,7 +23,7 @@ WELL = {
     **{f'zraft_voter_up voter="{node}"': "1x20" for node in NODES},
     **dict.fromkeys(["zraft_machines_differing", "zraft_store_nearly_full", "zraft_leader_script_failed"], "0x20"),
     **{f'{DISK} le="{limit}"': "0+100x20" for limit in ("0.4096", "0.8192", "+Inf")},
-    "etcd_server_is_leader": "0x20",
+    **dict.fromkeys(["etcd_server_is_leader", "zraft_split_brain", "zraft_stays_out"], "0x20"),
     "zraft_voters_spare": "1x20",
     "zraft_store_size_bytes": "10x20",
     "zraft_store_quota_bytes": "100x20",
@@ -80,6 +80,8 @@ SITUATIONS = {
     "four elections": ({"all": {"zraft_term": "1x9 2 3 4 5x7"}}, {"ZraftFrequentElections": [""]}),
     "three elections": ({"all": {"zraft_term": "1x9 2 3 4x8"}}, {}),
     "a node comes back with an old term": ({"all": {"zraft_term": "9x20"}, "n3": {"zraft_term": "_x10 1 9x9"}}, {}),
+    "one gateway sees a split brain": ({"n2": {"zraft_split_brain": "0x19 1"}}, {"ZraftSplitBrain": [""]}),
+    "a node stays out": ({"n2": {"zraft_stays_out": "1x20"}}, {"ZraftNodeStaysOut": ['instance="n2"']}),
     "nodes differ": ({"all": {"zraft_machines_differing": "0x19 1"}}, {"ZraftNodesDiffer": [""]}),
     "90 % of the quota": (
         {"all": {"zraft_store_nearly_full": "1x20", "zraft_store_size_bytes": "90x20"}},

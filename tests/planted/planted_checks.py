@@ -120,6 +120,15 @@ CHECKS = {
     "copies": Check(
         _pytest("tests/simulation/test_simulation_moves.py", "tests/simulation/test_simulation_copies.py"), _failed_test
     ),
+    "disasters": Check(
+        _pytest(
+            "tests/simulation/test_simulation_disasters.py",
+            "tests/replica/test_replica_commitrecord.py",
+            "tests/machines/test_machines_leap.py",
+            "tests/cluster/test_cluster_moving.py",
+        ),
+        _failed_test,
+    ),
     "files": Check(_pytest("tests/test_logwriter.py", "tests/cli/test_cli_snapshot.py"), _failed_test),
     "gateway": Check(
         _pytest(

@@ -117,8 +117,7 @@ def read(cluster: VirtualCluster, node: VirtualNode, machine: str, source: From 
 
 def restart(node: VirtualNode, quirk: str = "") -> None:
     node.kill()
-    node.start()
-    own(node).quirk = quirk
+    node.start(lambda: setattr(own(node), "quirk", quirk))
 
 
 # -- answers -----------------------------------------------------------------------------------------------------------

@@ -1,26 +1,24 @@
-"""A node recovered alone, next to old members that come back with their data."""
+"""A node recovered without a generation, as by version 0.11, next to old members that come back with their data."""
 
 import pytest
 
 from tests.replica.replies import value_in
 from tests.replica.virtual_cluster import CLUSTER_ID, CrashFS, VirtualCluster, VirtualNode
-from zraft.cluster.recovery import LEAP, new_cluster_snapshot
+from zraft.cluster.recovery import new_cluster_snapshot
 from zraft.machines.kv.commands import Get
 from zraft.machines.state import Machines
 from zraft.raft.types import Role
 from zraft.storage.datadirectory import create_from_snapshot
 from zraft.wire.requests import Commands, Outcome
 
+LEAP = 1_000_000
 NEW_ID = "abcdef0123456789" * 2
 
 
 def begin_anew(node: VirtualNode, disk_id: str) -> None:
     """Do what ``zraft cluster recover`` does to a node that is down, with the state that it has applied."""
     machines: Machines = node.machines
-    raft = node.replica.raft
-    snapshot, pieces = new_cluster_snapshot(
-        machines, {node.id: disk_id}, {}, term=raft.term, index=raft.log.last_index, keeps_sessions=True
-    )
+    snapshot, pieces = new_cluster_snapshot(machines, {node.id: disk_id}, {}, LEAP, keeps_sessions=True)
     node.fs = CrashFS()
     create_from_snapshot(
         node.fs,
@@ -52,12 +50,12 @@ def test_recovered_node_leads_alone_in_later_term(
     cluster: VirtualCluster, recovered: VirtualNode, session: int
 ) -> None:
     assert recovered.replica.raft.memberships.current.voters == (recovered.id,)
-    assert recovered.term == LEAP + 2
+    assert recovered.term == LEAP + 1
     assert value_in(cluster.answered(cluster.read(recovered, Get(b"k"))).result[0]) == b"9"
     retried = cluster.batch(session, b"not read: it is answered from what is kept", sequence=10)
     reply = cluster.answered(cluster.ask(recovered, Commands(0), retried))
     assert reply.outcome == Outcome.DONE
-    assert recovered.machines.store.revision == 11 + LEAP, "a retry is answered, and not applied again"
+    assert recovered.machines.store.revision == LEAP, "a retry is answered, and not applied again"
     assert cluster.open_session(recovered) > LEAP
 
 

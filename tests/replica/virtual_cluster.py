@@ -77,7 +77,7 @@ class VirtualNode:
         self.differences: list[Difference] = []
         """What its data directory says of them, as the event file does."""
 
-    def start(self) -> None:
+    def start(self, before_replay: Callable[[], None] = lambda: None) -> None:
         self.boot_id += 1
         self.codec = Codec(CLUSTER_ID, self.id, self.boot_id)
         cluster = self.cluster
@@ -118,6 +118,7 @@ class VirtualNode:
             compare_every_ms=cluster.compare_every_ms,
         )
         self.up = True
+        before_replay()
         self.replica.turn()
 
     def _hooks(self) -> HookSettings:

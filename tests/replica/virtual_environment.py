@@ -17,7 +17,7 @@ from zraft.raft.messages import (
     RequestVoteResponse,
 )
 from zraft.raft.ready import Write
-from zraft.raft.types import HardState, Index, NodeId, Snapshot
+from zraft.raft.types import EntryId, HardState, Index, NodeId, Snapshot
 from zraft.storage.wal import Storage
 from zraft.storage.writequeue import DiskNews, Draft, State, Unsaved
 from zraft.wire.requests import Reply
@@ -113,6 +113,12 @@ class Disk:
 
     def fetch(self, target: NodeId, wanted: InstallSnapshot) -> None:
         self._put(lambda: self.storage.fetch(target, wanted))
+
+    def note_commit(self, committed: EntryId) -> None:
+        self.storage.note_commit(committed)
+
+    def flush_commit(self) -> None:
+        self._put(self.storage.flush_commit)
 
     def news(self) -> list[DiskNews]:
         news, self._news = self._news, []

@@ -293,3 +293,33 @@ def test_rolled_back_follower_is_told_while_its_removal_is_not_committed() -> No
     node.put_disk(older.disk, older.durable, has_lost=True)
     start(node)
     assert cluster.run_until(lambda: node.process.raft.acknowledged == acknowledged, 1_000)
+
+
+def test_follower_rolled_back_to_a_longer_log_of_leftovers_is_refilled() -> None:
+    cluster, first, others = established(3, snapshot_bytes=1 << 30)
+    node, heal = cluster.nodes[first], isolate(cluster, first)
+    old = node.process
+    for _ in range(8):
+        old.call_soon(lambda: old.raft.propose(EntryKind.TICK, b"", old.clock.now_ms()))
+    cluster.run_for(4_000)
+    leftovers = copy(cluster, first)
+    heal()
+    cluster.run_for(1_000)
+    leader = leader_of(cluster)
+    assert old.raft.log.last == leader.raft.log.last and old.raft.log.last_index < leftovers.durable.last_index
+    node.put_disk(leftovers.disk, leftovers.durable, has_lost=True)
+    stop(*(cluster.nodes[id] for id in others if id != leader.id))
+    start(node)
+    assert commits(cluster, 5_000) and leader_of(cluster) is leader
+
+
+def test_move_is_still_known_after_a_learner_has_joined() -> None:
+    cluster, _, (moved, _, spare) = established(3, spare=1, priorities=(1,) * 4)
+    second = clone(cluster, moved)
+    stop(cluster.nodes[moved])
+    await_move(cluster, second)
+    leader, change = leader_of(cluster), Change(add={spare: endpoints_at(spare)}, manual=True)
+    leader.call_soon(lambda: leader.raft.change_membership(change, leader.clock.now_ms()))
+    cluster.run_for(1_000)
+    status = leader.replica.status()
+    assert spare in status.members and status.former == {moved: (endpoints_at(moved),)}

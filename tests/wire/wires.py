@@ -88,7 +88,7 @@ class Station:
         for each in (transport.peers_in, transport.clients, transport.events):
             poller.register(each, zmq.POLLIN)
         poller.poll(timeout_ms)
-        self.peers += ((source, message) for source, message, _ in transport.receive_peers(256))
+        self.peers += ((source, message) for source, message, *_ in transport.receive_peers(256))
         self.asked += transport.receive_clients(256)
         transport.drain_subscriptions()
 

@@ -375,11 +375,12 @@ def recover(
     command shows all logs and what may be lost, and asks for the cluster's id. Nothing is deleted: the old data
     directories are moved aside.
 
-    Afterwards, start the cluster with zraft cluster up, and add nodes with zraft cluster add.
+    Afterwards, start the node, and add the others again without their data; the command says how. An old member that
+    returns stays out. To keep the data of such a node instead, stop all nodes, and recover there. See zraft help backup.
 
-    Terms (and so fencing tokens) and revisions continue 1,000,000 above the highest one found.
+    Terms (and so fencing tokens) and revisions leap to the time in microseconds, at least 1,000,000 ahead.
 
-    Exit code 2: the quorum is not lost.
+    Exit code 2: the quorum is not lost. The command asks the other members first.
     """
     settings = _load(directory, config_file)
     recovery.recover(settings, node=node, typed=yes_lose, dry_run=dry_run, as_json=as_json)
@@ -417,7 +418,10 @@ def _load_running(directory: Path | None, config_file: Path | None) -> Config:
     refuse_discovery(os.environ.get("ZRAFT_DISCOVERY_DNS"), "zraft cluster")
     named = directory or config_file or os.environ.get("ZRAFT_CONFIG") or os.environ.get("ZRAFT_DIR")
     if not named and not (run_directory() / FILE).exists() and not _CHECKOUT.exists():
-        raise Unavailable(f"no cluster is running here ({run_directory()} does not exist); start one: zraft cluster up")
+        raise Unavailable(
+            f"no cluster is running here ({run_directory()} does not exist); name its run directory with"
+            " --dir, or start one: zraft cluster up"
+        )
     settings = _load(directory, config_file)
     if listens(settings.supervisor.control):
         return settings

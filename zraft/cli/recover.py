@@ -9,13 +9,13 @@ from contextlib import contextmanager
 
 import typer
 
-from zraft.client.status import ask_all, elected
 from zraft.cluster import recovery
 from zraft.cluster.control import listens
+from zraft.cluster.othersides import refuse_if_served
 from zraft.cluster.recovery import Plan, Recovered, Survivor
 from zraft.config import Config
-from zraft.config.members import with_members
-from zraft.errors import ConfigError, InvalidRequest
+from zraft.config.endpoints import is_private
+from zraft.errors import ConfigError
 from zraft.namedfiles import standard_input
 from zraft.raft.types import NodeId
 from zraft.storage import failures
@@ -50,18 +50,22 @@ def recover(config: Config, *, node: NodeId | None, typed: str | None, dry_run: 
     """
     if listens(config.supervisor.control):
         raise ConfigError(f"{config.path}: this cluster is running; stop it first: zraft cluster down")
-    if config.spans_machines:
-        _refuse_if_led(config)
     if interrupted := recovery.interrupted(config):
+        _ask_others(config, [])
         _finish(config, interrupted, dry_run=dry_run)
         return
     with _survivors(config) as survivors:
+        warnings = _ask_others(config, survivors)
         plan = recovery.plan(config, survivors, node)
         if not as_json:
             _print_plan(plan, survivors)
+        for warning in filter(None, [*warnings, recovery.clock_warning(plan.chosen.term)]):
+            print(f"zraft: warning: {warning}", file=sys.stderr)
         done = None
         if not dry_run:
             _confirm(config, typed)
+            if typed is None:
+                _ask_others(config, survivors)  # Hosts may have booted while the operator was reading.
             done = recovery.recover(config, plan, dict(os.environ))
     if as_json:
         print(json.dumps(_as_keys(config, plan, survivors, done), indent=2))
@@ -69,12 +73,8 @@ def recover(config: Config, *, node: NodeId | None, typed: str | None, dry_run: 
         _print_recovered(config, plan, done)
 
 
-def _refuse_if_led(config: Config) -> None:
-    """Raise `InvalidRequest` if the other machines go on: the logs here cannot tell."""
-    answers = ask_all(with_members(config))[1]
-    found = elected({name: each for name, each in answers.items() if each is not None}, len(answers))
-    if found is not None:
-        raise InvalidRequest(f"the quorum is not lost: {found.leader} leads; start this node with: zraft cluster up")
+def _ask_others(config: Config, survivors: list[Survivor]) -> list[str]:
+    return refuse_if_served(config, recovery.known_hosts(config, survivors))
 
 
 def _finish(config: Config, nodes: list[NodeId], *, dry_run: bool) -> None:
@@ -133,7 +133,11 @@ def _print_recovered(config: Config, plan: Plan, done: Recovered) -> None:
     for node, place in done.aside.items():
         print(f"{node}: old data moved to {place}")
     last = done.snapshot.last
-    adding = "zraft token create, and zraft join in new directories" if config.spans_machines else "zraft cluster add 2"
+    adding = "zraft cluster add 2"
+    if config.spans_machines:
+        adding = "zraft token create, and zraft join in new directories"
+    elif not all(is_private(node.peer) for node in config.nodes):
+        adding = "zraft node run --join on their hosts, and zraft member add"
     print(
         f"{plan.chosen.node} continues after entry {last.index}, in term {last.term + 1}, as the only node in"
         f" {config.path}. Start it with zraft cluster up, then add nodes: {adding}"

@@ -17,9 +17,12 @@ import typer
 from zraft import namedfiles
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile, Machines
-from zraft.cli.target import config_here, find_config, load_config
+from zraft.cli.target import config_here, find_config, load_config, naming_stale, unanswered
 from zraft.client.backup import fetch_state
+from zraft.client.sides import main_side
+from zraft.client.status import ask_all, ask_statuses
 from zraft.cluster.backup import write_pieces
+from zraft.cluster.recovery import clock_warning
 from zraft.cluster.recovery import restore as restore_cluster
 from zraft.cluster.rundirectory import new_run_directory
 from zraft.config import Config
@@ -30,7 +33,7 @@ from zraft.machines.kv.store import count_keys
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.snapshotformat import Contents, contents
 from zraft.raft.types import Snapshot
-from zraft.storage import failures
+from zraft.storage import failures, generationfile
 from zraft.storage.backupfile import opened, temporary_file
 from zraft.storage.filesystem import FileSystem, OsFileSystem
 from zraft.storage.snapshots import NewFile
@@ -56,6 +59,7 @@ def save(
     ],
     *,
     node: Annotated[str | None, typer.Option("--node", metavar="NODE", help="Node that sends the state.")] = None,
+    stale: Annotated[bool, typer.Option("--stale", help="Save a node's own state; needs no quorum.")] = False,
     config_file: ConfigFile = None,
     timeout: Annotated[
         float, typer.Option("--timeout", min=0.001, metavar="SECONDS", help="Time limit of each request.")
@@ -66,15 +70,22 @@ def save(
 
     The file contains every write acknowledged before the command started. It is replaced only when the new one is
     complete. A pipe or a device gets it once it is complete; until then it is kept in TMPDIR.
+
+    With --stale, the file has what one node knows to be committed: --node, else the node of this host, else the node
+    with the most. On a host whose node stays out or is in a split brain, that node sends the state.
     """
     config, path = find_config(config_file), namedfiles.path_of(file)
-    fetch = partial(fetch_state, config, node=node, timeout_s=timeout)
+    fetch = partial(
+        fetch_state, config, node=node or _sender(config, is_stale=stale), timeout_s=timeout, is_stale=stale
+    )
     report = namedfiles.report_stream(path)
-    with failures.as_storage_error("write", namedfiles.output_name(path)):
+    with failures.as_storage_error("write", namedfiles.output_name(path)), naming_stale("saves", is_stale=stale):
         if namedfiles.is_stream(path):
             last = _send(path, config.cluster_id, fetch)
         else:
             last = fetch(partial(_write, *_place(namedfiles.followed(path)), config.cluster_id))
+    if last.warning:
+        print_note(last.warning)
     if path.suffix == ".gz":
         print(f"zraft: note: {file} is not compressed; for that: zraft snapshot save - | gzip > FILE", file=sys.stderr)
     size = last.offset + len(last.data)
@@ -151,8 +162,8 @@ def restore(
 
     A new run directory gets the state machines of --machine, and those of the cluster here whose data is in FILE.
 
-    Terms (and so fencing tokens) and revisions continue 1,000,000 above those in FILE. So none is used twice, unless
-    the old cluster has used more than that since FILE was saved. Client sessions of the old cluster are ended.
+    Terms (and so fencing tokens) and revisions leap to the time in microseconds, at least 1,000,000 above those in
+    FILE. So none is used twice, if the clock is roughly right. Client sessions of the old cluster are ended.
 
     The new cluster is not started.
     """
@@ -188,6 +199,8 @@ def restore(
         except UnfitMachine:
             _refuse_unnamed(saved.path, config, saved.pieces())
             raise
+    if warning := clock_warning(saved.snapshot.last.term):
+        print(f"zraft: warning: {warning}", file=sys.stderr)
     elsewhere = place.absolute() != Path(config.storage.directory)
     if as_json:
         _print_restored(config, snapshot, place)
@@ -202,6 +215,21 @@ def restore(
     print(f"start it with: {start}")
     if config.hooks.leader is None:
         print_note("a backup has no scripts; if the old cluster had a leader script, name it again at the start")
+
+
+def _sender(config: Config, *, is_stale: bool) -> str | None:
+    """Return the node whose state to save if none is named; None for the leader."""
+    here = [node.id for node in config.nodes if os.path.isdir(config.data_directory(node.id))]
+    if is_stale:
+        answers = ask_all(config)[1]
+        able = main_side(answers.get(node) for node in here) or main_side(answers.values())
+        if not able:
+            raise unanswered(config)
+    else:
+        marked = [node for node in here if os.path.exists(config.data_directory(node) / generationfile.NAME)]
+        own = main_side(ask_statuses(config, marked).values()) if marked else []
+        able = own if all(each.stays_out or each.rivals for each in own) else []
+    return max(able, key=lambda each: (not each.stays_out, each.commit_index)).node if able else None
 
 
 def _refuse_unnamed(file: Path, config: Config, pieces: Iterator[bytes]) -> None:

@@ -13,14 +13,17 @@ from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.supervised import processes as ask_supervisor
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
+from zraft.client.headcount import STAYS_OUT
+from zraft.client.sides import main_side, split_brain
 from zraft.client.status import StoreUse, ask_all, ask_statuses, differences, is_removed, machine_texts
-from zraft.client.verdict import Process, Verdict, judge
+from zraft.client.verdict import Level, Process, Verdict, judge
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.errors import ConfigError, Unavailable
 from zraft.text import ascii_json, one_line, wants_colour
+from zraft.wire.generations import ORIGINAL
 from zraft.wire.names import present
-from zraft.wire.requests import Status
+from zraft.wire.requests import Hindrance, Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
 app = typer.Typer(add_completion=False)
@@ -79,7 +82,7 @@ def status(
     config_file: ConfigFile = None,
     json: AsJson = False,
     wide: Annotated[bool, typer.Option("--wide", help="Add endpoints, votes and process ids.")] = False,
-    check: Annotated[bool, typer.Option("--check", help="Exit with 3 unless a leader serves.")] = False,
+    check: Annotated[bool, typer.Option("--check", help="Exit with 3 unless exactly one leader serves.")] = False,
     log: Annotated[
         int | None,
         typer.Option("--log", min=0, max=NUMBER_MAX, metavar="N", help="With NODE: how many entries; 10 by default."),
@@ -111,7 +114,8 @@ def status(
     if not any(answers.values()):
         raise _silent(config, node)
     if check and verdict is not None and not verdict.serves:
-        raise Unavailable(f"no leader serves: {verdict.text}")
+        why = verdict.level if verdict.level is Level.SPLIT_BRAIN else "no leader serves"
+        raise Unavailable(f"{why}: {verdict.text}")
 
 
 def _verdict_lines(verdict: Verdict) -> list[str]:
@@ -151,6 +155,9 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
         shown = {key: known.get(key) for key in _KEYS}
         shown |= {"node": name, "endpoint": present(config.node(name).client), "healthy": known.get("healthy", False)}
         shown["host"] = known.get("host") or hosts.get(name)
+        shown["generation"] = None if answer is None or answer.generation == ORIGINAL else answer.generation._asdict()
+        shown["stays_out"] = answer and bool(answer.stays_out)
+        shown["warnings"] = answer and _warnings(answer, answers)
         if with_log:
             shown["log"] = known.get("log", [])
         nodes.append(shown)
@@ -164,10 +171,13 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
 
 def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) -> list[str]:
     """Return the table of all nodes, followed by the size of the store, the script lease and the warnings."""
-    whole = {name: _with_removal(answer, answers.values()) for name, answer in answers.items()}
+    is_split = bool(split_brain(answers))
+    whole = {
+        name: _with_removal(answer, [answer] if is_split else answers.values()) for name, answer in answers.items()
+    }
     hosts = hosts_of(answers.values())
     rows = [_line(name, present(config.node(name).client), answer, hosts.get(name)) for name, answer in whole.items()]
-    warned = {name: answer.warnings for name, answer in answers.items() if answer is not None}
+    warned = {name: _warnings(answer, answers) for name, answer in answers.items() if answer is not None}
     warnings = {
         f"{' '.join(name for name in warned if warning in warned[name])}: {one_line(warning)}": None
         for own in warned.values()
@@ -188,6 +198,12 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     ]
 
 
+def _warnings(status: Status, answers: Answers) -> list[str]:
+    """Return the warnings of a node. An old leader takes a node that 0.11 has recovered for one to replace: that would mix the sides."""
+    is_split = bool(status.lost_data and split_brain(answers))
+    return [each for each in status.warnings if not (is_split and Hindrance.LOST_DATA in each)]
+
+
 def _secret_lines(answers: Answers) -> list[str]:
     """Return which secrets the nodes have; nothing for a cluster in plain text."""
     nodes: dict[str, list[str]] = {}
@@ -205,7 +221,9 @@ def _secrets_text(status: Status) -> str:
 
 
 def _with_removal(answer: Status | None, others: Iterable[Status | None]) -> Status | None:
-    """Return the status with the role ``removed`` if the node is no longer a member."""
+    """Return the status with the role ``removed`` if the node is no longer a member, or with ``stays out``."""
+    if answer is not None and answer.stays_out:
+        return msgspec.structs.replace(answer, role=STAYS_OUT)
     if answer is None or not is_removed(answer, others):
         return answer
     return msgspec.structs.replace(answer, role="removed")
@@ -213,7 +231,7 @@ def _with_removal(answer: Status | None, others: Iterable[Status | None]) -> Sta
 
 def _lease(answers: Answers) -> LeaseView | None:
     """Return the script lease as the newest leader reports it, or else the node that has applied most."""
-    known = [answer for answer in answers.values() if answer is not None and answer.office is not None]
+    known = [answer for answer in main_side(answers.values()) if answer.office is not None]
     known.sort(key=lambda answer: (answer.role == "leader", answer.term, answer.last_applied))
     return known[-1].office if known else None
 
@@ -236,7 +254,7 @@ def block(status: Status) -> list[str]:
     """Return the state of one node and its newest log entries; ``*`` marks those that are committed and applied."""
     facts = {
         "healthy": "yes" if status.healthy else "no",
-        "state": text_or_dash(status.role),
+        "state": STAYS_OUT if status.stays_out else text_or_dash(status.role),
         "term": str(status.term),
         "leader": text_or_dash(status.leader),
         "voted for": text_or_dash(status.voted_for),

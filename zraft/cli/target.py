@@ -5,11 +5,13 @@ ZRAFT_DISCOVERY_DNS comes before the last two, and needs no file.
 
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 
 from zraft import config
 from zraft.client.ownnodes import use_own_nodes
+from zraft.client.route import NO_MAJORITY_ADVICE
 from zraft.client.status import refreshed, survey
 from zraft.config import Config
 from zraft.config.environment import read_text
@@ -56,8 +58,8 @@ def find_path(option: str | Path | None) -> Path:
             f"{candidates[0]}: ZRAFT_DIR names a directory without a cluster: zraft cluster up, or unset it"
         )
     raise ConfigError(
-        f"no cluster here (neither {' nor '.join(map(str, candidates))}): start one with zraft cluster up, or name one"
-        " with --config FILE"
+        f"no cluster here (neither {' nor '.join(map(str, candidates))}): name the run directory of yours with --dir DIR,"
+        " or its file with --config FILE; or start a new one with zraft cluster up"
     )
 
 
@@ -144,6 +146,17 @@ def unanswered(config: Config, node: str | None = None) -> Unavailable:
     if config.discovery.dns is not None:
         return Unavailable(f"{who} at {config.source}; see zraft member list, and the logs of the nodes")
     return Unavailable(f"{who} ({config.path}); start the cluster with zraft cluster up, or see zraft cluster status")
+
+
+@contextmanager
+def naming_stale(verb: str, *, is_stale: bool) -> Iterator[None]:
+    """Add to the error for a missing majority that ``--stale`` needs none, unless that option is given."""
+    try:
+        yield
+    except Unavailable as error:
+        if is_stale or not str(error).endswith(NO_MAJORITY_ADVICE):
+            raise
+        raise type(error)(f"{error}; without one, --stale {verb} what a node has") from error
 
 
 def listed_node(settings: Config, option: Path | None, node: str | None) -> str:

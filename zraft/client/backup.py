@@ -5,6 +5,8 @@ import secrets
 import time
 from collections.abc import Callable, Iterator
 
+import msgspec
+
 from zraft.client.leaderrequest import LeaderClient, read_result
 from zraft.client.topology import Topology
 from zraft.config import Config
@@ -23,7 +25,12 @@ class BackupLost(Unavailable):
 
 
 def fetch_state(
-    config: Config, write: Callable[[Iterator[BackupPiece]], BackupPiece], *, node: NodeId | None, timeout_s: float
+    config: Config,
+    write: Callable[[Iterator[BackupPiece]], BackupPiece],
+    *,
+    node: NodeId | None,
+    timeout_s: float,
+    is_stale: bool = False,
 ) -> BackupPiece:
     """Fetch the current state from the leader or from `node`. It contains every write acknowledged before the call.
 
@@ -39,6 +46,8 @@ def fetch_state(
         asks the leader for the index that its own state must include.
     timeout_s
         How long to wait for each piece, or for the node to say again that it is making that.
+    is_stale
+        Whether `node` sends its own state without a leader. That state may lack acknowledged writes.
 
     Returns
     -------
@@ -58,8 +67,9 @@ def fetch_state(
     patience_s = config.election.timeout_upper_ms / 1_000
     for attempt in range(ATTEMPTS_MAX):
         client = LeaderClient(topology, patience_s)
+        first = BackupRequest(0, secrets.randbits(63), 0, From.LEADER if node is None else From.ANY, is_stale)
         try:
-            return write(_pieces(client, From.LEADER if node is None else From.ANY, timeout_s))
+            return write(_pieces(client, first, timeout_s))
         except BackupLost:
             if attempt + 1 == ATTEMPTS_MAX:
                 raise
@@ -68,29 +78,28 @@ def fetch_state(
     raise AssertionError("an attempt neither succeeded nor failed")
 
 
-def _pieces(client: LeaderClient, source: From, timeout_s: float) -> Iterator[BackupPiece]:
+def _pieces(client: LeaderClient, first: BackupRequest, timeout_s: float) -> Iterator[BackupPiece]:
     """Yield the pieces of one backup; check them against the checksum before the last one."""
-    backup = secrets.randbits(63)
     digest = hashlib.sha256()
-    piece = _fetch_piece(client, backup, 0, source, timeout_s)
+    piece = _fetch_piece(client, first, 0, timeout_s)
     client.stay()
     while True:
         digest.update(piece.data)
         if piece.sha256 is not None:
             break
         yield piece
-        piece = _fetch_piece(client, backup, piece.offset + len(piece.data), source, timeout_s)
+        piece = _fetch_piece(client, first, piece.offset + len(piece.data), timeout_s)
     if piece.sha256 != digest.digest():
         raise BackupLost(f"the backup from {piece.node} was damaged on the way: its checksum differs; try again")
     yield piece
 
 
-def _fetch_piece(client: LeaderClient, backup: int, offset: int, source: From, timeout_s: float) -> BackupPiece:
+def _fetch_piece(client: LeaderClient, first: BackupRequest, offset: int, timeout_s: float) -> BackupPiece:
     began, limit_s = time.monotonic(), max(PIECE_S_MAX, timeout_s)
     heard_at: float | None = None
 
     def make_request(id: int) -> BackupRequest:
-        return BackupRequest(id, backup, offset, source)
+        return msgspec.structs.replace(first, id=id, offset=offset)
 
     def on_progress() -> float:
         nonlocal heard_at

@@ -365,7 +365,7 @@ class EventLoop:
             link.close()
         self._topology, self._sought = (topology, None) if links else (None, topology)
         self._hello_at.clear()
-        self._connector.set_cluster(topology.cluster_id)
+        self._connector.set_cluster(topology.cluster_id, topology.newest)
         self._replace_links(links)
         if topology.surveyor is not None:
             from zraft.discovery.finding import SurveyReader  # noqa: PLC0415 - most clusters list their nodes

@@ -7,6 +7,7 @@ log may not grow. So the leader says which members do not help it to commit (`St
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from zraft.client.sides import main_side
 from zraft.client.status import leading
 from zraft.client.voters import Voters, voters_of
 from zraft.raft.types import NodeId, Role
@@ -19,6 +20,8 @@ ARRIVING_S = 2.0
 CUT_OFF = "is cut off from the leader"
 ARRIVING = "has not reached the leader yet"
 BLANK = "has no data"
+STAYS_OUT = "stays out"
+OTHER_GENERATION = "belongs to another generation"
 
 
 class Headcount(NamedTuple):
@@ -56,14 +59,25 @@ def headcount(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId
     known = {name: status for name, status in statuses.items() if status is not None}
     voters = voters_of(statuses, members)
     present = {name: known[name] for name in (*voters.names, *voters.learners) if name in known}
+    outside = _outside(present, main_side(known.values()))
+    present = {name: status for name, status in present.items() if name not in outside}
     leader = leading(known)
     if leader is None:
-        return Headcount(voters, known, _blank(present, voters))
+        return Headcount(voters, known, outside | _blank(present, voters))
     if any(each.term > leader.term and each.leader for each in present.values()):
-        return Headcount(voters, known, {})  # It is deposed, and does not know it yet.
+        return Headcount(voters, known, outside)  # It is deposed, and does not know it yet.
     hindered = {name: why for name, status in present.items() if (why := _hindrance(status, leader))}
     rest = [present[name] for name in voters.names if name in present and name not in hindered]
-    return Headcount(voters, known, hindered | _apart(rest))
+    return Headcount(voters, known, outside | hindered | _apart(rest))
+
+
+def _outside(present: Mapping[NodeId, Status], side: list[Status]) -> dict[NodeId, str]:
+    """Return the members that stay out, or have the data of another generation than `side`."""
+    return {
+        name: STAYS_OUT if each.stays_out else OTHER_GENERATION
+        for name, each in present.items()
+        if each.stays_out or (each.last_index and each.generation != side[0].generation)
+    }
 
 
 def _blank(present: Mapping[NodeId, Status], voters: Voters) -> dict[NodeId, str]:

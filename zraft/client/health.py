@@ -13,6 +13,7 @@ from zraft.errors import AccessDenied, ConfigError, Unavailable
 from zraft.raft.types import NodeId
 from zraft.wire import names, sockets
 from zraft.wire.requests import From, Hello, Outcome, Queries, Reply, Request, Status, StatusRequest
+from zraft.wire.splitbrain import SPLIT_BRAIN
 
 AGAIN_S = 0.1
 """Pause before a question is repeated."""
@@ -25,6 +26,13 @@ EMPTY_READ = partial(Queries, machine="kv", queries=[], source=From.ANY)
 def trouble(status: Status) -> str:
     """Return why a node does not work; empty if it does."""
     return "" if status.healthy else f"{status.node}: its event loop, its disk or its guard does not answer in time"
+
+
+def why_not_ready(status: Status) -> str:
+    """Return why a node that confirms reads should get no clients; empty if it should."""
+    if newer := [each.leader for each in status.rivals if each.generation > status.generation]:
+        return f"{SPLIT_BRAIN}: {newer[0]} leads a newer generation of the cluster"
+    return why_no_writes(status)
 
 
 def node_here(config: Config) -> NodeId:
@@ -90,9 +98,9 @@ class _Probe:
     def reads(self) -> str:
         if waiting := self._greet():
             raise Unavailable(f"{self._node} is not ready: {waiting}")
-        reply = self._ask(EMPTY_READ, f"{self._node} is not ready: no leader has confirmed a read; see zraft status")
-        status = read_status(self._ask(StatusRequest, self._silence).result) if reply.leader == self._node else None
-        if status is not None and (why := why_no_writes(status)):
+        self._ask(EMPTY_READ, f"{self._node} is not ready: no leader has confirmed a read; see zraft status")
+        status = read_status(self._ask(StatusRequest, self._silence).result)
+        if status is not None and (why := why_not_ready(status)):
             raise Unavailable(f"{self._node} is not ready: {why}; see zraft status")
         return f"{self._node} is ready"
 

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 import msgspec
 
+from zraft.client.route import NO_MAJORITY_ADVICE
 from zraft.client.topology import Topology, read_endpoints, read_moved
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.raft.types import NodeId
@@ -56,7 +57,7 @@ class LeaderClient:
 
     def __init__(self, topology: Topology, patience_s: float) -> None:
         self._patience_s = patience_s
-        self._connector = Connector("inquiry", topology.cluster_id, topology.keyring)
+        self._connector = Connector("inquiry", topology.cluster_id, topology.keyring, topology.newest)
         self._links: dict[NodeId, _Link] = {}
         self._hello_ids: set[int | None] = set()
         """Ids of unanswered questions for the list of nodes."""
@@ -199,10 +200,7 @@ class LeaderClient:
                 f"the request was sent and not answered in time ({reasons}); it may still be carried out; "
                 f"check with {check_with}, or repeat it, which does no harm"
             )
-        return Unavailable(
-            f"no node served the request in time ({reasons}); nothing happened; "
-            "is a majority of the nodes up? zraft status"
-        )
+        return Unavailable(f"no node served the request in time ({reasons}); nothing happened; {NO_MAJORITY_ADVICE}")
 
 
 def read_result(reply: Reply, kind: type[Result]) -> Result:

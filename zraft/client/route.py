@@ -7,6 +7,7 @@ from zraft.raft.types import NodeId
 from zraft.text import one_line
 
 _NOT_CONNECTED = "not connected"
+NO_MAJORITY_ADVICE = "is a majority of the nodes up? zraft status"
 _log = logging.getLogger("zraft.client")
 
 

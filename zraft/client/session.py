@@ -31,7 +31,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from zraft.client.future import QuickFuture
-from zraft.client.route import Route
+from zraft.client.route import NO_MAJORITY_ADVICE, Route
 from zraft.errors import (
     ClusterReplaced,
     Compacted,
@@ -831,11 +831,7 @@ def _unavailable_error(route: Route, now: float) -> Unavailable:
         return Unavailable(f"the request was not served in time; nothing happened; {_busy_advice(leader)}")
     if route.absence:
         return Unavailable(f"{route.absence}; nothing happened")
-    advice = (
-        "is the cluster running? zraft cluster up"
-        if route.is_disconnected
-        else "is a majority of the nodes up? zraft status"
-    )
+    advice = "is the cluster running? zraft cluster up" if route.is_disconnected else NO_MAJORITY_ADVICE
     if NO_MAJORITY in route.reasons():
         advice = "is a majority of the nodes up? zraft status on a node"
     if UNRESOLVED in route.reasons():

@@ -12,6 +12,7 @@ import msgspec
 
 from zraft.client.keptchannels import channels_for
 from zraft.client.ownnodes import use_own_nodes
+from zraft.client.sides import main_side
 from zraft.client.voters import voters_of
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of
@@ -186,16 +187,16 @@ def newest(statuses: Iterable[Status | None]) -> list[Mapping[NodeId, Endpoints]
 
 
 def _most_advanced(statuses: Iterable[Status | None]) -> Status | None:
-    reporting = [status for status in statuses if status is not None and status.members]
+    reporting = [status for status in main_side(statuses) if status.members]
     return max(reporting, key=lambda status: (status.term, status.last_applied), default=None)
 
 
 def is_removed(status: Status, others: Iterable[Status | None]) -> bool:
     """Return whether a node was removed from the cluster.
 
-    A node that waits to be added is no member either, but its log is empty.
+    A node that waits to be added is no member either, but its log is empty. Other generations do not count.
     """
-    known = [other for other in others if other is not None]
+    known = [other for other in others if other is not None and other.generation == status.generation]
     members = newest([other for other in known if other.role == Role.LEADER] or known)
     return bool(members) and status.last_index > 0 and status.node not in members[0]
 
@@ -323,7 +324,7 @@ class StoreUse(NamedTuple):
     @classmethod
     def of(cls, statuses: Iterable[Status | None]) -> "StoreUse | None":
         """Return what the node says that has applied most; None if no node tells."""
-        known = [each for each in statuses if each is not None and each.store_bytes is not None]
+        known = [each for each in main_side(statuses) if each.store_bytes is not None]
         best = max(known, key=lambda status: status.last_applied, default=None)
         return None if best is None else cls(best.store_bytes or 0, best.store_bytes_max)
 
@@ -351,7 +352,7 @@ class StoreUse(NamedTuple):
 
 def machine_texts(statuses: Iterable[Status | None]) -> list[str]:
     """Return name and version of each of the users' state machines, on the node that has applied most."""
-    best = max(filter(None, statuses), key=lambda status: status.last_applied, default=None)
+    best = max(main_side(statuses), key=lambda status: status.last_applied, default=None)
     return [_machine_text(name, each) for name, each in best.machines.items()] if best else []
 
 

@@ -14,6 +14,7 @@ from zraft.errors import ClusterReplaced, ConfigError, ProtocolError, Unavailabl
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.wire import names, requests
+from zraft.wire.generations import NewestSeen
 
 if TYPE_CHECKING:
     from zraft.discovery.finding import Found
@@ -40,6 +41,8 @@ class Topology(msgspec.Struct, frozen=True):
     """Finds the nodes, if they are found by a name. Until it has, there are no endpoints, and the id may be 0."""
     shortcuts: dict[str, str] = {}
     """Where the nodes of this machine listen, by endpoint. A copy of a client takes them to its process."""
+    newest: NewestSeen = msgspec.field(default_factory=NewestSeen)
+    """The newest generation that has answered. Topologies that derive from this one share it."""
 
     @property
     def addressee(self) -> NodeId | None:
@@ -129,6 +132,7 @@ class _Hello(msgspec.Struct, frozen=True):
     limits: dict[str, int] = {}
     discovery: str | None = None
     former: dict[NodeId, list[str]] = {}
+    refusal: str = ""
 
 
 def read_topology(cluster_id: int, endpoint: str, reply: requests.Reply, keyring: Keyring | None = None) -> Topology:
@@ -146,6 +150,8 @@ def read_topology(cluster_id: int, endpoint: str, reply: requests.Reply, keyring
         limits = msgspec.convert(hello.limits, Limits)
     except msgspec.ValidationError as error:
         raise ProtocolError(f"not an answer to a hello: {error}") from error
+    if hello.refusal:  # Its members are not those of the cluster that serves.
+        raise ProtocolError(f"it {hello.refusal}")
     if hello.discovery is not None and names.host_name(endpoint):
         return _found_by_name(endpoint, reply, keyring)
     return Topology(cluster_id, hello.nodes | {hello.node: endpoint}, limits, keyring=keyring)

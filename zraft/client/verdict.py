@@ -11,12 +11,14 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from zraft.client.headcount import ARRIVING, CUT_OFF, Headcount, headcount
+from zraft.client.sides import split_brain
 from zraft.client.status import differences, elected, is_removed
 from zraft.client.voters import Voters
 from zraft.discovery.hostnames import hosts_of, telling, with_hosts
 from zraft.raft.types import NodeId
 from zraft.text import spoken
-from zraft.wire.requests import LAST_RESORT, Hindrance, Status
+from zraft.wire import splitbrain
+from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, Hindrance, Status
 from zraft.wire.scriptlease import ScriptRun
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
@@ -35,6 +37,8 @@ class Level(StrEnum):
     """The cluster serves, but its leader script fails."""
     NO_LEADER = "NO LEADER"
     """Nothing can be written."""
+    SPLIT_BRAIN = splitbrain.SPLIT_BRAIN
+    """Two generations of the cluster serve, so two leader scripts run, and the data diverges."""
 
 
 class Process(NamedTuple):
@@ -60,8 +64,8 @@ class Verdict(NamedTuple):
 
     @property
     def serves(self) -> bool:
-        """Whether there is a leader with a majority of voters that are up."""
-        return self.level is not Level.NO_LEADER
+        """Whether there is one leader, with a majority of voters that are up."""
+        return self.level not in (Level.NO_LEADER, Level.SPLIT_BRAIN)
 
     def lines(self) -> list[str]:
         """Return one line, or two."""
@@ -91,6 +95,8 @@ def judge(
     leaderless_s
         For how long there has been no leader, if that is known.
     """
+    if sides := split_brain(statuses):
+        return Verdict(Level.SPLIT_BRAIN, splitbrain.summary(sides), splitbrain.advice(sides))
     nodes = headcount(statuses, members)
     is_supervised = any(name in (processes or ()) for name in nodes.down)  # Else they run elsewhere.
     processes = processes if processes and is_supervised else {}
@@ -99,6 +105,7 @@ def judge(
         verdict = _with_conflicts(_with_addresses(_without_leader(nodes, processes, leaderless_s), nodes), nodes)
     else:
         verdict = _with_leader(nodes, processes, nodes.known[leader.leader], before)
+    verdict = _with_nodes_out(verdict, nodes)
     hosts = hosts_of(statuses.values())
     return Verdict(verdict.level, with_hosts(verdict.text, hosts), with_hosts(verdict.advice, hosts))
 
@@ -159,6 +166,17 @@ def _with_conflicts(verdict: Verdict, nodes: Headcount) -> Verdict:
     if first is None:
         return verdict
     return Verdict(Level.DEGRADED if verdict.level is Level.OK else verdict.level, verdict.text, first)
+
+
+def _with_nodes_out(verdict: Verdict, nodes: Headcount) -> Verdict:
+    """Return the verdict with advice for the first node that stays out, unless another side needs advice more."""
+    out = [each for each in nodes.known.values() if each.stays_out]
+    if not out:
+        return verdict
+    text = f"{verdict.text}  {' '.join(each.node for each in out)} {'stays' if len(out) == 1 else 'stay'} out."
+    is_cause = verdict.level is Level.OK or any(each.node in nodes.voters.names for each in out)
+    level = Level.DEGRADED if verdict.level is Level.OK else verdict.level
+    return Verdict(level, text, out[0].stays_out if is_cause else verdict.advice)
 
 
 def _with_differences(verdict: Verdict, nodes: Headcount) -> Verdict:
@@ -274,26 +292,41 @@ def _unseen_leader(nodes: Headcount) -> NodeId | None:
 def _to_start(nodes: Headcount, processes: Processes) -> str:
     """Return what to do with the nodes that are down, so that there is a majority again."""
     down = nodes.down
+    resort = LAST_RESORT_OF_REPLICAS if hosts_of(nodes.known.values()) else LAST_RESORT
     if not down:
-        return LAST_RESORT
+        return resort
     if not processes:
-        where = "" if hosts_of(nodes.known.values()) else " on its host"
+        is_one = len(_needed(nodes, down)) == 1
+        where = "" if hosts_of(nodes.known.values()) else " on its host" if is_one else " on their hosts"
         return (
-            f"start {down[0]}{_or(down[1:])}{where}; {LAST_RESORT}"
+            f"start {_enough(nodes, down, dict.fromkeys(down, ''))}{where}; {resort}"
             if nodes.known
             else "do: zraft cluster up, or start the nodes on their hosts"
         )
     paused = [name for name in down if name in processes and processes[name].state == "paused"]
     if all(_starts_by_itself(processes.get(name)) for name in down):
         return _about_down(nodes, processes)
-    if paused:
-        return f"do: zraft cluster resume {paused[0]}{_or(paused[1:])}"
+    commands = {name: f"zraft cluster {'resume' if name in paused else 'start'} " for name in down}
+    if paused and nodes.voters.has_majority([*nodes.up, *paused]):
+        return f"do: {_enough(nodes, paused, commands)}"
     failed = [name for name in down if name in processes and processes[name].state == "failed"]
     if failed and not nodes.voters.has_majority({*nodes.up, *down} - {*failed}):
         why = brief(processes[failed[0]].reason)
-        return f"{' '.join(failed)} cannot start: {why}; see zraft cluster status; {LAST_RESORT}"
+        return f"{' '.join(failed)} cannot start: {why}; see zraft cluster status; {resort}"
     down = [name for name in down if name in processes and name not in failed] or down
-    return f"do: zraft cluster start {down[0]}{_or(down[1:])}"
+    return f"do: {_enough(nodes, list(dict.fromkeys((*paused, *down))), commands)}"
+
+
+def _needed(nodes: Headcount, down: list[NodeId]) -> list[NodeId]:
+    """Return as many of these nodes as a majority needs; all, if they are too few."""
+    enough = (down[:count] for count in range(1, len(down)) if nodes.voters.has_majority([*nodes.up, *down[:count]]))
+    return next(enough, down)
+
+
+def _enough(nodes: Headcount, down: list[NodeId], commands: Mapping[NodeId, str]) -> str:
+    """Return the nodes that a majority needs, each after its command, and the others as alternatives."""
+    needed = _needed(nodes, down)
+    return " and ".join(commands[name] + name for name in needed) + _or(down[len(needed) :])
 
 
 def _about_down(nodes: Headcount, processes: Processes) -> str:

@@ -6,10 +6,12 @@ import msgspec
 
 from zraft.client.leader import find_leader
 from zraft.client.leaderrequest import LeaderClient, read_result
+from zraft.client.sides import main_side, split_brain
 from zraft.client.status import ask_all
 from zraft.client.topology import Topology
 from zraft.config import Config
-from zraft.errors import InvalidRequest, Unavailable
+from zraft.errors import InvalidRequest, StorageError, Unavailable
+from zraft.wire import splitbrain
 from zraft.wire.comparison import Verification
 from zraft.wire.requests import Outcome, VerifyRequest
 
@@ -26,13 +28,17 @@ def verify(config: Config, timeout_s: float) -> Verification:
     ------
     Unavailable
         There is no leader, it does not answer in time, or its version cannot compare.
+    StorageError
+        Two generations of the cluster serve.
     """
     until = time.monotonic() + timeout_s
     leader = find_leader(config, min(timeout_s, ELECTION_S))
     if leader is None:
         raise Unavailable("cannot compare: there is no leader; is a majority of the nodes up? zraft status")
     config, answers = ask_all(config)
-    known = [status for status in answers.values() if status is not None]
+    if sides := split_brain(answers):
+        raise StorageError(f"{splitbrain.SPLIT_BRAIN}: {splitbrain.summary(sides)} See zraft status")
+    known = main_side(answers.values())
     older = [status.node for status in known if status.differences is None]
     if leader.node in older:
         raise Unavailable(f"cannot compare: the leader {leader.node} runs a version of zraft before 0.4; upgrade it")

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
+from zraft.client.sides import main_side
 from zraft.raft.types import NodeId, Role
 from zraft.wire.requests import Status
 
@@ -55,7 +56,9 @@ def voters_of(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId
         The members of the cluster, if they are known from elsewhere.
     """
     known = {name: status for name, status in statuses.items() if status is not None}
-    ranked = sorted((each for each in known.values() if each.members or each.voters), key=_advance, reverse=True)
+    ranked = sorted(
+        (each for each in main_side(known.values()) if each.members or each.voters), key=_advance, reverse=True
+    )
     for each in ranked:
         if each.voters and _view(each) == _view(ranked[0]):
             return Voters.told_by(each)

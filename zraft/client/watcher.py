@@ -169,7 +169,7 @@ class Watcher:
                 continue
             if link is None:
                 endpoints = [*topology.endpoints.values()]
-                connector.set_cluster(topology.cluster_id)
+                connector.set_cluster(topology.cluster_id, topology.newest)
                 connector.keyring = topology.keyring
                 link = WatchLink(connector, endpoints[turn % len(endpoints)], bell)
             if not self._ask(own, link, request):

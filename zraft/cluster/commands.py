@@ -153,8 +153,11 @@ def _wait(cluster: SupervisedCluster, request: Request) -> Steps:
     def runs_alone() -> bool:
         return cluster.config.spans_machines and not cluster.stopping and bool(cluster.statuses_since(since_ms))
 
+    def stays_out() -> bool:
+        return not cluster.stopping and any(each.stays_out for each in cluster.statuses_since(since_ms).values())
+
     def is_over() -> bool:
-        return cluster.elected() is not None or cluster.stopping
+        return cluster.elected() is not None or cluster.stopping or stays_out()
 
     since_ms = cluster.now_ms()
     yield Wait(lambda: is_over() or runs_alone(), request.timeout_ms)
@@ -162,7 +165,7 @@ def _wait(cluster: SupervisedCluster, request: Request) -> Steps:
         left_ms = since_ms + request.timeout_ms - cluster.now_ms()
         yield Wait(is_over, min(_ELECTIONS_ALONE * cluster.config.election.timeout_upper_ms, left_ms / 2))
     found = cluster.elected()
-    if found is None and runs_alone():
+    if found is None and (runs_alone() or stays_out()):
         return Answer(cluster.diagnosis())
     if found is None or cluster.stopping:
         raise Unavailable(cluster.diagnosis())

@@ -4,23 +4,20 @@
 
 ``zraft cluster recover`` continues a cluster that has lost its quorum for good, with one of its nodes as the only
 member. All entries of that survivor are kept, since it is unknown whether the last ones were committed. Entries that it
-does not have are lost, even if they were acknowledged. The other nodes join again without data: ``zraft cluster add``.
+does not have are lost, even if they were acknowledged. The other nodes join again without data.
 
 **Old data is never changed.** A new data directory is written completely next to the old one, and renamed at the end.
 A recovery sets the old directories of all members aside: it renames them, and deletes none.
 
-**Numbers leap.** The new state may be older than what clients have seen. So term, index and the revisions of the
-machines continue `LEAP` above any that is found. A fencing token is a term, the number of a session is an index, and a
-lock is a revision. So none of these is given out a second time.
+**Numbers leap**, so that no fencing token is given out twice; see `zraft.machines.leap`.
 
 **Sessions.** A restored cluster has another cluster id, so no client of the old cluster can use its session there: all
 sessions are ended. A recovered cluster keeps its id, and clients repeat open requests under their old sessions. These
 are kept, so that a command that the survivor has applied is answered and not applied again. Without the leap of the
 index, the number of a session that was registered in a lost entry could be given to another client.
 
-**A recovered survivor gets a new disk_id**, like a node that has lost its data. Members that were believed lost may
-come back with their old membership. They ignore a node with another disk_id than before, so they neither adopt the term
-of the survivor nor overwrite its log. The survivor has no members but itself.
+**A recovery begins a generation**, since members that were believed lost may come back; see
+`zraft.replica.generations`. The survivor also gets a new disk_id, and has no members but itself.
 
 **A crash never leaves two clusters.** The steps of a recovery are ordered so that a crash between two of them leaves
 either a cluster without a quorum or the new one. Before any old directory is renamed, the configuration is changed to
@@ -30,6 +27,7 @@ own.
 
 import os
 import secrets
+import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -37,7 +35,9 @@ from pathlib import Path
 import msgspec
 
 from zraft.config import Config, nodelist
+from zraft.config.members import with_members
 from zraft.errors import ConfigError, InvalidRequest, NotFound, StorageError
+from zraft.machines.leap import leap_target, new_generation
 from zraft.machines.registry import mount
 from zraft.machines.state import Machines
 from zraft.raft.types import (
@@ -45,14 +45,13 @@ from zraft.raft.types import (
     Entry,
     EntryId,
     EntryKind,
-    Index,
     Membership,
     NodeId,
     Snapshot,
     Term,
     decode_membership,
 )
-from zraft.storage import datadirectory, failures, snapshots
+from zraft.storage import datadirectory, failures, generationfile, snapshots
 from zraft.storage.datadirectory import RECOVERING, RESTORING, create_from_snapshot, describe_snapshot
 from zraft.storage.filesystem import FileSystem, OsFileSystem
 from zraft.storage.recovery import Recovery
@@ -60,10 +59,12 @@ from zraft.storage.segments import LOCK_NAME, serial_of
 from zraft.storage.snapshots import DIRECTORY, SavedFile, file_name
 from zraft.storage.verify import verify
 from zraft.storage.writequeue import Draft
+from zraft.wire.generations import UNMARKED, Mark, MemberHost
 
-LEAP = 1_000_000
-"""How far term, index and revisions continue above the highest ones found."""
-
+CLOCK_US_MIN = 1_767_225_600_000_000
+"""The beginning of 2026. A clock before that was never set."""
+CLOCK_SKEW_US = 60_000_000
+"""How far the clock may be behind the last leap without a warning."""
 
 # -- the surviving data directories ------------------------------------------------------------------------------------
 
@@ -93,6 +94,9 @@ class Survivor(msgspec.Struct):
     """The newest intact one."""
     membership: Membership | None = None
     """The membership at the end of its log; None for that with which the cluster was founded."""
+    mark: Mark = UNMARKED
+    """What it records about generations."""
+    is_mark_damaged: bool = False
 
     @property
     def is_short(self) -> bool:
@@ -104,6 +108,11 @@ class Survivor(msgspec.Struct):
         """Whether its node can start and vote; it does not start if its log is older than the term of its snapshot."""
         is_older = self.snapshot is not None and self.snapshot.last.term > self.term
         return not self.damage and not self.is_short and not is_older
+
+    @property
+    def can_go_on(self) -> bool:
+        """Whether its node counts for a quorum that makes a recovery needless."""
+        return self.is_whole and not self.mark.is_superseded and not self.is_mark_damaged
 
     @property
     def loss(self) -> str:
@@ -151,6 +160,10 @@ def _read(
     if found.last is None:
         survivor.damage = f"{directory}: the log was created but never written to"
         return survivor
+    try:
+        survivor.mark = generationfile.read(fs, Mark.decode) or UNMARKED
+    except StorageError:
+        survivor.is_mark_damaged = True  # `losses` says so. The term still tells how new the generation was.
     replay = found.replay
     survivor.disk_id, survivor.term = found.last.disk_id, found.hard_state.term
     survivor.entries, survivor.last = replay.entries, replay.entries[-1].id if replay.entries else replay.base
@@ -209,6 +222,24 @@ def _newest_of_all(survivors: Iterable[Survivor], cluster_id: int) -> tuple[Path
         if snapshot is not None:
             found.append((each.directory / DIRECTORY / file_name(snapshot.last), snapshot))
     return max(found, key=lambda each: each[1].last, default=None)
+
+
+def known_hosts(config: Config, survivors: Iterable[Survivor]) -> list[MemberHost]:
+    """Return every node that the configuration or a data directory names, at each address that is known for it."""
+    listed = {node.id: Endpoints(node.peer, node.client, node.events) for node in with_members(config).nodes}
+    found: list[MemberHost] = []
+    for each in survivors:
+        membership = each.membership or Membership(())
+        found += [*each.mark.former, *each.mark.rival_hosts]
+        for node, disk_id in (dict.fromkeys(membership.members, "") | membership.disk_ids).items():
+            logged = membership.endpoints.get(node)
+            found += [
+                MemberHost(node, logged or listed.get(node), disk_id),
+                MemberHost(node, listed.get(node, logged), disk_id),
+            ]
+    places = {(host.node, host.endpoints) for host in found}
+    found += [MemberHost(node, at, "") for node, at in listed.items() if (node, at) not in places]
+    return list(dict.fromkeys(found))
 
 
 def read_state(config: Config, survivor: Survivor) -> Machines:
@@ -281,7 +312,7 @@ def plan(config: Config, survivors: Iterable[Survivor], node: NodeId | None = No
     here = {
         survivor.node
         for survivor in readable
-        if survivor.is_whole and membership.disk_ids.get(survivor.node, survivor.disk_id) == survivor.disk_id
+        if survivor.can_go_on and membership.disk_ids.get(survivor.node, survivor.disk_id) == survivor.disk_id
     }
     halves = [half for half in (membership.voters, membership.outgoing) if half]
     if not halves:
@@ -331,6 +362,8 @@ def losses(plan: Plan) -> list[str]:
     lines = [continues]
     if chosen.is_short:
         lines.append(f"lost: {chosen.loss}, which {chosen.node} had acknowledged; its log is damaged")
+    if chosen.is_mark_damaged:
+        lines.append(f"lost: the members before earlier recoveries; {generationfile.NAME} of {chosen.node} is damaged")
     if plan.missing:
         lines.append(
             f"lost: entries after {index} of term {term} that only {', '.join(plan.missing)} had, even if they were"
@@ -345,8 +378,8 @@ def losses(plan: Plan) -> list[str]:
     others = [node for node in (*plan.missing, *(other.node for other in plan.others)) if node != chosen.node]
     if others:
         lines.append(
-            f"never start {', '.join(dict.fromkeys(others))} again with their old data; each joins without"
-            " data, and with join: true in its configuration, as zraft cluster add writes it"
+            f"{', '.join(dict.fromkeys(others))} must join again without data. A node that returns with its old data"
+            f" stays out if it reaches {chosen.node} in time, and runs zraft 0.12 or later; stop any that still runs"
         )
     return lines
 
@@ -373,19 +406,13 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
     chosen = plan.chosen
     machines = read_state(config, chosen)
     found = (chosen, *plan.others)
-    ends = [end for each in found for end in (each.last, each.lost)]
-    highest = EntryId(max([each.term for each in found] + [end.term for end in ends]), max(end.index for end in ends))
+    known = [number for each in found for number in (each.term, *each.last, *each.lost, each.mark.rival.time_us)]
+    target = _target(max(machines.highest_number, *known))
+    mark = chosen.mark.recovered(new_generation(target, secrets.SystemRandom()), known_hosts(config, found))
     disk_id = secrets.token_hex(16)
     own = config.node(chosen.node)
     endpoints = {own.id: Endpoints(own.peer, own.client, own.events)} if own.id in plan.membership.endpoints else {}
-    snapshot, pieces = new_cluster_snapshot(
-        machines,
-        {chosen.node: disk_id},
-        endpoints,
-        term=highest.term,
-        index=highest.index,
-        keeps_sessions=True,
-    )
+    snapshot, pieces = new_cluster_snapshot(machines, {chosen.node: disk_id}, endpoints, target, keeps_sessions=True)
     with datadirectory.beside(chosen.directory, RECOVERING) as fs:
         create_from_snapshot(
             fs,
@@ -395,6 +422,7 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
             node=chosen.node,
             disk_id=disk_id,
             segment_bytes=config.storage.segment_bytes,
+            generation=mark.encode(),
         )
         _remove_others(config, chosen.node, environment)
     aside = {other.node: str(datadirectory.set_aside(other.directory)) for other in plan.others}
@@ -499,7 +527,9 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
     machines.restore(saved.pieces())
     disk_ids = {node: str(verify(OsFileSystem(at, writable=False)).disk_id) for node, at in written.items()}
     disk_ids = disk_ids or {node: secrets.token_hex(16) for node in places}
-    snapshot, pieces = new_cluster_snapshot(machines, disk_ids, {}, term=0, index=0, keeps_sessions=False)
+    target = _earlier_target(config, places, written)
+    target = target if target > machines.highest_number else _target(machines.highest_number)
+    snapshot, pieces = new_cluster_snapshot(machines, disk_ids, {}, target, keeps_sessions=False)
     if written:
         _finish_restore(config, places, written, snapshot)
         return snapshot
@@ -529,6 +559,13 @@ def _interrupted_restore(places: dict[NodeId, Path]) -> dict[NodeId, Path]:
     return written if was_interrupted and all(map(datadirectory.has_log, written.values())) else {}
 
 
+def _earlier_target(config: Config, places: dict[NodeId, Path], written: dict[NodeId, Path]) -> int:
+    """Return the number to which an interrupted restore has leapt; 0 if there was none."""
+    draft = next((at for node, at in written.items() if at != places[node]), None)
+    snapshot = None if draft is None else newest_snapshot(OsFileSystem(draft, writable=False), config.cluster_id)
+    return 0 if snapshot is None else snapshot.last.index
+
+
 def _finish_restore(
     config: Config, places: dict[NodeId, Path], written: dict[NodeId, Path], snapshot: Snapshot
 ) -> None:
@@ -547,16 +584,29 @@ def _finish_restore(
 # -- used by both ------------------------------------------------------------------------------------------------------
 
 
+def _target(highest: int) -> int:
+    return leap_target(highest, time.time_ns() // 1_000, secrets.SystemRandom())
+
+
+def clock_warning(term: Term) -> str:
+    """Return a warning if the clock of this host is behind the leap that has led to `term`, or was never set."""
+    if time.time_ns() // 1_000 >= max(CLOCK_US_MIN, term - CLOCK_SKEW_US):
+        return ""
+    return (
+        "the clock of this host is behind, or another clock was ahead at the last recovery; fencing tokens of a"
+        " recovery or restore that this data does not know may repeat"
+    )
+
+
 def new_cluster_snapshot(
     machines: Machines,
     disk_ids: Mapping[NodeId, str],
     endpoints: Mapping[NodeId, Endpoints],
+    target: int,
     *,
-    term: Term,
-    index: Index,
     keeps_sessions: bool,
 ) -> tuple[Snapshot, list[bytes]]:
-    """Advance the state by `LEAP`; return the snapshot a cluster starts from, and its data.
+    """Advance the state to `target`; return the snapshot a cluster starts from, and its data.
 
     The data is taken once, since a user's machine may give other bytes each time: gzip puts the time into them.
 
@@ -568,13 +618,13 @@ def new_cluster_snapshot(
         The voters, each with the id of its data directory.
     endpoints
         Endpoints of voters that the configuration does not name.
-    term, index
-        The highest ones found in any data directory.
+    target
+        The new term, index and revision.
     keeps_sessions
         Whether clients can continue their sessions.
     """
     membership = Membership(tuple(disk_ids), disk_ids=dict(disk_ids), endpoints=dict(endpoints))
-    last = EntryId(max(term, machines.term) + LEAP, max(index, machines.index) + LEAP)
-    machines.leap(last, membership, LEAP, keeps_sessions=keeps_sessions)
+    last = EntryId(target, target)
+    machines.leap(last, membership, keeps_sessions=keeps_sessions)
     pieces = list(machines.snapshot())
     return describe_snapshot(Draft(last, machines.time_ms, membership), pieces), pieces

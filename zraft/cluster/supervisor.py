@@ -171,6 +171,8 @@ class Supervisor:
     def diagnosis(self) -> str:
         """Return why the cluster is not ready."""
         statuses = self._statuses()
+        if out := next((each.stays_out for each in statuses.values() if each.stays_out), ""):
+            return out
         if self.config.spans_machines and statuses:
             return status.own_diagnosis(next(iter(statuses.values())))
         return status.diagnosis(self.nodes, statuses)

@@ -14,6 +14,7 @@ import msgspec
 from zraft.client.asynchronous import AsyncClient
 from zraft.client.client import Client
 from zraft.client.keptchannels import Kept
+from zraft.client.sides import split_brain
 from zraft.client.status import ask_all, ask_statuses, elected, leading
 from zraft.config import Config
 from zraft.errors import Unavailable
@@ -108,9 +109,9 @@ class Backend:
     async def _ask_all(self) -> Statuses:
         whole, answers = await self.run(ask_all, self.config)
         leader = leading({name: status for name, status in answers.items() if status is not None})
-        if leader is not None and leader.members:  # Others were removed.
+        if leader is not None and leader.members and not split_brain(answers):  # Others were removed.
             answers = {name: status for name, status in answers.items() if name in leader.members}
-        nodes = tuple(node for node in whole.nodes if node.id in answers)
+        nodes = tuple(node for node in whole.nodes if node.id in answers or node.id == self.node)
         self.config = msgspec.structs.replace(whole, nodes=nodes)
         return answers
 

@@ -20,6 +20,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from zraft.client.headcount import Headcount, headcount
+from zraft.client.sides import split_brain
 from zraft.client.status import TIMEOUT_S, StoreUse, survey
 from zraft.client.status import differences as known_differences
 from zraft.errors import AccessDenied, Unavailable
@@ -69,6 +70,7 @@ _STATUS_GAUGES: list[Value[Status]] = [
     ("etcd_server_is_leader", "Whether this node leads.", lambda seen: seen.role == Role.LEADER),
     ("etcd_server_is_learner", "Whether this node has no vote.", lambda seen: seen.role == Role.LEARNER),
     ("zraft_healthy", "Whether event loop, disk and guard of this node answer in time.", lambda seen: seen.healthy),
+    ("zraft_stays_out", "Whether this node stays out after a recovery.", lambda seen: bool(seen.stays_out)),
     ("zraft_term", "The current Raft term.", lambda seen: seen.term),
     (
         "zraft_leader_script_failed",
@@ -163,6 +165,8 @@ class _Collected(Collector):
 
 
 def _from_voters(count: Headcount) -> Iterator[Metric]:
+    text = "SPLIT BRAIN: whether two generations of the cluster serve."
+    yield GaugeMetricFamily("zraft_split_brain", text, bool(split_brain(count.known)))
     text = "Whether each voter answers this gateway, and counts for a majority."
     up = GaugeMetricFamily("zraft_voter_up", text, labels=["voter"])
     for name in count.voters.names:

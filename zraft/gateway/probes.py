@@ -10,7 +10,7 @@ path                           for one node                                for t
 ``/health?serializable=true``  the same as ``/livez``                      any node works
 =============================  ==========================================  ===========================================
 
-``/readyz`` and ``/health`` also fail if the leader reports that it can commit nothing.
+``/readyz`` and ``/health`` also fail if the leader reports that it can commit nothing, or that a newer generation serves.
 
 ``/livez`` never depends on other nodes, and an orchestrator restarts nothing because a quorum is missing.
 """
@@ -22,9 +22,8 @@ from fastapi import APIRouter, Query
 from fastapi.responses import JSONResponse, PlainTextResponse
 
 from zraft import __version__
-from zraft.client.health import EMPTY_READ, trouble
+from zraft.client.health import EMPTY_READ, trouble, why_not_ready
 from zraft.client.status import TIMEOUT_S, ask_statuses, survey
-from zraft.client.voters import why_no_writes
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import Backend
 from zraft.gateway.shared import Shared
@@ -100,6 +99,8 @@ class Health:
     async def _read_at(self, node: NodeId, timeout_s: float) -> str:
         """Send a read; return why it fails."""
         config = self._backend.config
+        if all(each.id != node for each in config.nodes):
+            return f"{node} is no member any more"
         reply = (await self._backend.run(survey, config, EMPTY_READ, nodes=[node], timeout_s=timeout_s))[node]
         if reply is None:
             return f"{node} does not answer"
@@ -110,7 +111,7 @@ class Health:
         config = self._backend.config
         known = [each.id for each in config.nodes if each.id == leader]
         answers = await self._backend.run(ask_statuses, config, known) if known else {}
-        return "".join(why_no_writes(status) for status in answers.values() if status is not None)
+        return "".join(why_not_ready(status) for status in answers.values() if status is not None)
 
 
 def routes(backend: Backend, timeout_s: float) -> APIRouter:

@@ -22,6 +22,8 @@ level  version  data format  what begins with it
 6      0.11.0   7            exact codec and `handover` of classes; moves; users of leases; TTLs; increment
 =====  =======  ===========  ===========================================================================
 
+Data format 8, of version 0.12.0, adds the commit index and the generation file (`zraft.storage`). They need no level.
+
 A log is replayed at the levels at which it was written. So the rules of each level stay, with the texts of their refusals.
 
 **Users' machines** come into force in the same way, from level 5 on. Each member reports an `Edition` of each of its machines: the

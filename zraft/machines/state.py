@@ -25,6 +25,7 @@ import msgspec
 
 from zraft.errors import AccessDenied, AnswerTooLong, InvalidRequest, StoreFull, ZraftError
 from zraft.machines import failures, featurelevel, handover
+from zraft.machines.catalog.store import Catalog
 from zraft.machines.digest import digest_of
 from zraft.machines.keys.commands import Key
 from zraft.machines.keys.store import Keys
@@ -567,10 +568,21 @@ class Machines:
         self.lease_state, self.log_bytes = head.lease_state, head.log_bytes
         self.sessions.restore(sessions, head.session_ttl_ms, head.sessions_max)
 
-    def leap(self, last: EntryId, membership: Membership, by: int, *, keeps_sessions: bool) -> None:
+    @property
+    def highest_number(self) -> int:
+        """The highest of term, index, and the revisions of the built-in machines."""
+        return max(self.term, self.index, *self._revisions().values())
+
+    def _revisions(self) -> dict[str, int]:
+        return {
+            name: each.revision for name, each in self._machines.items() if isinstance(each, KeyValueStore | Catalog)
+        }
+
+    def leap(self, last: EntryId, membership: Membership, *, keeps_sessions: bool) -> None:
         """Skip ahead to `last`, which no earlier log can have reached, and start a new membership.
 
         A recovered cluster may have lost entries. The numbers assigned in those entries must not be assigned again.
+        Revisions continue at the new index. The numbers of a user's machine are unknown, so they leap as far as the term.
 
         Parameters
         ----------
@@ -578,12 +590,11 @@ class Machines:
             The entry to skip to: after the last one applied, in a later term.
         membership
             The membership from here on.
-        by
-            How many of its own numbers each `Numbering` machine skips.
         keeps_sessions
             Whether existing client sessions stay valid.
         """
         assert last.index > self.index and last.term > self.term, f"no leap: {last} after {self.index}@{self.term}"
+        revisions, by = self._revisions(), last.term - self.term
         self.index, self.term = last.index, last.term
         self.leader, self.membership, self.handover = None, membership, None
         if not keeps_sessions:
@@ -592,7 +603,7 @@ class Machines:
             observer.membership_changed(membership, self._here(name))
         for name, machine in sorted(self._machines.items()):
             if isinstance(machine, Numbering) and not self.own.waits(name, self.feature_level):
-                machine.leap(by)
+                machine.leap(last.index - revisions[name] if name in revisions else by)
 
 
 class _Answers:

@@ -8,6 +8,7 @@ from math import inf
 
 import msgspec
 
+from zraft.client.sides import split_brain
 from zraft.client.status import elected, read_status
 from zraft.cluster.status import ready_line
 from zraft.monitor.timeline import (
@@ -19,6 +20,7 @@ from zraft.monitor.timeline import (
     is_relevant,
 )
 from zraft.raft.types import NodeId
+from zraft.wire import splitbrain
 from zraft.wire.events import Event
 from zraft.wire.requests import Status
 
@@ -50,6 +52,8 @@ class Chronicle:
         """The lines that will not change, and when each is due."""
         self._statuses: dict[NodeId, Status] = {}
         self._is_ready = False
+        self._alarms: dict[NodeId, str] = {}
+        """What each node has last said about other generations."""
         self._unheard = {*nodes}
         self._patient_until_ms = inf
         """How long to wait for nodes that are still starting."""
@@ -71,9 +75,10 @@ class Chronicle:
             self._is_stale = True
         elif event.kind == "hook":
             self._others.append((now_ms + SETTLE_MS, Happening(event.wall_ms, event.node, str(event.data.get("line")))))
-        elif event.kind == "status" and not self._is_ready and (status := read_status(event.data)) is not None:
+        elif event.kind == "status" and (status := read_status(event.data)) is not None:
             self._statuses[event.node] = status
-            self._look_whether_ready(event.wall_ms, now_ms)
+            if not self._look_at_sides(status, event.wall_ms, now_ms) and not self._is_ready:
+                self._look_whether_ready(event.wall_ms, now_ms)
 
     def take(self, now_ms: float) -> list[Happening]:
         """Return the lines that are due, oldest first."""
@@ -86,6 +91,15 @@ class Chronicle:
         lines = [line for due_ms, line in self._others if due_ms <= now_ms] + [*due.values()]
         self._others = [each for each in self._others if each[0] > now_ms]
         return sorted(lines, key=lambda line: line.at_ms)
+
+    def _look_at_sides(self, status: Status, wall_ms: int, now_ms: float) -> bool:
+        """Add a line if a node newly reports a split brain, or that it stays out; return whether it reports either."""
+        sides = split_brain({status.node: status})
+        alarm = f"{splitbrain.SPLIT_BRAIN}: {splitbrain.summary(sides)} See zraft status" if sides else status.stays_out
+        if alarm and alarm != self._alarms.get(status.node):
+            self._others.append((now_ms + SETTLE_MS, Happening(wall_ms, status.node, alarm, is_bad=True)))
+        self._alarms[status.node] = alarm
+        return bool(alarm)
 
     def _look_whether_ready(self, wall_ms: int, now_ms: float) -> None:
         found = elected(self._statuses, len(self._nodes))

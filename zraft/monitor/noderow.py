@@ -3,12 +3,14 @@
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from zraft.client.headcount import Headcount
+from zraft.client.headcount import OTHER_GENERATION, STAYS_OUT, Headcount
+from zraft.client.sides import main_side, split_brain
 from zraft.client.verdict import Process, brief
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken
 from zraft.wire.requests import Status
+from zraft.wire.splitbrain import SPLIT_BRAIN
 
 _FAILED_FOR_MS = 300_000
 """How long a failure of the leader script is shown beside a node that no longer leads."""
@@ -66,7 +68,7 @@ def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
         state, about = _down(seen, cluster.processes.get(name))
         mark = "!" if state in ("DOWN", "FAILED") else " "
     else:
-        mark, state, about = _up(status, cluster)
+        mark, state, about = _among_sides(status, cluster) or _up(status, cluster)
     behind = None if state == "LEADER" else seen.behind
     hosts = hosts_of([seen.status, *cluster.statuses.values()])
     about = with_hosts(about, hosts)
@@ -85,6 +87,17 @@ def _down(seen: Seen, process: Process | None) -> tuple[str, str]:
     if process is not None:
         return ("DOWN", f"{process.reason}; restarting") if process.reason else ("starting", "")
     return "DOWN", "no contact yet" if seen.age_s is None else "no contact"
+
+
+def _among_sides(status: Status, cluster: Cluster) -> tuple[str, str, str] | None:
+    """Return mark, state and explanation of a node that a recovery has set apart from others; else None."""
+    state = "LEADER" if status.role == Role.LEADER else str(status.role)
+    if status.stays_out:
+        return "!", STAYS_OUT, "serves nothing; see zraft status"
+    if split_brain(cluster.statuses):
+        return "!", state, f"{SPLIT_BRAIN}{f': side of {status.leader}' if status.leader else ''}"
+    is_apart = status.last_index and status not in main_side(cluster.statuses.values())
+    return ("!", state, OTHER_GENERATION) if is_apart else None
 
 
 def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:

@@ -33,11 +33,13 @@ from zraft.raft.types import Endpoints, NodeId, Recovered
 from zraft.replica.addresses import Addresses
 from zraft.replica.autopilot import Discovery
 from zraft.replica.environment import Clock
+from zraft.storage import generationfile
 from zraft.storage.datadirectory import refuse_if_unfinished, start_from
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.wal import Storage
 from zraft.wire import names
 from zraft.wire.events import Event, Publisher
+from zraft.wire.generations import UNMARKED, Mark
 from zraft.wire.sockets import own_address
 
 LOOKUP_AGAIN_S = 2.0
@@ -66,6 +68,11 @@ def open_storage(config: Config, node_id: NodeId) -> Storage:
         new_disk_id=lambda: secrets.token_hex(16),
         progress=every_second(logger.info),
     )
+
+
+def read_mark(config: Config, node_id: NodeId) -> Mark:
+    """Return what the node's data directory records about generations; raises like `generationfile.read`."""
+    return generationfile.read(OsFileSystem(config.data_directory(node_id)), Mark.decode) or UNMARKED
 
 
 def discovery(config: Config, survey: Callable[[], Survey | None]) -> Discovery | None:
@@ -220,10 +227,11 @@ def check_repairable(raft: Raft, storage: Storage) -> None:
     """Raise `StorageError` if the disk has lost acknowledged entries, and no other voter could send them."""
     current = raft.memberships.current
     if raft.lacks_entries and not {*current.voters, *current.outgoing} - {raft.id}:
+        recover = "" if raft.settings.endpoints is None else ", or go on without them (zraft cluster recover)"
         raise StorageError(
             f"{storage}: acknowledged entries up to {raft.acknowledged.index} of term {raft.acknowledged.term} are lost, and"
             " there is no other voter to send them; put back an intact copy of the directory, restore a snapshot"
-            " (zraft snapshot restore), or go on without them (zraft cluster recover)"
+            f" (zraft snapshot restore){recover}"
         )
 
 

@@ -18,11 +18,12 @@ from zraft.node import logsinks
 from zraft.raft import describe
 from zraft.raft.messages import InstallSnapshot, PreVote, PreVoteResponse, RequestVote, RequestVoteResponse, TimeoutNow
 from zraft.raft.ready import Write
-from zraft.raft.types import Entry, EntryKind, NodeId, Snapshot
+from zraft.raft.types import Entry, EntryId, EntryKind, NodeId, Snapshot
 from zraft.replica.confidential import Confidential
 from zraft.replica.environment import Environment, Guard, Network
 from zraft.storage.wal import Storage
 from zraft.storage.writequeue import DiskNews, Draft, State, WriteQueue
+from zraft.wire.generations import Generation
 from zraft.wire.requests import Batch, Outcome, Reply
 from zraft.wire.scriptlease import PeerMessage
 
@@ -83,6 +84,10 @@ class LoggedNetwork:
         """Send `message`; see `Network`."""
         return self._network.send_to(address, target, message)
 
+    def set_generation(self, generation: Generation, *, has_served: bool) -> None:
+        """Mark later messages with this generation; see `Network`."""
+        self._network.set_generation(generation, has_served=has_served)
+
     def reply(self, client: bytes, reply: Reply) -> None:
         """Answer a client; see `Network`."""
         if reply.outcome not in (Outcome.DONE, Outcome.REFUSED):
@@ -131,6 +136,18 @@ class LoggedDisk:
     def fetch(self, target: NodeId, wanted: InstallSnapshot) -> None:
         """Read a piece of a snapshot for a follower."""
         self._disk.fetch(target, wanted)
+
+    def note_commit(self, committed: EntryId) -> None:
+        """Have a later write store the commit index."""
+        self._disk.note_commit(committed)
+
+    def flush_commit(self) -> None:
+        """Store the commit index."""
+        self._disk.flush_commit()
+
+    def store_generation(self, data: bytes) -> None:
+        """Replace the generation file."""
+        self._disk.store_generation(data)
 
     def news(self) -> list[DiskNews]:
         """Return results about snapshots."""

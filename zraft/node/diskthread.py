@@ -18,7 +18,7 @@ from zraft.node.counters import NodeCounters
 from zraft.node.snapshotchild import SnapshotChild
 from zraft.raft.messages import InstallSnapshot
 from zraft.raft.ready import Write
-from zraft.raft.types import NodeId, Snapshot
+from zraft.raft.types import EntryId, NodeId, Snapshot
 from zraft.storage.failures import lacks_memory, out_of_memory
 from zraft.storage.segments import SETTLE_MS
 from zraft.storage.snapshots import SnapshotFiles
@@ -62,6 +62,15 @@ class Store(Protocol):
 
     def fetch(self, target: NodeId, wanted: InstallSnapshot) -> None:
         """Read a piece of a snapshot for a follower."""
+
+    def note_commit(self, committed: EntryId) -> None:
+        """Have the next slot record the commit index. Safe in another thread."""
+
+    def flush_commit(self) -> None:
+        """Write a slot for the commit index, unless the last slot has it."""
+
+    def store_generation(self, data: bytes) -> None:
+        """Replace the generation file."""
 
     def take_news(self) -> list[DiskNews]:
         """Return the results since the last call."""
@@ -193,6 +202,18 @@ class DiskThread:
     def fetch(self, target: NodeId, wanted: InstallSnapshot) -> None:
         """Read a piece of a snapshot for a follower."""
         self._queue.put(lambda: self._store.fetch(target, wanted))
+
+    def note_commit(self, committed: EntryId) -> None:
+        """Have a later write store the commit index."""
+        self._store.note_commit(committed)
+
+    def flush_commit(self) -> None:
+        """Store the commit index, unless a write has done so."""
+        self._queue.put(self._store.flush_commit)
+
+    def store_generation(self, data: bytes) -> None:
+        """Replace the generation file, before later writes."""
+        self._queue.put(lambda: self._store.store_generation(data))
 
     def news(self) -> list[DiskNews]:
         """Return the results since the last call. Call it whenever `completed` is called."""

@@ -27,6 +27,7 @@ CALLERS_MAX = 16
 _OF_OTHER_KEYS = (zmq.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC, zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
 """How the handshake of a node with another secret fails, or with none. That of a port scanner fails earlier."""
 _REJOIN = "it needs zraft join, not zraft init (zraft help machines)"
+_OLD_MEMBERS = "these may be old members from before a restore: stop them, and join them again (zraft help backup)"
 
 
 class Refusal(NamedTuple):
@@ -65,6 +66,12 @@ class OtherClusters:
         self._port: tuple[Socket, Socket] | None = None
         """The peer port, and its monitor."""
         self._failing_since = self._failed_at = -inf
+        self.may_be_restored = False
+        """Set by the node: its term has leapt, so this cluster is no mistake of ``zraft init``."""
+
+    @property
+    def _fix_for_caller(self) -> str:
+        return _OLD_MEMBERS if self.may_be_restored else f"if this host was installed again, {_REJOIN}"
 
     def watch(self, port: Socket) -> None:
         """Follow the handshakes at the peer port."""
@@ -92,7 +99,10 @@ class OtherClusters:
         """Return a sentence for each peer at whose address another cluster runs, or may run."""
         found = []
         for node, (endpoint, handshake, cluster_id) in sorted(refusals.items()):
-            cure = f"if that host was installed again, {_REJOIN}"
+            cure = (
+                "if a backup was restored there, stop the old members, also this node (zraft help backup); if that host"
+                f" was installed again, {_REJOIN}"
+            )
             if handshake:
                 found.append(
                     f"{node} {handshake}, so another cluster may run at {endpoint}; {cure}; otherwise give all nodes the same"
@@ -110,7 +120,7 @@ class OtherClusters:
         return [
             one_line(
                 f"another cluster, {cluster:016x}, expects {each.addressee} at the address of this node, and {each.who} calls"
-                f" here; if this host was installed again, {_REJOIN}; otherwise correct the address in that cluster"
+                f" here; {self._fix_for_caller}; otherwise correct the address in that cluster"
             )
             for cluster, each in sorted(self._callers.items())
             if each.last_at >= each.first_at + LASTING_MS
@@ -121,8 +131,8 @@ class OtherClusters:
         if self._failed_at < self._failing_since + FAILING_MS:
             return []
         line = (
-            "a process with another secret keeps calling at the peer port, so another cluster may expect a member here; if this"
-            f" host was installed again, {_REJOIN}; otherwise give all nodes the same security.secret_file"
+            "a process with another secret keeps calling at the peer port, so another cluster may expect a member here;"
+            f" {self._fix_for_caller}; otherwise give all nodes the same security.secret_file"
         )
         return [line]
 

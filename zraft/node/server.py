@@ -68,6 +68,7 @@ from zraft.wire import names
 from zraft.wire.codec import new_boot_id
 from zraft.wire.counters import Counters
 from zraft.wire.events import Event, Publisher
+from zraft.wire.generations import LEAP_MIN
 from zraft.wire.requests import CountersRequest, Hello, JoinRequest, LinkFaults, Outcome, PastEvents, Reply
 
 MESSAGES_PER_TURN_MAX = 256
@@ -196,6 +197,7 @@ class Node:
         self._slow_calls = SlowCalls(config, self._mounted, self._describers)
         self._rejected = Rejections(self._clock.now_ms)
         self._storage = bootstrap.open_storage(config, node_id)
+        self._mark = bootstrap.read_mark(config, node_id)
         self._guard = GuardProcess(config.hooks.grace_ms, config.data_directory(node_id) / LOCK)
         if self._secret:
             self._guard.secret([pair.secret for pair in self._secret])
@@ -318,6 +320,7 @@ class Node:
             compare_every_ms=config.comparison.every_ms,
             size_describers=size_describers(self._mounted) if self._secret else None,
             last_digests=digestfile.read(config.data_directory(self._id)),
+            mark=self._mark,
         )
         replica.lease_holder.take_over_leases(self._past)
         bootstrap.check_repairable(replica.raft, self._storage)
@@ -354,6 +357,7 @@ class Node:
         self._clean_stop.check_guard()
         self._transport.leave_clients()
         self._guard.close(self._config.hooks.stopping_ms / 1_000, self._replica.guard_reported, self._signals)
+        self._disk.flush_commit()
         self._keep_digests()
         return 128 + signal.SIGINT if signal.SIGINT in self._signals.numbers else 0
 
@@ -406,9 +410,9 @@ class Node:
 
     def _receive_messages(self) -> None:
         replica, watch = self._replica, self._name_watch
-        for source, message, address in self._transport.receive_peers(MESSAGES_PER_TURN_MAX):
+        for source, message, address, generation in self._transport.receive_peers(MESSAGES_PER_TURN_MAX):
             if watch is None or watch.counts(source):
-                replica.receive(source, message, address)
+                replica.receive(source, message, address, generation)
 
     def _receive_requests(self) -> None:
         for client, request, batch, key in self._admission.requests(
@@ -477,6 +481,7 @@ class Node:
         logsinks.publish_pending()
 
     def _look_who_is_there(self, now: float) -> None:
+        self._transport.other_clusters.may_be_restored = self._replica.raft.term >= LEAP_MIN
         self._transport.other_clusters.look()
         if self._name_watch is not None:
             self._name_watch.look(now)

@@ -34,7 +34,7 @@ from zraft.errors import ProtocolError
 from zraft.files import Lock
 from zraft.keys import Keyring
 from zraft.node.callers import Callers, key_in
-from zraft.node.claimants import ClaimantLinks
+from zraft.node.claimants import RECONNECT_MS, ClaimantLinks
 from zraft.node.connectionlimit import ConnectionLimit, RareWarning
 from zraft.node.counters import NodeCounters
 from zraft.node.heartbeats import HeartbeatLane
@@ -49,6 +49,7 @@ from zraft.wire.authenticator import CLIENT, Authenticator, Keys, user_of
 from zraft.wire.authenticator import EVENTS as EVENTS_PORT
 from zraft.wire.codec import Codec, Received
 from zraft.wire.events import Publisher
+from zraft.wire.generations import Generation, Presence
 from zraft.wire.link import ConnectionWatch
 from zraft.wire.moves import may_be_clone
 from zraft.wire.poller import Poller
@@ -137,6 +138,8 @@ class Transport:
         self._moved_to = ""
         self._codec = Codec(cluster_id, me.id, boot_id)
         self._boot_id, self._advertised = boot_id, advertised or me.peer
+        self._served: Generation | None = None
+        """The generation that replies name."""
         self._peer_codecs: dict[NodeId, Codec] = {}
         """Each peer gets another boot id; see `addressing.boot_id_towards`."""
         self._addressee = addressee or Addressee(me.id, boot_ms, logger.warning)
@@ -263,20 +266,35 @@ class Transport:
         """Send `message` to a process that claims to be `target`; return False if there is no connection yet."""
         return target in self.lost_to or self.claimants.send(target, address, self._codec.encode(message))
 
-    def receive_peers(self, count_max: int) -> Iterator[tuple[NodeId, PeerMessage, str]]:
-        """Yield at most `count_max` valid messages from peers, each with the endpoint that its sender gives for itself."""
+    def set_generation(self, generation: Generation, *, has_served: bool) -> None:
+        """Mark later messages to peers with this generation; with `has_served`, also the replies to clients."""
+        self._served = generation if has_served else None
+        self._codec = Codec(self._codec.cluster_id, self._me.id, self._boot_id, generation)
+        self._peer_codecs = {peer: self._codec_towards(peer) for peer in self._peer_codecs}
+
+    def _codec_towards(self, peer: NodeId) -> Codec:
+        boot_id = addressing.boot_id_towards(peer, self._boot_id)
+        return Codec(self._codec.cluster_id, self._me.id, boot_id, self._codec.generation)
+
+    def receive_peers(self, count_max: int) -> Iterator[tuple[NodeId, PeerMessage, str, Generation]]:
+        """Yield at most `count_max` valid messages from peers, each with its sender's own endpoint and generation."""
         for connection, received, size in self._receive(self.peers_in, "peer", codec.PEER_KINDS, count_max):
             source = received.source
             if source in self.deaf_to:
                 self._peer_counters.faults += 1
                 continue
+            name = routing_id(source, received.boot_id)
+            endpoint = connection[len(name) + 1 :].decode(errors="replace")
+            if type(received.message) is Presence or self._is_of_other_generation(received):
+                # The sender must not become a guest, or count as the member of its name.
+                self._note_caller(received, getattr(received.message, "address", endpoint))
+                yield source, received.message, endpoint, received.generation
+                continue
             if not connection.endswith(_HEARTBEATS_END):
                 self.links.heard.add(source)
             elif self.links.socket(source) is None:
                 continue  # Its other connection will tell where to answer.
-            name = routing_id(source, received.boot_id)
             proper = connection.startswith(name) and connection[len(name) : len(name) + 1] in (b"", b":")
-            endpoint = connection[len(name) + 1 :].decode(errors="replace")
             if source not in self.links and may_be_clone(received.message):
                 continue  # Only a node that knows where the member is can judge that.
             if source not in self.links and not (proper and self._admit(source, endpoint)):
@@ -287,7 +305,16 @@ class Transport:
                 self._rejected("peer", f"{source}: {wrong}")
             else:
                 self._peer_counters.received(source, received.message, size)
-                yield source, received.message, endpoint
+                yield source, received.message, endpoint, received.generation
+
+    def _is_of_other_generation(self, received: Received) -> bool:
+        is_other = received.generation != self._codec.generation
+        return is_other and not isinstance(received.message, codec.BETWEEN_GENERATIONS)
+
+    def _note_caller(self, received: Received, endpoint: str) -> None:
+        # A process has one of these boot ids on its links to peers, and the other on those of `send_to`.
+        boot_id = min(received.boot_id, addressing.boot_id_towards(self._me.id, received.boot_id))
+        self.claimants.called(received.source, endpoint, boot_id)
 
     def _admit(self, source: NodeId, endpoint: str) -> bool:
         """Accept an unknown sender as a guest; return False if its endpoint is unusable."""
@@ -308,6 +335,8 @@ class Transport:
 
     def reply(self, client: bytes, reply: Reply) -> None:
         """Answer a client; if it is gone or its queue is full, count the reply as dropped. The client may ask again."""
+        if self._served is not None:
+            reply = msgspec.structs.replace(reply, generation=self._served)
         frames = self._codec.encode(reply)
         self._client_counters.answered(client, reply)
         connection = client if self._callers is None else self._callers.routing_id(client)
@@ -414,6 +443,8 @@ class Transport:
             try:
                 received = self._codec.decode(found, kinds)
             except ProtocolError as error:
+                if socket is self.peers_in and codec.is_presence_of_stranger(found, self._codec.cluster_id):
+                    continue  # A recovered cluster asks at a former address; that is no fault here.
                 self._rejected(name, str(error))
                 theirs = self._codec.of_sender(found)
                 if theirs is not self._codec and (addressee is not None or socket is not self.peers_in):
@@ -426,7 +457,9 @@ class Transport:
                             )
                             self.other_clusters.called(theirs.cluster_id, foreign.source, addressee, address)
                 continue
-            if self._addressee.accepts(addressee, received.source, is_client=socket is not self.peers_in):
+            if type(received.message) is Presence and socket is self.peers_in:
+                yield sender, received, sum(map(len, found))  # It is meant for whichever node has the address now.
+            elif self._addressee.accepts(addressee, received.source, is_client=socket is not self.peers_in):
                 yield sender, received, sum(map(len, found))
             else:
                 self._send_back(socket, connection, getattr(received.message, "id", 0))
@@ -440,7 +473,7 @@ class Transport:
 
     def _send_back(self, socket: Socket, connection: bytes, request: int) -> None:
         """Tell a sender that it has reached the wrong node. It would otherwise keep that connection for ever."""
-        refusal = Reply(request, Outcome.REFUSED, message=f"this is {self._me.id}")
+        refusal = Reply(request, Outcome.REFUSED, message=f"this is {self._me.id}", generation=self._served)
         self.poller.touched(socket)
         with suppress(zmq.ZMQError):  # The sender has gone, or has not read the last refusal yet.
             sockets.send(socket, [connection, *self._codec.encode(refusal)])
@@ -459,20 +492,24 @@ class Transport:
         files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         self._limits.append(ConnectionLimit(socket, files_max, self._warn_of_connections))
 
-    def _connected_to_claimant(self, node: NodeId, endpoint: str) -> Socket:
+    def _connected_to_claimant(self, node: NodeId, endpoint: str) -> ConnectionWatch:
         with ExitStack() as on_error:
             socket = self._factory.to_peer(endpoint, node, routing_id(self._me.id, self._boot_id, f"to {endpoint}"))
             on_error.callback(socket.close, 0)
+            socket.set(zmq.RECONNECT_IVL, RECONNECT_MS)
+            socket.set(zmq.RECONNECT_IVL_MAX, RECONNECT_MS)
+            watch = ConnectionWatch(socket, endpoint, self._factory.keyring)
+            on_error.callback(watch.close)
             names.connect(socket, endpoint)
             on_error.pop_all()
-        return socket
+        return watch
 
     def _connected(self, peer: NodeId, endpoint: str) -> tuple[Socket, HeartbeatLane | None]:
         boot_id = addressing.boot_id_towards(peer, self._boot_id)
         self._peer_codecs = {
             node: each for node, each in self._peer_codecs.items() if self.links.socket(node) is not None
         }
-        self._peer_codecs[peer] = Codec(self._codec.cluster_id, self._me.id, boot_id)
+        self._peer_codecs[peer] = self._codec_towards(peer)
 
         def dealer(purpose: str) -> Socket:
             return self._factory.to_peer(endpoint, peer, routing_id(self._me.id, boot_id, purpose))

@@ -161,6 +161,8 @@ class Raft(Voter):
             self.acknowledged = recovered.acknowledged
         if recovered.snapshots:
             self._begin_from(recovered.snapshots[-1])
+        if log.term_at(recovered.committed.index) == recovered.committed.term:
+            self.commit(recovered.committed.index)  # A commit is final, so it needs no leader to repeat it.
         self._handed_to_apply = self.log.last_applied
         """Last index that `Ready.committed` has contained."""
         self._reason = "startup"
@@ -380,6 +382,12 @@ class Raft(Voter):
         self.now = now
         if isinstance(self.role, Leader):
             self.become_follower(self.term, None, reason)
+
+    def abstain(self, now: float) -> None:
+        """Neither vote nor stand for election, until the caller clears `abstains`. A leader must not call this."""
+        self.now, self.abstains = now, True
+        if not isinstance(self.role, Follower):
+            self.become_follower(self.term, None, "startup")
 
     def election_order(self) -> list[NodeId]:
         """Return the nodes that should stand for election if this leader ends, in this order.

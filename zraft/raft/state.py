@@ -119,6 +119,8 @@ class State(ABC):
 
     differs = False
     """Set by the caller: this node's state is not that of the majority, so other nodes should lead, as with `reluctant`."""
+    abstains = False
+    """Whether this node takes no part in elections, for a reason outside the protocol; see `Raft.abstain`."""
     is_ordered_here = False
     """Set by the caller: the operator has said that this process is the member, although the log has another address."""
 
@@ -246,6 +248,8 @@ class State(ABC):
         """
         if self.lacks_entries or self.waits_for_move:
             return False
+        if self.abstains:
+            return False
         if self.log.last_index == 0:
             return self.is_voter
         known = self.memberships
@@ -261,6 +265,8 @@ class State(ABC):
         present data directory, a leader has seen that directory, so no promise made under it is lost. Otherwise nodes
         could not elect a new leader if the first one failed before they received their registration.
         """
+        if self.abstains:
+            return "another generation of the cluster may serve"
         ours = max(self.log.last, self.acknowledged)
         if candidate_last < ours:
             lost = ", of which the disk has lost some" if self.lacks_entries else ""

@@ -230,6 +230,8 @@ class Recovered(msgspec.Struct, frozen=True):
     """The kept snapshots, oldest first; the state machines have been restored from the last one."""
     acknowledged: EntryId = EntryId(0, 0)
     """The last entry that this node may have acknowledged, if the disk has lost it since; otherwise (0, 0)."""
+    committed: EntryId = EntryId(0, 0)
+    """An entry that this node knew to be committed; (0, 0) if the disk names none."""
 
 
 class Cause(StrEnum):

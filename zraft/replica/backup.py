@@ -5,11 +5,14 @@ The moment is that of a linearizable read, so a backup contains every write ackn
 is refused with `IN_PROGRESS`, and the client asks again. A backup does not use the snapshots of log compaction, because a
 newer snapshot replaces them before a slow client has read them.
 
+A stale backup needs no leader: it has what this node knows to be committed.
+
 A backup can only be read forwards. Its newest piece is kept, so that it can be sent again if the reply is lost. A
 backup that is no longer read is dropped, because it keeps old state in memory.
 """
 
 import hashlib
+from collections.abc import Callable
 
 import msgspec
 
@@ -20,7 +23,7 @@ from zraft.machines.user.chunks import SnapshotFailed
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.ready import ReadReady
-from zraft.raft.types import EntryId, Index, Membership
+from zraft.raft.types import EntryId, EntryKind, Index, Membership
 from zraft.replica.environment import Export, Exporter, Network
 from zraft.wire.requests import IN_PROGRESS, REVOKED, BackupPiece, BackupRequest, From, Outcome, Reply
 
@@ -56,6 +59,7 @@ class _Backup:
         self._next_piece: bytes | None = None
         """The piece after the newest, once it is taken from the export."""
         self._digest = hashlib.sha256()
+        self.warning = ""
 
     def advance(self) -> bool:
         """Advance to the next piece; return False if that is not ready. Raises as `Export.take` does.
@@ -91,10 +95,14 @@ class Backups:
         Sends the replies.
     export
         Makes the pieces.
+    split_brain
+        Returns the warning that another generation serves too; empty if none does.
     """
 
-    def __init__(self, raft: Raft, machines: Machines, network: Network, export: Exporter) -> None:
-        self._export = export
+    def __init__(
+        self, raft: Raft, machines: Machines, network: Network, export: Exporter, split_brain: Callable[[], str] = str
+    ) -> None:
+        self._export, self._split_brain = export, split_brain
         self._raft = raft
         self._machines = machines
         self._network = network
@@ -123,6 +131,11 @@ class Backups:
             self._refuse(client, wanted, Outcome.REFUSED, "this backup is about to start")
         elif not self._has_room():
             self._refuse(client, wanted, Outcome.REFUSED, f"busy: {BACKUPS_MAX} backups are in progress")
+        elif wanted.is_stale and not self._raft.log.commit_index:
+            why = f"{self._raft.id} knows of no committed entry; try another --node, or copy its data directory"
+            self._refuse(client, wanted, Outcome.INVALID, why)
+        elif wanted.is_stale:
+            self._confirmed.insert(0, (self._raft.log.commit_index, _Waiting(client, wanted, False, key)))
         else:
             self._start_read(client, wanted, now, key)
 
@@ -205,8 +218,20 @@ class Backups:
         membership = self._raft.memberships.at(machines.index)
         last = EntryId(machines.term, machines.index)
         backup = _Backup(last, machines.time_ms, membership, self._export(machines.snapshot), now)
+        backup.warning = self._warning(wanted)
         self._backups[wanted.copy] = backup
         self._send_next(client, wanted, backup)
+
+    def _warning(self, wanted: BackupRequest) -> str:
+        """Return which acknowledged writes a backup that begins now may lack."""
+        node = self._raft.id
+        if split_brain := self._split_brain():
+            return f"{split_brain} This backup has only the side of {node}"
+        if not wanted.is_stale:
+            return ""
+        count = len(self._raft.log.unapplied(EntryKind.COMMAND))
+        rest = f", and its log has {count:,} more that may be committed; keep its data directory too" if count else ""
+        return f"this is the own state of {node}: other nodes may have newer writes{rest}"
 
     def _send_next(self, client: bytes, wanted: BackupRequest, backup: _Backup) -> None:
         """Send the newest piece again, or the next one."""
@@ -232,7 +257,14 @@ class Backups:
 
     def _send(self, client: bytes, wanted: BackupRequest, backup: _Backup) -> None:
         piece = BackupPiece(
-            self._raft.id, backup.last, backup.time_ms, backup.membership, backup.offset, backup.piece, backup.sha256
+            self._raft.id,
+            backup.last,
+            backup.time_ms,
+            backup.membership,
+            backup.offset,
+            backup.piece,
+            backup.sha256,
+            backup.warning,
         )
         result = msgspec.to_builtins(piece, builtin_types=(bytes,))
         self._network.reply(client, Reply(wanted.id, Outcome.DONE, result, self._raft.leader))

@@ -18,6 +18,7 @@ from zraft.raft.types import Index, NodeId
 from zraft.replica.budget import Budget
 from zraft.storage.writequeue import WriteQueue
 from zraft.wire.comparison import Digests
+from zraft.wire.generations import Generation
 from zraft.wire.requests import Reply
 from zraft.wire.scriptlease import PeerMessage
 
@@ -44,6 +45,9 @@ class Network(Protocol):
 
     def send_to(self, address: str, target: NodeId, message: PeerMessage) -> bool:
         """Do the same for a process at another address than the member has."""
+
+    def set_generation(self, generation: Generation, *, has_served: bool) -> None:
+        """Mark later messages to peers with this generation; with `has_served`, also the replies to clients."""
 
     def reply(self, client: bytes, reply: Reply) -> None:
         """Send `reply` without blocking. A client repeats its request if the reply is lost."""

@@ -8,7 +8,7 @@ from zraft.raft.candidate import PreCandidate
 from zraft.raft.core import Raft
 from zraft.raft.ready import Note
 from zraft.text import spoken
-from zraft.wire.requests import LAST_RESORT
+from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS
 
 WARN_AFTER_TIMEOUTS = 3
 """For how many election timeouts a node asks for votes before it warns. An ordinary election is over by then."""
@@ -28,7 +28,15 @@ class Leaderless:
         Says whether the others have refused this process as their member. Then they may well have a majority.
     """
 
-    def __init__(self, raft: Raft, log: Callable[[str, str], None], is_refused: Callable[[float], bool]) -> None:
+    def __init__(
+        self,
+        raft: Raft,
+        log: Callable[[str, str], None],
+        is_refused: Callable[[float], bool],
+        *,
+        has_identical_replicas: bool = False,
+    ) -> None:
+        self._last_resort = LAST_RESORT_OF_REPLICAS if has_identical_replicas else LAST_RESORT
         self._raft = raft
         self._is_refused = is_refused
         self._log = log
@@ -68,6 +76,6 @@ class Leaderless:
         elif self._is_refused(now) or quorum.tally(dict.fromkeys(attempt.votes, True), current) is quorum.Tally.WON:
             advice = "zraft status says why"
         else:
-            advice = f"start the other nodes, or check the network; {LAST_RESORT}"
+            advice = f"start the other nodes, or check the network; {self._last_resort}"
         self._warned_at = now
         self._log("WARNING", f"no majority for {spoken((now - self._since) / 1_000)}: {', '.join(reasons)}; {advice}")

@@ -234,6 +234,9 @@ class Moves:
         raft, own = self._raft, self._own
         if own is None:
             return
+        if raft.abstains:
+            self.deadline = inf
+            return
         if raft.hears_leader():
             self._led_at = now
         if self._ahead:

@@ -130,6 +130,8 @@ class PendingRequests:
         Whether nodes that a request removes are kept from joining by themselves.
     export
         Makes backups outside the event loop.
+    split_brain
+        Returns the warning that another generation serves too; empty if none does.
     """
 
     def __init__(
@@ -143,6 +145,7 @@ class PendingRequests:
         bars: bool = False,
         hosts: HostsNow = dict,
         export: Exporter = InstantExport,
+        split_brain: Callable[[], str] = str,
     ) -> None:
         self._wall_ms = wall_ms
         self._raft = raft
@@ -171,7 +174,7 @@ class PendingRequests:
         self._membership_requests = MembershipRequests(
             raft, network, addresses or Addresses({}), bars=bars, hosts=hosts
         )
-        self._backups = Backups(raft, machines, network, export)
+        self._backups = Backups(raft, machines, network, export, split_brain)
         self.expiry = Expiry(raft, machines)
         """Counts the time of leases, and answers questions about it."""
         self.watches = Watches(raft, machines, network)

@@ -29,12 +29,14 @@ from zraft.replica.addresses import Addresses
 from zraft.replica.autopilot import Discovery, Pilot
 from zraft.replica.budget import IsLate, Job, Worker, by_clock
 from zraft.replica.commitpoll import CommitPoll
+from zraft.replica.commitrecord import CommitRecord
 from zraft.replica.compaction import Compaction
 from zraft.replica.confidential import Confidential, confidential, shown
 from zraft.replica.divergence.node import Comparison
 from zraft.replica.divergence.replaycheck import ReplayCheck
 from zraft.replica.divergence.verifier import Verifier
 from zraft.replica.environment import Environment, Host
+from zraft.replica.generations import Generations
 from zraft.replica.handover import Handovers
 from zraft.replica.hindrances import Hindrances
 from zraft.replica.leaderless import Leaderless
@@ -46,11 +48,13 @@ from zraft.replica.querywatches import QueryWatches
 from zraft.replica.scriptlease import LeaseHolder
 from zraft.wire.comparison import Difference, Digests, Inquiry, Report
 from zraft.wire.events import Publisher
+from zraft.wire.generations import ORIGINAL, UNMARKED, Generation, Mark, Presence
 from zraft.wire.moves import AddressAnswer, AddressClaim
 from zraft.wire.requests import (
     QUERY_WATCHES,
     BackupRequest,
     Commands,
+    From,
     Hello,
     Outcome,
     Queries,
@@ -112,6 +116,8 @@ class Replica:
     size_describers
         For an encrypted cluster: like `describers`, but without values. Keys below the role ``read`` get these texts, and
         so do all events, since such keys may subscribe. None for a cluster without keys.
+    mark
+        What the data directory records about generations.
     """
 
     _rounds_lost = 0, -ROUNDS_LOST_EVERY_MS
@@ -144,6 +150,7 @@ class Replica:
         last_digests: Digests | None = None,
         compare_every_ms: int = 0,
         size_describers: Mapping[str, Describer] | None = None,
+        mark: Mark = UNMARKED,
     ) -> None:
         machines.own.check_log(
             (each for each in recovered.entries if each.index > machines.index), machines.feature_level
@@ -163,6 +170,8 @@ class Replica:
         self._first_new_index = self.raft.log.last_index + 1
         """Entries before this index were recovered; their events were published by an earlier process."""
         self._addresses = addresses or Addresses({})
+        self.generations = Generations(self.raft, mark, self._addresses, environment, log)
+        self._commit_record = CommitRecord(self.raft, environment.disk, recovered.committed.index)
         self.pending = PendingRequests(
             self.raft,
             machines,
@@ -172,6 +181,7 @@ class Replica:
             bars=bool(discovery),
             hosts=lambda: host.health().get("hosts", {}),
             export=environment.export,
+            split_brain=self.generations.split_brain,
         )
         self.moves = Moves(self.raft, self._addresses, environment.network, environment.secrets, log)
         self._pilot = None if discovery is None else Pilot(self.raft, discovery, log)
@@ -201,7 +211,7 @@ class Replica:
             on_change=self._difference_changed,
         )
         self._hindrances = Hindrances(self.raft, log)
-        self._leaderless = Leaderless(self.raft, log, self.moves.is_refused)
+        self._leaderless = Leaderless(self.raft, log, self.moves.is_refused, has_identical_replicas=bool(discovery))
         self._verifier = Verifier(self.raft, self.comparison, self._hindrances, environment.network, compare_every_ms)
         self._query_watches = QueryWatches(
             self.raft, machines, environment.network, self.comparison.refusal, self.pending.usage
@@ -243,11 +253,23 @@ class Replica:
             self._hindrances.look(self._now)
         return self._now
 
-    def receive(self, source: NodeId, message: PeerMessage, address: str = "") -> None:
+    def receive(
+        self, source: NodeId, message: PeerMessage, address: str = "", generation: Generation = ORIGINAL
+    ) -> None:
         """Handle a message from a peer or from its guard. `address` is where the peer says that it is."""
         if isinstance(message, Notice):
             self.lease_holder.notices.take(source, message)
-            return
+        elif isinstance(message, Presence):
+            self.generations.receive(source, message, self._now)
+        elif generation != self.generations.mark.generation:
+            self.generations.called(source, generation, message, address, self._now)
+        elif not self.generations.mark.stays_out_for:
+            self._receive_own(source, message, address)
+
+    def _receive_own(
+        self, source: NodeId, message: Message | Inquiry | Report | AddressClaim | AddressAnswer, address: str
+    ) -> None:
+        """Handle a message of this node's generation."""
         if isinstance(message, (Inquiry, Report)):
             self._verifier.receive(source, message, self._now)
             return
@@ -279,6 +301,13 @@ class Replica:
             case RecentEvents():
                 recent = [msgspec.to_builtins(event) for event in self._publisher.recent(request.count)]
                 self._environment.network.reply(client, Reply(request.id, Outcome.DONE, recent, self.raft.leader))
+            case BackupRequest() if self.generations.mark.stays_out_for and request.source != From.LEADER:
+                self.pending.request(client, msgspec.structs.replace(request, is_stale=True), batch, self._now, key)
+            case _ if self.raft.abstains:
+                why = self.generations.refusal()
+                self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, None, why))
+            case Queries() if _reads_own_state(request) and (why := self._commit_record.refusal()):
+                self._environment.network.reply(client, Reply(request.id, Outcome.REFUSED, None, self.raft.leader, why))
             case VerifyRequest():
                 self._verifier.request(client, request, self._now)
             case Queries() if request.machine == QUERY_WATCHES:
@@ -296,7 +325,8 @@ class Replica:
         hello = {"node": self.raft.id, "leader": self.raft.leader, **self._host.hello()}
         current = self.raft.memberships.current
         former = {node: [each.client for each in left] for node, left in self._addresses.former(current).items()}
-        return hello | {name: each for name, each in (("barred", current.barred), ("former", former)) if each}
+        rare = {"barred": current.barred, "former": former, "refusal": self.generations.refusal()}
+        return hello | {name: each for name, each in rare.items() if each}
 
     def _distrust(self, request: Any) -> str:
         """Return why this node must not answer a read or begin a backup; empty if it may, and for other requests."""
@@ -352,6 +382,8 @@ class Replica:
             self._propose(is_late)
         if self._pilot is not None:
             self._pilot.turn(self._now)
+        if self._now >= self.generations.deadline:
+            self.generations.turn(self._now)
         self.moves.turn(self._now)
         self._verifier.turn(self._now)
         if self._replay_check.is_comparing:
@@ -370,8 +402,11 @@ class Replica:
         now = now_ms()
         self.busy = self.lease_holder.turn(now) or self.busy
         self.busy = self._commit_poll.turn(now, is_watched=self.pending.watches.is_waiting) or self.busy
+        self._commit_record.turn(now)
         self.deadline = min(
             self.raft.deadline,
+            self.generations.deadline,
+            self._commit_record.deadline,
             self.moves.deadline,
             self.pending.deadline,
             self.pending.watches.deadline,
@@ -510,6 +545,7 @@ class Replica:
             self._role_since = self._now
         if change.leader is not None:
             self._leaderless.end()
+            self.generations.found_leader(self._now)
         self.lease_holder.role_changed(change.reason)
         self.publish_status()
 
@@ -556,7 +592,8 @@ class Replica:
         """
         raft, role = self.raft, self.raft.role
         conflicts = self.moves.conflicts(self._now) + self._host.conflicts()
-        warnings = conflicts + self._warnings() + self.lease_holder.warnings() + self._host.warnings()
+        warnings = self.generations.warnings() + conflicts + self._warnings()
+        warnings += self.lease_holder.warnings() + self._host.warnings()
         script = self.lease_holder.last_run()
         if not with_private:
             warnings = [each for each in warnings if not isinstance(each, Confidential)]
@@ -591,6 +628,9 @@ class Replica:
             outgoing=self._outgoing(),
             hindered=self._hindrances.all(),
             conflicts=conflicts,
+            side=self.generations.side(),
+            rivals=self.generations.rivals(),
+            stays_out=self.generations.stays_out(),
             **self._host.health(),
         )
 
@@ -628,6 +668,11 @@ class Replica:
         role = self.raft.role
         since = role.rounds.confirmed_sent_at if isinstance(role, Leader) else role.timer_from
         return max(0, int(self._environment.clock.now_ms() - since))
+
+
+def _reads_own_state(request: Queries) -> bool:
+    """Return whether a node answers these queries without asking its leader."""
+    return request.source == From.STALE or request.machine == CHANGES
 
 
 def _has_commands(message: AppendEntries) -> bool:

@@ -20,6 +20,7 @@ Reading order
 8. `clients` uses the state machines of `machines` and writes a `history`, which the `checkers` compare with the log.
 9. `sessionclient`, `lockclient` and `watchclient` run the decisions of the product's client, each in a `clientprocess`.
    `keepalive` and `watcher` stand in for the threads that keep its leases alive and ask for its watches.
+10. `disasters` recovers nodes of a second cluster, and `generations` checks that its sides stay apart.
 11. `own` tests a user's state machine.
 
 What is simulated

@@ -12,7 +12,7 @@ from random import Random
 from zraft.errors import StorageError
 from zraft.raft.messages import InstallSnapshot
 from zraft.raft.ready import Write
-from zraft.raft.types import NodeId, Snapshot
+from zraft.raft.types import EntryId, NodeId, Snapshot
 from zraft.simulation.disk import Disk, Ended
 from zraft.simulation.durable import Durable
 from zraft.simulation.plan import Plan
@@ -139,6 +139,18 @@ class DiskThread:
     def fetch(self, target: NodeId, wanted: InstallSnapshot) -> None:
         """Read a piece of a snapshot for a follower."""
         self._add_job(lambda: self._storage.fetch(target, wanted))
+
+    def note_commit(self, committed: EntryId) -> None:
+        """Have a later write store the commit index."""
+        self._storage.note_commit(committed)
+
+    def flush_commit(self) -> None:
+        """Store the commit index, unless a write has done so."""
+        self._add_job(self._storage.flush_commit)
+
+    def store_generation(self, data: bytes) -> None:
+        """Replace the generation file, before later writes."""
+        self._add_job(lambda: self._storage.store_generation(data))
 
     def news(self) -> list[DiskNews]:
         """Return the results of snapshot work since the last call."""

@@ -14,11 +14,8 @@ from zraft.simulation.network import Name
 from zraft.simulation.node import Process, SimulatedNode, endpoints_at
 from zraft.simulation.plan import (
     ADDRESS_FAULTS,
-    CAPACITY_FAULTS,
-    CLIENT_FAULTS,
     COMMAND_FAULTS,
     FAULTS,
-    HOOK_FAULTS,
     MESSAGE_FAULTS,
     POWER_FAULTS,
 )
@@ -75,7 +72,7 @@ class Nemesis:
     def start(self) -> None:
         """Plan the first fault of each kind."""
         for kind, rate in self._context.plan.faults.items():
-            if kind not in (*MESSAGE_FAULTS, *CAPACITY_FAULTS, *CLIENT_FAULTS, *HOOK_FAULTS):
+            if kind in FAULTS and kind not in MESSAGE_FAULTS:
                 self._plan(kind, rate)
 
     def stop(self) -> None:

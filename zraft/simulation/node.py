@@ -38,12 +38,14 @@ from zraft.simulation.observer import CLUSTER, UNSEEN
 from zraft.simulation.plan import hook_settings
 from zraft.simulation.timeline import STALE, MachineClock, chance, log_uniform
 from zraft.simulation.violation import Violation
+from zraft.storage import generationfile
 from zraft.storage.datadirectory import start_from
 from zraft.storage.wal import Storage
 from zraft.storage.writequeue import DiskNews, Saved
 from zraft.wire.codec import PEER_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import Inquiry
 from zraft.wire.events import Event, Publisher
+from zraft.wire.generations import UNMARKED, Generation, Mark, Presence
 from zraft.wire.moves import may_be_clone
 from zraft.wire.requests import Batch, PastEvents, Reply
 from zraft.wire.scriptlease import Notice, PeerMessage
@@ -263,6 +265,11 @@ class SimulatedNode:
         self.disk, self._interrupted = disk, []
         self.durable.put_back(durable, has_lost=has_lost)
 
+    def put_new_disk(self, disk: Disk, durable: Durable) -> None:
+        """Give a stopped node another data directory."""
+        assert self.process is None, "the node runs"
+        self.disk, self.durable, self._interrupted = disk, durable, []
+
     def flip_bit(self) -> bool:
         """Kill the process and flip a bit on its disk. Return False if none runs or its last write is too new.
 
@@ -439,6 +446,7 @@ class Process:
             snapshot_bytes=plan.snapshot_bytes,
             log=self._log,
             addresses=self._addresses,
+            mark=generationfile.read(self.node.disk, Mark.decode) or UNMARKED,
         )
 
     def _begin_budget(self) -> IsLate:
@@ -596,15 +604,16 @@ class Process:
                 continue
             if self.node.hears is None or self.node.hears(received.message):
                 self.checker.check_received(self, addressee, received.message)
-                self._admit_guest(received.source, str(source), received.message)
-                self.replica.receive(received.source, received.message, str(source))
+                if received.generation == self.codec.generation:
+                    self._admit_guest(received.source, str(source), received.message)
+                self.replica.receive(received.source, received.message, str(source), received.generation)
                 self._check_commit()
         return count
 
     def _admit_guest(self, node: NodeId, address: str, message: PeerMessage) -> None:
         if (
             node not in self.raft.memberships.current.members
-            and not isinstance(message, Notice)
+            and not isinstance(message, Notice | Presence)
             and not may_be_clone(message)
         ):
             self._links[node] = address
@@ -664,6 +673,12 @@ class CheckedNetwork:
             self._encoded = message, process.codec.encode(message)
         return self._network.send(process.address, target, self._encoded[1], address)
 
+    def set_generation(self, generation: Generation, *, has_served: bool) -> None:
+        """Mark later messages to nodes with this generation."""
+        process = self._process
+        process.codec = Codec(process.context.cluster_id, process.id, process.node.boots, generation)
+        self._encoded = None, []
+
     def reply(self, client: bytes, reply: Reply) -> None:
         """Send an answer to a client."""
         process = self._process
@@ -681,6 +696,8 @@ class CheckedWriteQueue:
         self._thread = thread
         self.completed = thread.completed
         self.save, self.receive, self.fetch, self.pieces = thread.save, thread.receive, thread.fetch, thread.pieces
+        self.note_commit, self.flush_commit = thread.note_commit, thread.flush_commit
+        self.store_generation = thread.store_generation
 
     def submit(self, write: Write) -> None:
         """Queue a write."""

@@ -127,7 +127,12 @@ HOOK_FAULTS: Final = {
     "guard_late": "the guard misses a deadline, by as much as the configuration allows",
 }
 """Rates are probabilities per script run, and per deadline."""
-KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS
+DISASTER_FAULTS: Final = {
+    "recover": "all hosts fail, one or two are recovered, and the others return with their old data",
+    "recover_by_mistake": "a node is recovered while the majority goes on",
+}
+"""These lose acknowledged writes, so they happen in a second cluster; see `disasters`. Their rates mean nothing."""
+KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS | DISASTER_FAULTS
 """Every kind of fault, with its description."""
 POWER_FAULTS: Final = ("lose_all", "keep_prefix", "keep_sectors", "torn", "zeros", "names_kept", "keep_all")
 

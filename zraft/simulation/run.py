@@ -19,6 +19,7 @@ from zraft.raft.types import NodeId
 from zraft.simulation.checkers import Judgement, judge, leases, watches
 from zraft.simulation.clients import Workload
 from zraft.simulation.cluster import Simulation
+from zraft.simulation.disasters import Disasters, disaster_plan
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.liveness import Liveness
 from zraft.simulation.observer import Record
@@ -99,6 +100,7 @@ def _run_cluster(simulation: Simulation) -> Report:
         live(simulation, workload)
         judgement = _judge(simulation, workload)
         _judge_coordination(simulation, workload, judgement)
+        _run_disasters(simulation)
     except Violation as error:
         violation, broken = str(error), error.id
     except Broken as error:
@@ -142,6 +144,20 @@ def live(simulation: Simulation, workload: Workload) -> None:
     while timeline.events < plan.events and timeline.now < plan.safety_ms:
         timeline.step()
     Liveness(simulation, nemesis, workload).run()
+
+
+def _run_disasters(simulation: Simulation) -> None:
+    """Run the recoveries of the plan in a second cluster, and add its counts to those of the first."""
+    context = simulation.context
+    if (plan := disaster_plan(context.plan)) is None:
+        return
+    disasters = Disasters(plan)
+    try:
+        disasters.run()
+    finally:
+        context.hits.update(disasters.context.hits)
+        context.checker.checked.update(disasters.checker.checked)
+        context.note(disasters.context.timeline.trace)
 
 
 def _judge(simulation: Simulation, workload: Workload) -> Judgement:

@@ -33,6 +33,7 @@ The data directory (mode 0700) holds the log and, beside it, the node's event fi
     snapshots/              two snapshots, named by index in 16 digits or more and term: 0000000000000400-3.snap
     events/                 the event file: see `zraft.node.eventfile`; the log neither reads nor needs it
     digests.json            of users' machines at the last clean stop: see `zraft.node.digestfile`; not needed either
+    generation.json         only after a recovery, here or elsewhere: see `zraft.wire.generations`
     identity.json           only of identical replicas, with ``replica.lock`` and ``voted``: see `zraft.node.volume`
 
 A serial number is never used again, not even for a recycled file: recycling renames the file to a new number. Names are
@@ -113,8 +114,13 @@ offset bytes    content
 40     1        1 if the node has voted in `term`, else 0
 41     1        length of the name of the node voted for
 42     64       that name in UTF-8, padded with zeros
-106    406      zero; reserved
+106    8        term of the last entry known to be committed; 0 if unknown
+114    8        index of that entry: the commit index
+122    390      zero; reserved
 ====== ======== ===================================================================================
+
+The commit index travels with slots that are written anyway. If none follows in time (`zraft.replica.commitrecord`), the
+newest slot is written again. Of two slots with the same sequence number, the one with the higher commit index counts.
 
 Record
 ------

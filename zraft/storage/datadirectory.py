@@ -69,6 +69,7 @@ def start_from(storage: Storage, restore: Callable[[Iterable[bytes]], None], log
         membership=membership,
         snapshots=tuple(files.kept),
         acknowledged=found.acknowledged,
+        committed=found.committed,
     )
 
 
@@ -93,6 +94,7 @@ def create_from_snapshot(
     node: NodeId,
     disk_id: str,
     segment_bytes: int,
+    generation: bytes | None = None,
 ) -> None:
     """Fill an empty data directory with `snapshot`, and a log that begins after it, in the snapshot's term.
 
@@ -111,6 +113,8 @@ def create_from_snapshot(
         The owner of the directory. The membership of `snapshot` should contain the node with that `disk_id`.
     segment_bytes
         Size of the log's first file.
+    generation
+        The content of the generation file; None for no such file.
 
     Raises
     ------
@@ -123,6 +127,8 @@ def create_from_snapshot(
     try:
         if not storage.recovered.blank:
             raise StorageError(f"{fs}: contains a log already; move it away, or name another directory")
+        if generation is not None:
+            storage.store_generation(generation)
         offset = 0
         for data in _in_chunks(pieces):
             storage.receive(InstallSnapshot(snapshot.last.term, snapshot, offset, data))

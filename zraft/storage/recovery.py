@@ -70,6 +70,8 @@ class Recovered(msgspec.Struct):
     """Where the end of the log is damaged; empty if it is not."""
     acknowledged: EntryId = EntryId(0, 0)
     """The last entry that the node may have acknowledged, if the log has lost it; else (0, 0)."""
+    committed: EntryId = EntryId(0, 0)
+    """The stored commit index, with its term; (0, 0) if none is stored."""
 
 
 class Replay:
@@ -160,6 +162,11 @@ class Replay:
         self.first_index = mark.last.index + 1
 
 
+def _recency(slot: Slot) -> tuple[int, EntryId]:
+    """Return a key by which the newest slot is the greatest. Two slots for one batch differ in their commit index."""
+    return slot.sequence, slot.committed
+
+
 class SlotReader:
     """Collects the slots of a data directory, segment by segment in the order of their numbers."""
 
@@ -179,7 +186,7 @@ class SlotReader:
             slot = decode_slot(sector, serial, offset)
             if slot is None and (sector.strip(b"\0") or len(sector) < SECTOR_BYTES):
                 broken.append(offset)
-            if slot is not None and (self.newest is None or slot.sequence >= self.newest.sequence):
+            if slot is not None and (self.newest is None or _recency(slot) >= _recency(self.newest)):
                 self.newest, self._place = slot, serial
         self._complete[serial] = not broken and any(block[SLOT_OFFSETS[0] : SLOTS_END])
         return broken

@@ -150,7 +150,7 @@ SLOTS_END = SLOT_OFFSETS[-1] + SECTOR_BYTES
 SETTLE_MS = 50.0
 """If no other batch follows within this time, the last batch's slot is written alone."""
 
-_SLOT_FIELDS = struct.Struct("<IIQQQQBB64s")
+_SLOT_FIELDS = struct.Struct("<IIQQQQBB64sQQ")
 """CRC, reserved, sequence, term, last entry's term and index, whether there is a vote, length of its name, name."""
 
 
@@ -168,6 +168,8 @@ class Slot(msgspec.Struct, frozen=True):
     hard_state: HardState
     last: EntryId
     """The last entry that the node may have acknowledged; (0, 0) for none."""
+    committed: EntryId = EntryId(0, 0)
+    """The last entry that the node knew to be committed; (0, 0) if unknown, as in format 7 and before."""
 
 
 def sequence(serial: int, end: int) -> int:
@@ -198,6 +200,8 @@ def encode_slot(slot: Slot, serial: int, offset: int) -> bytes:
         slot.hard_state.voted_for is not None,
         len(name),
         name,
+        slot.committed.term,
+        slot.committed.index,
     )
     sector = bytearray(fields.ljust(SECTOR_BYTES, b"\0"))
     _CRC.pack_into(sector, 0, _slot_crc(sector, serial, offset))
@@ -208,11 +212,11 @@ def decode_slot(sector: bytes, serial: int, offset: int) -> Slot | None:
     """Return the slot in the sector at `offset` of segment `serial`; None if none is intact."""
     if len(sector) < SECTOR_BYTES:
         return None
-    crc, _, number, term, last_term, last_index, voted, length, name = _SLOT_FIELDS.unpack_from(sector)
+    crc, _, number, term, last_term, last_index, voted, length, name, *committed = _SLOT_FIELDS.unpack_from(sector)
     if crc != _slot_crc(sector, serial, offset) or not number:
         return None
     voted_for = name[:length].decode() if voted else None
-    return Slot(number, HardState(term, voted_for), EntryId(last_term, last_index))
+    return Slot(number, HardState(term, voted_for), EntryId(last_term, last_index), EntryId(*committed))
 
 
 def older_slot(block: bytes, serial: int) -> int:

@@ -14,7 +14,7 @@ from zraft.errors import StorageError
 from zraft.raft.messages import InstallSnapshot
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, HardState, Index, NodeId, Snapshot, Term, encode_membership
-from zraft.storage import failures
+from zraft.storage import failures, generationfile
 from zraft.storage.filesystem import File, FileSystem
 from zraft.storage.records import SnapshotMark, Truncate, Value, encode_batch
 from zraft.storage.recovery import FirstBatch, Found, Recovered, Recovery, current_state, first_batch
@@ -203,6 +203,23 @@ class Storage:
         except OSError as error:
             raise self._fail("write", error) from error
 
+    def note_commit(self, committed: EntryId) -> None:
+        """Have the next slot record that this durable entry is committed. Safe in another thread."""
+        self._slots.committed = committed
+
+    def flush_commit(self) -> None:
+        """Write a slot for the commit index, unless the last slot has recorded it; raises like `settle`."""
+        self._slots.repeat_for_commit()
+        self.settle()
+
+    def store_generation(self, data: bytes) -> None:
+        """Replace the generation file, durably; raises like `settle`."""
+        self._raise_failure()
+        try:
+            generationfile.write(self._fs, data)
+        except OSError as error:
+            raise self._fail("write", error) from error
+
     def prepare(self) -> bool:
         """Do a piece of background work, which takes about a millisecond; return whether there is more.
 
@@ -294,6 +311,7 @@ class Storage:
             trimmed_bytes=0 if found.damage else found.trimmed_bytes,
             damage=found.damage,
             acknowledged=found.acknowledged,
+            committed=self._slots.committed,
         )
 
     def _append(self, values: list[Value]) -> None:
@@ -432,6 +450,8 @@ class SlotWriter:
         """Which of the two places it goes to."""
         self._unannounced = 0
         """The segment before the one in use, until it records that there is another; else 0."""
+        self.committed = self._recorded = _NONE if newest is None else newest.committed
+        """The last committed entry: for the next slot, and as the last slot of `write` has it."""
 
     @property
     def is_settled(self) -> bool:
@@ -457,12 +477,19 @@ class SlotWriter:
                 self._lost = max(self._lost, write.lost)
         if tail.last >= self._lost:
             self._lost = _NONE
-        self._newest = self._due = Slot(sequence(serial, end), hard_state, max(tail.last, self._lost))
+        self._newest = self._due = Slot(sequence(serial, end), hard_state, max(tail.last, self._lost), self.committed)
+
+    def repeat_for_commit(self) -> None:
+        """Make the newest slot due again if the commit index has risen since it was written."""
+        if self.committed != self._recorded:
+            self._due = self._newest
 
     def write(self, file: File, serial: int) -> None:
         """Write the slot that is due, if any, to segment `serial`. The caller syncs the file."""
         if self._due is not None:
             offset = SLOT_OFFSETS[self._place]
+            self._recorded = self.committed
+            self._newest = self._due = msgspec.structs.replace(self._due, committed=self._recorded)
             file.pwritev([encode_slot(self._due, serial, offset)], offset)
             self._due, self._place = None, 1 - self._place
 

@@ -90,6 +90,15 @@ class WriteQueue(Protocol):
     def fetch(self, target: NodeId, wanted: InstallSnapshot) -> None:
         """Read a piece of a snapshot for a follower. `news` returns a `Fetched`, after a `Damaged` if it is damaged."""
 
+    def note_commit(self, committed: EntryId) -> None:
+        """Store with a later write that this durable entry is committed. That costs no sync."""
+
+    def flush_commit(self) -> None:
+        """Store the last entry of `note_commit` now, unless a write has done so."""
+
+    def store_generation(self, data: bytes) -> None:
+        """Replace the generation file, before the writes that are submitted later."""
+
     def news(self) -> list[DiskNews]:
         """Return the results since the last call; raises like `completed`."""
 

@@ -40,6 +40,13 @@ class OtherCluster(ProtocolError):
         super().__init__(f"belongs to another cluster ({cluster_id:016x})")
 
 
+class OlderGeneration(ProtocolError):
+    """A node has answered whose data is from before a recovery that the client has seen."""
+
+    def __init__(self) -> None:
+        super().__init__("belongs to an older generation than this client has seen")
+
+
 def failures() -> list[str]:
     """Return a note for each node at whose address this process has met another one."""
     return [

@@ -8,6 +8,13 @@ Every message on every socket, except events, is ``[header, body]``, or ``[heade
 
 All integers are big-endian. The CRC-32 covers the header without the CRC itself, and then every other frame. Before
 anything is decoded, these are checked: CRC, magic, version, cluster, number of frames and total size.
+
+A recovered cluster marks messages with its generation (`generations`), in ways that older versions refuse too:
+
+* Between nodes, the header has version 2, and ``time u64 | id u64`` of the generation before the source. A `Notice`
+  proves itself and a `Presence` is meant for other generations, so these two keep version 1.
+* A client that has seen a generation sends ``cluster XOR id`` as the cluster. Every other node takes that for another
+  cluster and answers with a refusal, so the client knows that nothing has happened.
 """
 
 import os
@@ -21,8 +28,9 @@ import msgspec
 from zraft.errors import ProtocolError
 from zraft.raft import messages
 from zraft.wire import comparison, moves, requests, scriptlease
+from zraft.wire.generations import ORIGINAL, Generation, Presence
 
-VERSION = 1
+VERSION, VERSION_WITH_GENERATION = 1, 2
 FRAME_BYTES_MAX = 16 << 20
 """Maximum size of a frame, and of a whole message."""
 REPLY_BYTES_MAX = 32 << 20
@@ -47,6 +55,7 @@ PEER_KINDS: dict[int, type[msgspec.Struct]] = {
     16: comparison.Report,
     17: moves.AddressClaim,
     18: moves.AddressAnswer,
+    19: Presence,
 }
 """Messages between nodes, and from guards to nodes."""
 REQUEST_KINDS: dict[int, type[msgspec.Struct]] = {
@@ -73,11 +82,14 @@ REPLY_KINDS: dict[int, type[msgspec.Struct]] = {64: requests.Reply}
 _MAGIC = b"zR"
 _PREFIX = Struct("!2sBBQQ")
 _CRC = Struct("!I")
+_GENERATION = Struct("!QQ")
 _SOURCE_AT = _PREFIX.size + _CRC.size
 SOURCE_BYTES_MAX = 64
 _HEADERS_MAX = 4_096
 """Maximum number of cached headers; each client needs about four."""
 _HELLO = 32
+BETWEEN_GENERATIONS = (scriptlease.Notice, Presence)
+"""The messages between nodes that name no generation in their header."""
 _ANY_CLUSTER = 0
 _CODES = {struct: code for kinds in (PEER_KINDS, REQUEST_KINDS, REPLY_KINDS) for code, struct in kinds.items()}
 _DECODERS = {code: msgspec.msgpack.Decoder(struct) for struct, code in _CODES.items()}
@@ -95,6 +107,8 @@ class Received(NamedTuple):
     """An instance of one of the requested kinds."""
     batch: bytes | None
     """The third frame; only for commands."""
+    generation: Generation = ORIGINAL
+    """The generation that the header names."""
 
 
 class _Header(NamedTuple):
@@ -105,6 +119,7 @@ class _Header(NamedTuple):
     kind: int
     crc: int
     """The checksum of the header alone, to be continued with the other frames."""
+    generation: Generation
 
 
 def new_boot_id() -> int:
@@ -115,6 +130,11 @@ def new_boot_id() -> int:
 def cluster_of(frames: Sequence[bytes]) -> int | None:
     """Return the cluster that a message names, without checking it; None if it is too short."""
     return _PREFIX.unpack_from(frames[0])[3] if frames and len(frames[0]) >= _PREFIX.size else None
+
+
+def is_presence_of_stranger(frames: Sequence[bytes], cluster_id: int) -> bool:
+    """Return whether the header of a message names a `Presence` of another cluster, without checking the message."""
+    return cluster_of(frames) not in (None, cluster_id) and _PREFIX.unpack_from(frames[0])[2] == _CODES[Presence]
 
 
 class Codec:
@@ -128,18 +148,28 @@ class Codec:
         Name of this sender, 1 to 64 bytes of UTF-8.
     boot_id
         64-bit number of this run of the process.
+    generation
+        The generation of a node, or the newest one that a client has seen.
     """
 
-    def __init__(self, cluster_id: int, source: str, boot_id: int) -> None:
+    def __init__(self, cluster_id: int, source: str, boot_id: int, generation: Generation = ORIGINAL) -> None:
         name = source.encode()
         assert 1 <= len(name) <= SOURCE_BYTES_MAX, f"a source name has 1 to 64 bytes: {source!r}"
-        self.cluster_id = cluster_id
+        self.cluster_id, self.generation = cluster_id, generation
         self._source = name
-        heads = {code: _PREFIX.pack(_MAGIC, VERSION, code, cluster_id, boot_id) for code in _CODES.values()}
-        self._heads = {code: (head, zlib.crc32(name, zlib.crc32(head))) for code, head in heads.items()}
-        """For each kind, the beginning of the header and the checksum of the header."""
+        self._heads = {code: self._head(code, boot_id) for code in _CODES.values()}
+        """For each kind: the header before and after its CRC, and the checksum of both."""
         self._headers: dict[tuple[bytes, bytes], _Header] = {}
         """Valid headers, without their checksums. A sender always uses the same ones."""
+
+    def _head(self, code: int, boot_id: int) -> tuple[bytes, bytes, int]:
+        version, cluster, tail = VERSION, self.cluster_id, self._source
+        if code in REQUEST_KINDS:
+            cluster ^= self.generation.id
+        elif self.generation != ORIGINAL and code in PEER_KINDS and PEER_KINDS[code] not in BETWEEN_GENERATIONS:
+            version, tail = VERSION_WITH_GENERATION, _GENERATION.pack(*self.generation) + tail
+        head = _PREFIX.pack(_MAGIC, version, code, cluster, boot_id)
+        return head, tail, zlib.crc32(tail, zlib.crc32(head))
 
     def of_sender(self, frames: Sequence[bytes]) -> "Codec":
         """Return a codec that decodes `frames` whichever cluster they belong to: this one, or that of the other cluster."""
@@ -154,11 +184,11 @@ class Codec:
 
     def frame(self, kind: type[msgspec.Struct], body: bytes, batch: bytes | None = None) -> list[bytes]:
         """Return the frames of a message that `encode_body` has encoded already."""
-        head, crc = self._heads[_CODES[kind]]
+        head, tail, crc = self._heads[_CODES[kind]]
         crc = zlib.crc32(body, crc)
         if batch is None:
-            return [head + _CRC.pack(crc) + self._source, body]
-        return [head + _CRC.pack(zlib.crc32(batch, crc)) + self._source, body, batch]
+            return [head + _CRC.pack(crc) + tail, body]
+        return [head + _CRC.pack(zlib.crc32(batch, crc)) + tail, body, batch]
 
     def decode(self, frames: Sequence[bytes], kinds: dict[int, type[msgspec.Struct]]) -> Received:
         """Check and decode `frames`; the message must be one of `kinds`.
@@ -196,20 +226,24 @@ class Codec:
             message = _DECODERS[header.kind].decode(frames[1])
         except (msgspec.MsgspecError, UnicodeDecodeError, ValueError, RecursionError) as error:
             raise ProtocolError(f"kind {header.kind}: {error}") from error
-        return Received(header.source, header.boot_id, message, batch)
+        return Received(header.source, header.boot_id, message, batch, header.generation)
 
-    def _read_header(self, prefix: bytes, source: bytes) -> _Header:
+    def _read_header(self, prefix: bytes, tail: bytes) -> _Header:
+        is_marked = prefix.startswith(_MAGIC + bytes([VERSION_WITH_GENERATION])) and len(tail) > _GENERATION.size
+        source = tail[_GENERATION.size :] if is_marked else tail
         if len(prefix) != _PREFIX.size or not 1 <= len(source) <= SOURCE_BYTES_MAX:
             raise ProtocolError(f"invalid header: {len(prefix)} bytes, and {len(source)} bytes of source")
         magic, version, kind, cluster, boot_id = _PREFIX.unpack(prefix)
-        if magic != _MAGIC or version != VERSION:
+        if magic != _MAGIC or not (version == VERSION or (is_marked and kind in PEER_KINDS)):
             raise ProtocolError(
                 f"magic {magic!r}, version {version}: the sender is not zraft, or is another version of it"
             )
-        if cluster != self.cluster_id and not (kind == _HELLO and cluster == _ANY_CLUSTER):
+        is_for_generation = kind in REQUEST_KINDS and cluster == self.cluster_id ^ self.generation.id
+        if cluster != self.cluster_id and not is_for_generation and not (kind == _HELLO and cluster == _ANY_CLUSTER):
             raise ProtocolError(f"message of cluster {cluster:016x}; this is cluster {self.cluster_id:016x}")
         try:
             name = source.decode()
         except UnicodeDecodeError as error:
             raise ProtocolError(f"source is not UTF-8: {error}") from error
-        return _Header(name, boot_id, kind, zlib.crc32(source, zlib.crc32(prefix)))
+        generation = Generation(*_GENERATION.unpack_from(tail)) if is_marked else ORIGINAL
+        return _Header(name, boot_id, kind, zlib.crc32(tail, zlib.crc32(prefix)), generation)

@@ -18,8 +18,9 @@ from zraft.errors import ClusterReplaced, KeyRefused, ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.wire import handshakes, names, sockets
-from zraft.wire.addressing import Misdirected, OtherCluster, misled
+from zraft.wire.addressing import Misdirected, OlderGeneration, OtherCluster, misled
 from zraft.wire.codec import REPLY_BYTES_MAX, REPLY_KINDS, Codec, new_boot_id
+from zraft.wire.generations import ORIGINAL, NewestSeen
 from zraft.wire.handshakes import Handshakes
 from zraft.wire.requests import Outcome, Reply, Request
 from zraft.wire.sockets import Socket, SocketFactory
@@ -147,17 +148,33 @@ class Connector(SocketFactory):
     """What the channels of one client or command share: context, keys, cluster id, codec and request ids.
 
     `role` names the sender in its messages. With the cluster id 0 it can only send a `Hello`, and any cluster may answer.
+    With `newest`, no older generation than that may serve a request; observers that must see all sides have none.
     """
 
-    def __init__(self, role: str, cluster_id: int, keyring: Keyring | None = None) -> None:
+    def __init__(
+        self, role: str, cluster_id: int, keyring: Keyring | None = None, newest: NewestSeen | None = None
+    ) -> None:
         super().__init__(keyring)
         self._source = f"{role}-{os.getpid()}"
         self.ids = itertools.count(1)
-        self.set_cluster(cluster_id)
+        self.set_cluster(cluster_id, newest)
 
-    def set_cluster(self, cluster_id: int) -> None:
+    def set_cluster(self, cluster_id: int, newest: NewestSeen | None = None) -> None:
         """Talk to this cluster from now on."""
         self.codec = Codec(cluster_id, self._source, new_boot_id())
+        self.newest = newest
+
+    def encode(self, request: Request, batch: bytes | None) -> list[bytes]:
+        """Return the frames of a request that only the newest generation seen carries out."""
+        newest = self.newest
+        if newest is not None and newest.seen and newest.generation != self.codec.generation:
+            self.codec = Codec(self.codec.cluster_id, self._source, new_boot_id(), newest.generation)
+        return self.codec.encode(request, batch)
+
+    def accepts(self, reply: Reply) -> bool:
+        """Note the generation of a reply; return False if a newer one has answered before."""
+        newest = self.newest
+        return newest is None or not (reply.generation or newest.seen) or newest.accepts(reply.generation or ORIGINAL)
 
 
 class Channel(ConnectionWatch):
@@ -193,7 +210,7 @@ class Channel(ConnectionWatch):
         self.cluster_id = self.boot_id = 0
         """Those of the last reply."""
         self.mistake: ProtocolError | None = None
-        """What was wrong with the last message: `Misdirected`, `OtherCluster`, or that it was no reply."""
+        """What was wrong with the last message: `Misdirected`, `OtherCluster`, `OlderGeneration`, or that it was no reply."""
         try:
             # A message that waits in the socket needs a connection, at least one that is being made.
             names.connect(self.socket, endpoint, names.ANSWER_S if queues else names.FIRST_WAIT_S)
@@ -207,7 +224,7 @@ class Channel(ConnectionWatch):
             return None
         if not request.id:
             request = msgspec.structs.replace(request, id=next(self._connector.ids))
-        frames = self._connector.codec.encode(request, batch)
+        frames = self._connector.encode(request, batch)
         try:
             sockets.send(self.socket, frames)
         except zmq.Again:
@@ -272,7 +289,7 @@ class Channel(ConnectionWatch):
         self._unanswered -= 1
         codec = own.of_sender(frames)
         try:
-            source, self.boot_id, reply, _ = codec.decode(frames, REPLY_KINDS)
+            source, self.boot_id, reply, _, _ = codec.decode(frames, REPLY_KINDS)
         except ProtocolError as error:
             self.mistake = error
             return None
@@ -281,6 +298,8 @@ class Channel(ConnectionWatch):
             mistake: ProtocolError = OtherCluster(codec.cluster_id)
         elif self._addressee is not None and source != self._addressee:
             mistake, misled[self._addressee] = Misdirected(source), source
+        elif not self._connector.accepts(reply):
+            mistake = OlderGeneration()
         else:
             return cast("Reply", reply)
         self.read_reports()  # Those of earlier connections must not clear the mistake later.

@@ -13,6 +13,7 @@ import msgspec
 from zraft import errors
 from zraft.raft.types import Endpoints, EntryId, Index, Membership, NodeId, Term
 from zraft.wire.comparison import Difference
+from zraft.wire.generations import ORIGINAL, Generation, Side
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
 BATCH_BYTES_MAX = 12 << 20
@@ -253,6 +254,8 @@ class BackupRequest(msgspec.Struct, frozen=True, array_like=True):
     """Where the piece begins: 0, or the end of the previous piece. Only the last piece may be requested again."""
     source: Annotated[int, msgspec.Meta(ge=0, le=1)] = 0
     """A `From`: the state of the leader, or of the node that gets the request."""
+    is_stale: bool = False
+    """Whether the node saves its own state without asking a leader. A version up to 0.11 asks all the same."""
 
 
 class LinkFaults(msgspec.Struct, frozen=True, array_like=True):
@@ -389,6 +392,8 @@ class Reply(msgspec.Struct, frozen=True, array_like=True):
     """The reason, as text."""
     header: Header | None = None
     """With the answers to commands and queries; None from a version before 0.6.0."""
+    generation: Generation | None = None
+    """The node's generation, once that has served; None if the cluster was never recovered."""
 
 
 class EntryView(msgspec.Struct, frozen=True):
@@ -415,6 +420,8 @@ class MachineView(msgspec.Struct, frozen=True):
 
 LAST_RESORT = "if a majority is lost for good, the last resort is zraft cluster recover"
 """The end of the advice for a cluster without a majority, in the log and in the verdict."""
+LAST_RESORT_OF_REPLICAS = "if a majority is lost for good, restore a backup (zraft help containers)"
+"""The same for identical replicas, which have no ``recover``."""
 
 
 class Hindrance(StrEnum):
@@ -508,6 +515,17 @@ class Status(msgspec.Struct, frozen=True):
     """Of a replica that is found by a name: the host of each replica, when that has last answered."""
     has_script: bool | None = None
     """Whether it has a leader script other than the bundled one; None from a version up to 0.10."""
+    side: Side | None = None
+    """Its generation, as it sees that; None from a version up to 0.11."""
+    rivals: list[Side] = []
+    """The related generations that serve, other than its own."""
+    stays_out: str = ""
+    """Why it takes no part, with the fix; empty if it does. This is among the `warnings` too."""
+
+    @property
+    def generation(self) -> Generation:
+        """The generation of its data."""
+        return ORIGINAL if self.side is None else self.side.generation
 
 
 class Member(msgspec.Struct, frozen=True):
@@ -595,6 +613,8 @@ class BackupPiece(msgspec.Struct, frozen=True):
     data: bytes
     sha256: bytes | None = None
     """Hash of all pieces together; only in the last one."""
+    warning: str = ""
+    """Which writes the backup may lack; empty if it has all that were acknowledged."""
 
 
 Request = (

@@ -16,6 +16,7 @@ import msgspec
 from zraft.raft.messages import Message
 from zraft.raft.types import NodeId, Term
 from zraft.wire.comparison import Inquiry, Report
+from zraft.wire.generations import Presence
 from zraft.wire.moves import AddressAnswer, AddressClaim
 
 SECRET_BYTES = 32
@@ -52,7 +53,7 @@ class Notice(msgspec.Struct, frozen=True, array_like=True):
     """The nodes that should stand for election if the node has ended, in this order."""
 
 
-PeerMessage = Message | Notice | Inquiry | Report | AddressClaim | AddressAnswer
+PeerMessage = Message | Notice | Inquiry | Report | AddressClaim | AddressAnswer | Presence
 """A message from a node or its guard to another node."""
 
 

@@ -37,7 +37,13 @@ HELP = (
     "BEHIND   log entries that a node lacks",
     "SEEN     time since the last event of the node",
 )
-_STYLES = {Level.OK: "leader", Level.DEGRADED: "warning", Level.FAILING: "down", Level.NO_LEADER: "down"}
+_STYLES = {
+    Level.OK: "leader",
+    Level.DEGRADED: "warning",
+    Level.FAILING: "down",
+    Level.NO_LEADER: "down",
+    Level.SPLIT_BRAIN: "down",
+}
 _TIMER_WIDTH = 30
 _ELECTIONS_MAX = 2
 

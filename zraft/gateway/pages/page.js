@@ -17,6 +17,7 @@ const LEVELS = {
   'DEGRADED': {tone: 'warn', sign: '!'},
   'FAILING': {tone: 'bad', sign: '✕'},
   'NO LEADER': {tone: 'bad', sign: '✕'},
+  'SPLIT BRAIN': {tone: 'bad', sign: '✕'},
 };
 const SILENT = ['DOWN', 'FAILED', 'stopped', 'paused', 'restarting'];
 const LENGTHS_OF_TIME = /\([^)]* before\)|(,? ?for| in)? ?\d+(\.\d+)? (s|min|h|days)\b/g;

@@ -1,0 +1,52 @@
+"""Tells the generations apart in the statuses of nodes. Terms, indexes and members of two sides must not be compared."""
+
+from collections.abc import Iterable, Mapping
+
+from zraft.raft.types import NodeId, Role
+from zraft.wire.generations import LEAP_MIN, ORIGINAL, Side
+from zraft.wire.requests import Status
+
+
+def side_of(status: Status) -> Side:
+    """Return a node's view of its side, also for a version up to 0.11."""
+    if status.side is not None:
+        return status.side
+    is_heard = status.role == Role.LEADER or status.election_timer_ms < status.election_timeout_ms
+    return Side(ORIGINAL, status.leader if is_heard else None, tuple(status.members), commit_index=status.commit_index)
+
+
+def main_side(statuses: Iterable[Status | None]) -> list[Status]:
+    """Return the statuses of the side that stands for the cluster: the newest that serves, or else that could."""
+    known = [status for status in statuses if status is not None]
+    if len({status.generation for status in known}) <= 1:
+        return known
+    best = max(known, key=lambda each: (bool(side_of(each).leader), not each.stays_out, each.generation))
+    return [status for status in known if status.generation == best.generation]
+
+
+def split_brain(statuses: Mapping[NodeId, Status | None]) -> list[Side]:
+    """Return the related sides that serve, the newest first, if there are several; otherwise an empty list."""
+    known = [status for status in statuses.values() if status is not None]
+    # A leader knows its side best, so it comes last.
+    serving = sorted((each for each in known if side_of(each).leader), key=lambda each: each.role == Role.LEADER)
+    sides = {rival.generation: rival for each in known for rival in each.rivals}
+    for each in serving:
+        if each.rivals or each.generation in sides or any(_are_rivals(each, other) for other in serving):
+            sides[each.generation] = side_of(each)
+    if len(sides) > 1:
+        return [sides[generation] for generation in sorted(sides, reverse=True)]
+    return next(([side_of(new), side_of(old)] for new in serving for old in serving if _is_unmarked(new, old)), [])
+
+
+def _are_rivals(one: Status, other: Status) -> bool:
+    """Return whether two nodes are of related generations. Version 0.11 names no disk ids, so there a secret decides."""
+    if one.generation == other.generation:
+        return False
+    if one.side is None or other.side is None:
+        return not {*one.secrets}.isdisjoint(other.secrets)
+    return one.side.is_related(other.side.disk_ids)
+
+
+def _is_unmarked(new: Status, old: Status) -> bool:
+    """Return whether version 0.11 has recovered `new`. To the old leader, it has lost its data, and its term has leapt."""
+    return new.node in old.lost_data and new.term > old.term + LEAP_MIN // 2

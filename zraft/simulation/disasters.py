@@ -1,0 +1,252 @@
+"""Recoveries, right and mistaken, among the other faults of a plan; old members return, and hosts join again.
+
+A recovery loses acknowledged writes, which the checkers of clients would report. So this runs in a cluster of its own,
+with a `GenerationChecker`.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+
+from zraft.machines.leap import leap_target, new_generation
+from zraft.raft.membership import Change, Refused
+from zraft.raft.types import EntryId, EntryKind, HardState, Membership, NodeId, Term
+from zraft.simulation.cluster import Simulation
+from zraft.simulation.disk import Disk
+from zraft.simulation.durable import Durable, Image
+from zraft.simulation.faults import Nemesis
+from zraft.simulation.generations import GenerationChecker
+from zraft.simulation.network import between
+from zraft.simulation.node import Process, SimulatedNode, endpoints_at
+from zraft.simulation.plan import COMMAND_FAULTS, COPY_FAULTS, DISASTER_FAULTS, FAULTS, MESSAGE_FAULTS, Plan
+from zraft.simulation.timeline import chance
+from zraft.simulation.violation import Violation
+from zraft.storage import generationfile
+from zraft.storage.datadirectory import create_from_snapshot, describe_snapshot, start_from
+from zraft.storage.wal import Storage
+from zraft.storage.writequeue import Draft
+from zraft.wire.generations import UNMARKED, Mark, MemberHost
+
+LEFT_OUT = frozenset((*COMMAND_FAULTS, *COPY_FAULTS, "wipe", "bit_rot", "wall_jump", "hook_fails")) - {"transfer"}
+"""Faults that need one membership, or would keep a side from serving for a reason of their own."""
+CALMER = 4
+"""Other faults come so many times less often, so that sides get to serve."""
+EPOCH_US = 1_800_000_000_000_000
+SKEW_US = 50_000
+"""The wall clock at the start, and how far that of a host is off at most."""
+# In election timeouts.
+STEP_TIMEOUTS = 5
+SETTLE_TIMEOUTS = 30
+STEADY_TIMEOUTS = 6
+"""For how long the end must last: longer than any node waits for another generation."""
+
+
+def disaster_plan(plan: Plan) -> Plan | None:
+    """Return the plan of the second cluster; None if `plan` has no disasters."""
+    if plan.machine or plan.nodes == 1 or not plan.faults.keys() & DISASTER_FAULTS.keys():
+        return None
+    faults = {
+        kind: rate * CALMER if kind in FAULTS and kind not in MESSAGE_FAULTS else rate
+        for kind, rate in plan.faults.items()
+        if kind not in LEFT_OUT
+    }
+    return msgspec.structs.replace(
+        plan,
+        faults=faults,
+        election_upper_ms=2 * plan.election_lower_ms,
+        heartbeat_ms=plan.election_lower_ms / 3,
+        priorities=(1,) * len(plan.priorities),
+        leader_mode="any",
+        yield_timeouts=1.0,
+    )
+
+
+class Disasters:
+    """A simulated cluster, and its operator on a bad night. All nodes are started."""
+
+    def __init__(self, plan: Plan) -> None:
+        self.simulation = Simulation(plan)
+        self.context = self.simulation.context
+        self.checker = self.context.checker = GenerationChecker(plan.digest_entries, self.context.empty_state)
+        self._random = self.context.random.of("disasters")
+        self._timeout_ms = plan.election_upper_ms
+        self.boot(*self.context.ids)
+
+    # -- what an operator can do ---------------------------------------------------------------------------------------
+
+    def halt(self, *ids: NodeId) -> None:
+        """Cut the power of these hosts, until `boot`."""
+        for id in ids:
+            self.simulation.nodes[id].stays_down = True
+            self.simulation.nodes[id].lose_power("lose_all")
+
+    def boot(self, *ids: NodeId) -> None:
+        """Start these nodes, unless they run."""
+        for id in ids:
+            self.simulation.nodes[id].stays_down = False
+            self.simulation.nodes[id].start_now()
+
+    def recover(self, id: NodeId) -> None:
+        """Do what ``zraft cluster recover`` does, on a stopped host that reaches no other."""
+        node, context, random = self.simulation.nodes[id], self.context, self._random
+        node.disk.end_faults()
+        segment_bytes, disk_id = context.plan.segment_bytes, f"{random.getrandbits(128):032x}"
+        storage = Storage.open(
+            node.disk, cluster_id=context.cluster_id, node=id, segment_bytes=segment_bytes, new_disk_id=str
+        )
+        machines = context.empty_state()
+        found = start_from(storage, machines.restore, context.note)
+        for entry in found.entries:
+            if entry.index == machines.index + 1 and entry.term >= machines.term:
+                machines.apply(entry)
+        old, mark = machines.membership, generationfile.read(node.disk, Mark.decode) or UNMARKED
+        assert old is not None, "only a node whose log has the members is recovered"
+        clock_us = EPOCH_US + int(context.now * 1_000) + random.randrange(SKEW_US)
+        target = leap_target(max(machines.highest_number, found.hard_state.term, mark.rival.time_us), clock_us, random)
+        hosts = [MemberHost(each, endpoints_at(each), old.disk_ids.get(each, "")) for each in old.members]
+        last = EntryId(target, target)
+        alone = Membership((id,), disk_ids={id: disk_id}, endpoints={id: endpoints_at(id)})
+        machines.leap(last, alone, keeps_sessions=True)
+        pieces, disk, durable = list(machines.snapshot()), Disk(id, context.hits), Durable(disk_id)
+        create_from_snapshot(
+            disk,
+            describe_snapshot(Draft(last, machines.time_ms, alone), pieces),
+            pieces,
+            cluster_id=context.cluster_id,
+            node=id,
+            disk_id=disk_id,
+            segment_bytes=segment_bytes,
+            generation=mark.recovered(new_generation(target, random), hosts).encode(),
+        )
+        durable.replace(Image(HardState(target), last, []))
+        node.put_new_disk(disk, durable)
+        self.checker.sides.append(target)
+        self.checker.side_of_disk[disk_id] = target
+
+    def join(self, leader: Process, id: NodeId, *, keeps_data: bool = False) -> None:
+        """Add a host to the side of a leader: without its data, or by mistake with it."""
+        if not keeps_data:
+            self.simulation.nodes[id].joins = True
+            self.simulation.nodes[id].wipe()
+        self.boot(id)
+        leader.call_soon(partial(_change, leader, Change(add={id: endpoints_at(id)})))
+
+    def leaders(self) -> dict[Term, Process]:
+        """Return the leader of each side that serves."""
+        found = sorted(self.simulation.leaders(), key=lambda process: process.raft.term)
+        return {self.checker.side_of(each.raft.term): each for each in found if each.raft.is_established}
+
+    # -- a random night ------------------------------------------------------------------------------------------------
+
+    def run(self) -> None:
+        """Cause one or two disasters, and end all faults; raise `Violation` if an invariant does not hold."""
+        nemesis, random = Nemesis(self.simulation), self._random
+        nemesis.start()
+        self._write()
+        kinds = [kind for kind in DISASTER_FAULTS if kind in self.context.plan.faults]
+        for _ in range(random.choice((1, 1, 2))):
+            if self.simulation.run_until(self._newest_members, SETTLE_TIMEOUTS * self._timeout_ms):
+                self._cause(random.choice(kinds), self._newest_members())
+        nemesis.stop()
+        self.context.healed = True
+        for node in self.simulation.hosts:
+            node.recovery_fault = ""
+            node.disk.end_faults()
+        self.boot(*self.context.ids)
+        self._check_end()
+
+    def _write(self) -> None:
+        for process in self.simulation.leaders():
+            process.call_soon(partial(_propose, process))
+        self.context.timeline.after(self._timeout_ms, self._write)
+
+    def _side_of(self, node: SimulatedNode) -> Term | None:
+        return None if node.durable is None else self.checker.side_of_disk.get(node.durable.disk_id)
+
+    def _newest_leader(self) -> Process | None:
+        return self.leaders().get(max(self.checker.served, default=0))
+
+    def _newest_members(self) -> list[NodeId]:
+        """Return the voters of the newest side that has served, once all have stored its membership."""
+        if (leader := self._newest_leader()) is None or (current := leader.raft.memberships.current).outgoing:
+            return []
+        nodes, since = [self.simulation.nodes[id] for id in current.voters], leader.raft.memberships.changed_at
+        is_stored = all(
+            each.is_registered_in(current) and each.durable and each.durable.last_index >= since for each in nodes
+        )
+        return list(current.voters) if is_stored else []
+
+    def _cause(self, kind: str, voters: list[NodeId]) -> None:
+        random, ids = self._random, self.context.ids
+        is_mistake = kind == "recover_by_mistake"
+        if is_mistake and len(voters) < 3:  # noqa: PLR2004 - otherwise the others are no majority
+            return
+        survivors = random.sample(voters, 1 if is_mistake or len(voters) == 1 else random.choice((1, 1, 2)))
+        self.context.hits[kind] += 1
+        self.halt(*(survivors if is_mistake else ids))
+        for id in survivors:
+            self._wait()
+            self.recover(id)
+        apart = [id for id in ids if id != survivors[0]] if chance(random, 0.4) else []
+        reconnect = self.context.network.cut(between(survivors[:1], apart))
+        self.boot(*survivors)
+        boot_others = partial(self.boot, *random.sample(ids, len(ids) - 1))
+        steps: list[Callable[[], None]] = [boot_others, reconnect, self._grow, self._grow, self._mix]
+        for step in random.sample(steps, len(steps)):
+            self._wait()
+            step()
+
+    def _wait(self) -> None:
+        self.simulation.run_for(self._timeout_ms * STEP_TIMEOUTS * self._random.random() ** 2)
+
+    def _grow(self) -> None:
+        """Let a host join the newest side."""
+        leader = self._newest_leader()
+        if leader is not None and (
+            others := [id for id in self.context.ids if id not in leader.raft.memberships.current.members]
+        ):
+            self.join(leader, self._random.choice(others), keeps_data=chance(self._random, 0.3))
+
+    def _mix(self) -> None:
+        """Have each leader forget the disk id of a member that another side has, as ``zraft member replace`` could."""
+        for side, leader in self.leaders().items():
+            gone = [id for id in leader.raft.peers if self._side_of(self.simulation.nodes[id]) not in (None, side)]
+            if gone:
+                leader.call_soon(partial(_change, leader, Change(renew=(gone[0],))))
+
+    def _check_end(self) -> None:
+        self.checker.checked["L6"] += 1
+        simulation, until = self.simulation, self.context.now + SETTLE_TIMEOUTS * self._timeout_ms
+        steady = 0
+        while steady < STEADY_TIMEOUTS:
+            simulation.run_for(self._timeout_ms)
+            flaw = self._flaw()
+            steady = 0 if flaw else steady + 1
+            if flaw and self.context.now > until:
+                raise Violation("L6", flaw)
+
+    def _flaw(self) -> str:
+        """Return what is wrong with the present state as the end; empty if nothing is."""
+        leaders = self.leaders()
+        for process in self.simulation.running():
+            side, current = self.checker.side_of(process.raft.term), process.raft.memberships.current
+            nodes = [self.simulation.nodes[id] for id in current.voters]
+            led = sum(each.process in self.checker.led and each.is_registered_in(current) for each in nodes)
+            if 2 * led > len(nodes) and not current.outgoing and side not in leaders:
+                return f"a majority of side {side} has never stopped, and does not serve"
+        for leader in leaders.values():
+            says_so = any("SPLIT BRAIN" in each for each in leader.replica.status().warnings)
+            if says_so != (len(leaders) > 1):
+                return f"the sides {sorted(leaders)} serve, and {leader.id} says {leader.replica.status().warnings}"
+        return "" if leaders else "no side serves"
+
+
+def _propose(leader: Process) -> None:
+    leader.raft.propose(EntryKind.TICK, b"", leader.clock.now_ms())
+
+
+def _change(leader: Process, change: Change) -> None:
+    with suppress(Refused):  # As when leadership has moved. The night goes on without this step.
+        leader.raft.change_membership(change, leader.clock.now_ms())

@@ -1,0 +1,84 @@
+"""What nodes and commands tell the operator about sides: who serves, and the steps that keep one side."""
+
+import time
+from collections.abc import Iterable, Sequence
+
+from zraft.raft.types import NodeId
+from zraft.wire.generations import ORIGINAL, Mark, Side
+
+SPLIT_BRAIN = "SPLIT BRAIN"
+
+
+def summary(sides: Sequence[Side]) -> str:
+    """Return which sides serve; `sides` has the newest first."""
+    return f"{len(sides)} clusters serve: {' | '.join(' '.join(_members(side, sides)) for side in sides)}."
+
+
+def advice(sides: Sequence[Side]) -> str:
+    """Return the last write of each side, and the steps that keep it; `sides` has the newest first."""
+    lines = [f"{side.leader} leads {_name(side, sides)}; {_last_write(side)}." for side in sides]
+    for kept in sides:
+        losers = [side for side in sides if side is not kept]
+        steps = [f"on {side.leader}, zraft snapshot save FILE --node {side.leader}" for side in losers]
+        steps.append(f"stop {' '.join(node for side in losers for node in _members(side, sides))}")
+        own = " ".join(_members(kept, sides))
+        if kept is not sides[0]:
+            steps += [f"stop {own}", f"on {kept.leader}, zraft cluster recover, and start it"]
+        lines.append(f"To keep {own}: {'; '.join(steps)}.")
+    how = _rejoin(has_joined_hosts=any(side.has_joined_hosts for side in sides))
+    return "  ".join([*lines, f"Then join each stopped node again: {how}.  See zraft help backup"])
+
+
+def why_out(mark: Mark) -> str:
+    """Return why a node stays out, in words that follow its name."""
+    others = " ".join(mark.stays_out_for)
+    if mark.rival > mark.generation:
+        return f"stays out: the cluster was recovered at {_utc(mark.rival.time_us // 1_000)}, and went on with {others}"
+    return f"stays out: it was recovered while {others} still served"
+
+
+def advice_for_out(node: NodeId, mark: Mark, *, has_joined_hosts: bool) -> str:
+    """Return the steps that make a node that stays out a member again, and those that keep its data."""
+    others = " ".join(mark.stays_out_for)
+    removal = "" if mark.rival > mark.generation else f"on {mark.stays_out_for[0]}, zraft member remove {node}; "
+    return (
+        f"To join {node} again: zraft snapshot save FILE --node {node}; stop {node}; {removal}on {node},"
+        f" {_rejoin(has_joined_hosts=has_joined_hosts)}.  To keep its data instead: save a backup of {others}; stop"
+        f" {others} and {node}; on {node}, zraft cluster recover.  See zraft help backup"
+    )
+
+
+def about_others_out(nodes: Iterable[NodeId]) -> list[str]:
+    """Return a warning for each node of another generation that stays out."""
+    return [f"{node} has the data of another generation, and stays out; see zraft status there" for node in nodes]
+
+
+def _rejoin(*, has_joined_hosts: bool) -> str:
+    if has_joined_hosts:
+        return "move its run directory aside, and zraft join with a new token"
+    return "move its data directory aside, zraft node run --join, and zraft member add"
+
+
+def _members(side: Side, sides: Sequence[Side]) -> list[NodeId]:
+    """Return the members of a side that no newer side has. An old side still lists the survivor of a recovery."""
+    taken = {node for newer in sides[: sides.index(side)] for node in newer.members}
+    return [node for node in side.members if node == side.leader or node not in taken]
+
+
+def _name(side: Side, sides: Sequence[Side]) -> str:
+    if side.generation != ORIGINAL:
+        return f"the side recovered at {_utc(side.generation.time_us // 1_000)}"
+    return "the recovered side" if side is sides[0] else "the old side"
+
+
+def _last_write(side: Side) -> str:
+    if side.last_write_index:
+        when = f"{_utc(side.last_write_ms)}, " if side.last_write_ms else ""
+        return f"last write: {when}entry {side.last_write_index}"
+    if side.disk_ids:
+        return "last write: none since its recovery or last snapshot"
+    return f"last write: up to entry {side.commit_index}" if side.commit_index else "last write: see zraft status there"
+
+
+def _utc(wall_ms: int) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(wall_ms // 1_000))
