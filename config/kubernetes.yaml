@@ -175,7 +175,7 @@ spec:
             periodSeconds: 10
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /version, port: http}
+            httpGet: {path: /livez, port: http}
             periodSeconds: 5
             timeoutSeconds: 5
           resources:

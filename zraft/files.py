@@ -107,17 +107,26 @@ class LockWatch:
         return "" if (info.st_dev, info.st_ino) == self._file else "replaced"
 
 
-def replace_text(path: Path, text: str, mode: int) -> None:
+def replace_text(path: Path, text: str, mode: int, *, is_users: bool = False) -> None:
     """Create or replace a file atomically: readers find either the old text or the new one, even after a power failure.
 
     The text is first written to a file next to it, with the suffix ``.draft``. A device or a pipe is refused.
+
+    A file keeps its owner; one that `is_users` is not replaced otherwise. A new file of zraft's own gets `inherit_owner`.
     """
     if path.exists() and not (path.is_file() or path.is_dir()):
         raise OSError(errno.ESPIPE, "it is not a regular file", str(path))
     draft = path.with_name(f"{path.name}.draft")
     try:
-        with open(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "w") as file:
+        with open(
+            os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "w", encoding="utf-8"
+        ) as file:
             file.write(text)
+            if not keep_owner(file.fileno(), path) and is_users:
+                draft.unlink()
+                raise PermissionError(errno.EPERM, "only its owner or root can keep its owner and group")
+            if not (is_users or path.exists()):
+                inherit_owner(draft)
             os.fchmod(file.fileno(), mode)
             file.flush()
             sync(file.fileno())
@@ -125,6 +134,27 @@ def replace_text(path: Path, text: str, mode: int) -> None:
         raise OSError(error.errno, error.strerror, str(draft)) from None  # Only some of these calls name the file.
     os.replace(draft, path)
     sync_directory(str(path.parent))
+
+
+def keep_owner(new: int | Path, old: Path) -> bool:
+    """Give a new file the owner and group of the file that it replaces, if any; return False if this user may not."""
+    if not old.exists():
+        return True
+    wanted, found = old.stat(), os.stat(new)
+    try:
+        if (wanted.st_uid, wanted.st_gid) != (found.st_uid, found.st_gid):
+            os.chown(new, wanted.st_uid, wanted.st_gid, follow_symlinks=isinstance(new, int))
+    except OSError as error:
+        if error.errno not in (errno.EPERM, errno.EINVAL):  # The second is for an id outside the user namespace.
+            raise
+        return False
+    return True
+
+
+def inherit_owner(new: Path) -> None:
+    """Give what root has made in the directory of another user to that user, whose node must read it."""
+    if os.geteuid() == 0 and new.parent.stat().st_uid != 0:
+        keep_owner(new, new.parent)
 
 
 def why_unwritable(error: OSError) -> str:

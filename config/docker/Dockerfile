@@ -8,6 +8,8 @@ COPY zraft zraft
 RUN python -m venv /opt/zraft && /opt/zraft/bin/pip install --no-cache-dir '.[gateway]'
 
 FROM python:3.12-slim
+# The base image has no bytecode, and the node's user cannot write any: each probe would compile the standard library.
+RUN python -m compileall -q -x '/(tests?|site-packages)/' "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 COPY --from=build /opt/zraft /opt/zraft
 # A new named volume gets the owner of the directory on which it is mounted.
 RUN groupadd --gid 10001 zraft && useradd --uid 10001 --gid 10001 --home-dir /home/zraft --no-create-home zraft \

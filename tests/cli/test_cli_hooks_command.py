@@ -58,10 +58,10 @@ def test_check_describes_programs_and_handover_time(shell: Shell) -> None:
     leader, follower, check, handover = shell.run("check").splitlines()
     owned = "; owner root, mode 0755" if os.geteuid() == 0 else "; owner "
     assert leader.startswith(
-        f"leader: {shell.script} 'two words'; exits by itself; its effect lasts until the follower program undoes it; timeout 9,000 ms;"
+        f"leader: {shell.script} 'two words' leader leader NODE TERM; exits by itself; its effect lasts until the follower program undoes it; timeout 9,000 ms;"
         f" if it fails, it is run again{owned}"
     )
-    assert follower.startswith(f"follower: {shell.script}; timeout 3,000 ms{owned}")
+    assert follower.startswith(f"follower: {shell.script} follower follower NODE TERM; timeout 3,000 ms{owned}")
     assert check.startswith(
         f"check: {shell.script} -q; every 2,000 ms, timeout 1,000 ms; unfit after 3 failures in a row, fit after 4"
     )

@@ -234,7 +234,7 @@ def test_scripts_that_cannot_be_saved_are_named(place: Path):
     one, two = script(place / "one.sh"), script(place / "two.sh")
     file = Path(prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=one))).settings.path)
     text = file.read_text()
-    file.write_text(text[: text.index("hooks:\n")] + f"hooks: {{leader: {{run: {one}}}}}\n")
+    file.write_text(text[: text.index("hooks:\n")] + f"hooks:\n  ? leader\n  : {one}\n")
     notes = prepared(UpOptions(directory=place / "d", scripts=Scripts(leader=two))).notes
     assert notes[0] == f"note: leader script: {two}, for this start only; {file} names {one}"
 

@@ -33,11 +33,11 @@ CASES = {
     ),
     "map in a line": (
         "hooks:\n  leader: {run: /old, mode: service}\n  stop: /s\n",
-        'hooks:\n  leader: "/new"\n  # leader: {run: /old, mode: service}\n  stop: /s\n',
+        'hooks:\n  leader: {run: "/new", mode: service}\n  stop: /s\n',
     ),
     "map in lines": (
         "hooks:\n  leader:\n    run: /old\n    mode: service  # it stays\n  stop: /s\n",
-        'hooks:\n  leader: "/new"\n  # leader:\n  #   run: /old\n  #   mode: service  # it stays\n  stop: /s\n',
+        'hooks:\n  leader:\n    run: "/new"\n    mode: service  # it stays\n  stop: /s\n',
     ),
     "same path": ("hooks:\n  leader: /new\n", "hooks:\n  leader: /new\n"),
 }
@@ -51,10 +51,10 @@ def test_program_is_written_and_the_rest_stays(tmp_path: Path, before: str, afte
     assert set_programs(file, {"leader": Path("/new")})
     assert file.read_text() == NODES + after
     hooks = config.load(file, env={}).hooks
-    assert (hooks.leader, hooks.stop) == ("/new", stop)
+    assert (hooks.program("leader").run, hooks.stop) == (("/new",), stop)
 
 
-@pytest.mark.parametrize("section", ["hooks: {leader: {run: /old}}\n"])
+@pytest.mark.parametrize("section", ["hooks:\n  ? leader\n  : /old\n"])
 def test_file_of_unusual_format_is_not_changed(tmp_path: Path, section: str) -> None:
     file = tmp_path / "cluster.yaml"
     file.write_text(NODES + section)

@@ -71,7 +71,7 @@ def test_map_in_variable_replaces_whole_program(load, tmp_path, monkeypatch):
     env = {"ZRAFT_SCRIPT_LEADER_PATH": "{run: l.sh, cwd: .}"}
     loaded = load("hooks: {leader: {run: other, mode: service}}", env=env)
     assert loaded.hooks.leader == HookProgram((f"{here}/l.sh",), cwd=str(here))
-    assert loaded.origins == {"hooks.leader": "ZRAFT_SCRIPT_LEADER_PATH"}
+    assert loaded.origins == dict.fromkeys(("hooks.leader", "hooks.leader.*"), "ZRAFT_SCRIPT_LEADER_PATH")
     assert load("hooks: {check: c.sh}", env={"ZRAFT_HOOKS_CHECK": "null"}).hooks.check is None
 
 
@@ -87,7 +87,7 @@ def test_map_in_variable_replaces_whole_program(load, tmp_path, monkeypatch):
         ("{run: []}", "FILE:1: hooks.leader.run: must be a path, or a list of a path and arguments, all of them text"),
         ("{run: ''}", "FILE:1: hooks.leader.run: must be a path, or a list of a path and arguments, all of them text"),
         ("{run: [l, 5]}", "FILE:1: hooks.leader.run: must be a path, or a list of a path and arguments, all of them text; put numbers in quotes"),
-        ("{run: l, mode: forever}", "FILE:1: hooks.leader.mode: must be any, oneshot or service, not 'forever'"),
+        ("{run: l, mode: forever}", "FILE:1: hooks.leader.mode: must be any, oneshot, service or null, not 'forever'"),
         ("{run: l, on_failure: 3}", "FILE:1: hooks.leader.on_failure: must be step_down, retry or ignore, not 3"),
         ("{run: l, timeout_ms: 0}", "FILE:1: hooks.leader.timeout_ms: must be a whole number from 1 to 86400000 or null, not 0"),
         ("{run: l, timeout_ms: '9'}", "FILE:1: hooks.leader.timeout_ms: must be a whole number from 1 to 86400000 or null, not '9'; write it without quotes"),
@@ -117,7 +117,7 @@ def test_all_mistakes_of_a_map_are_reported_at_once(refusal):
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("{run: l, mode: x}", "hooks.leader.mode: must be any, oneshot or service, not 'x'"),
+        ("{run: l, mode: x}", "hooks.leader.mode: must be any, oneshot, service or null, not 'x'"),
         ("{run: l", "hooks.leader: not YAML: did not find expected ',' or '}'"),
     ],
 )

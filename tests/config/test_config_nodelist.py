@@ -74,11 +74,11 @@ def test_node_is_removed_from_list(write) -> None:
     assert remove_node(after, "n9", {}) == after
 
 
-def test_multiline_nodes_become_single_lines(write) -> None:
+def test_multiline_nodes_keep_their_lines(write) -> None:
     after = add_node(write(BLOCK), "n3", {})
     assert [node.id for node in after.nodes] == ["n1", "n2", "n3"]
     text = Path(after.path).read_text()
-    assert text.count("\n") == 6
+    assert {*BLOCK.splitlines()} <= {*text.splitlines()}
     ends = after.node("n3")
     place = Path(after.path).parent
     assert (ends.peer, ends.client, ends.events) == (
@@ -108,24 +108,6 @@ def test_next_name_skips_names_with_data(write, tmp_path: Path) -> None:
     for name in ("n7", "nine", "n08", "supervisor.lock"):
         (tmp_path / "data" / name).mkdir(parents=True)
     assert next_name(loaded) == "n8"
-
-
-@pytest.mark.parametrize(
-    ("text", "says"),
-    [
-        (
-            "nodes: [{id: n1, peer: ipc://a, client: ipc://b, events: ipc://c}]\n",
-            r":1: nodes: cannot be changed automatically",
-        ),
-        ("{nodes: [\n{id: n1, peer: ipc://a, client: ipc://b, events: ipc://c}]}\n", r":2: nodes: cannot be changed"),
-    ],
-)
-def test_list_in_other_format_is_not_changed(write, text: str, says: str) -> None:
-    loaded = write(text)
-    for change in (add_node, remove_node):
-        with pytest.raises(ConfigError, match=says):
-            change(loaded, "n2", {})
-    assert Path(loaded.path).read_text() == text
 
 
 def test_change_that_makes_file_invalid_is_refused(write) -> None:

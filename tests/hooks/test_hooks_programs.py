@@ -179,7 +179,7 @@ def test_path_closed_to_user_is_warned_about(load: Load, tmp_path: Path) -> None
     (tmp_path / "good.sh").rename(tmp_path / "sub" / "good.sh")
     mistakes, warnings = check_hooks(found)
     sub = tmp_path / "sub"
-    line = f"{sub} is not accessible to nobody; run: chmod o+x {sub}, or set cwd to another directory"
+    line = f"{sub} is not accessible to nobody; run: chmod o+x {sub}, or move the script"
     assert mistakes == []
     assert f"hooks.leader: user: {line} (in {found.path})" in warnings
     os.chown(sub, 0, NOBODY.pw_gid)
@@ -188,11 +188,12 @@ def test_path_closed_to_user_is_warned_about(load: Load, tmp_path: Path) -> None
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root runs programs as another user")
 def test_working_directory_closed_to_user_is_warned_about(load: Load, tmp_path: Path) -> None:
-    """That of the configuration, by default: a run directory is its owner's alone."""
     tmp_path.chmod(0o700)
     closed = f"hooks.stop: user: {tmp_path} is not accessible to nobody"
     assert any(
-        each.startswith(closed) for each in check_hooks(load("hooks: {stop: {run: /bin/true, user: nobody}}"))[1]
+        each.startswith(closed)
+        for each in check_hooks(load("hooks: {stop: {run: /bin/true, user: nobody, cwd: .}}"))[1]
     )
-    elsewhere = load("hooks: {stop: {run: /bin/true, user: nobody, cwd: /}}")
+    elsewhere = load("hooks: {stop: {run: /bin/true, user: nobody}}")
+    assert hook_settings(elsewhere, "n1", {}).programs["stop"].cwd == "/", "a run directory is its owner's alone"
     assert check_hooks(elsewhere) == ([], [])

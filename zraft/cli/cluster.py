@@ -14,12 +14,15 @@ import typer
 
 from zraft import config
 from zraft.cli import recover as recovery
+from zraft.cli.hostoptions import LeaderMode
 from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import find_path, run_directory
-from zraft.cluster import faults, launch, output, resize, rolling
+from zraft.cluster import faults, launch, output, resize
 from zraft.cluster.control import ControlClient, listens
-from zraft.cluster.rundirectory import FILE, Scripts
+from zraft.cluster.restart import restart as restart_nodes
+from zraft.cluster.rundirectory import FILE, with_recorded_control
+from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
 from zraft.config.loading import refuse_discovery
 from zraft.config.machinelist import Choice
@@ -69,6 +72,7 @@ def up(
     follower_script: Annotated[
         Path | None, typer.Option(metavar="PROGRAM", help="Run it on a node that starts, or stops leading.")
     ] = None,
+    leader_mode: LeaderMode = None,
     machine: Machines = None,
     env_file: Annotated[
         Path | None, typer.Option(metavar="FILE", help="Environment of the nodes, as KEY=VALUE lines.")
@@ -100,7 +104,7 @@ def up(
     if file is not None and directory is not None:
         raise ConfigError(TWO_CLUSTERS)
     place = None if file else directory or run_directory()
-    scripts = Scripts(leader_script, follower_script)
+    scripts = Scripts(leader_script, follower_script, leader_mode)
     options = launch.UpOptions(nodes, place, file, fresh, scripts, env_file, http, Choice.of(machine), log is None)
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
     began_ms = boot_ms() if fresh and not yes else process_start_ms()  # A question takes as long as a person takes.
@@ -232,12 +236,10 @@ def restart(
     """Stop a node cleanly and start it again.
 
     Without a name, all nodes here are restarted one by one, up to the first that does not come back.
+    The file is read again: the command prints what has changed, and what needs zraft cluster down and up.
     """
-    if node is not None:
-        _request("restart", node, directory, config_file)
-        return
     settings = _load_running(directory, config_file)
-    for line in rolling.restart_all(settings, launch.patience_s(settings)):
+    for line in restart_nodes(settings, node, launch.patience_s(settings)):
         print(line, flush=True)
 
 
@@ -425,6 +427,8 @@ def _load_running(directory: Path | None, config_file: Path | None) -> Config:
     settings = _load(directory, config_file)
     if listens(settings.supervisor.control):
         return settings
+    if listens((started := with_recorded_control(settings)).supervisor.control):
+        return started
     if not named and _CHECKOUT.exists():
         other = config.load(_CHECKOUT)
         if listens(other.supervisor.control):

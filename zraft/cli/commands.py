@@ -19,6 +19,7 @@ SECTIONS = {
         "verify": "Check that no replica has diverged.",
         "leader": "Print, follow or change the leader.",
         "member": "Show and change the members of the cluster.",
+        "config": "Show the settings with which the nodes run.",
         "gateway": "Serve the live page, REST, metrics and etcd's API.",
         "secret": "Make and change the secret that all nodes share.",
         "key": "Manage client keys of an encrypted cluster.",

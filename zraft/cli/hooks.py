@@ -16,6 +16,7 @@ from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.target import client_config, find_config, load_config
 from zraft.cli.terminal import Line, grid, text_or_dash
+from zraft.client import drift
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
 from zraft.client.leader import Leader, find_leader
@@ -36,8 +37,9 @@ from zraft.hooks.programs import (
     with_bundled,
 )
 from zraft.hooks.scheduler import parts, sentence, waits_ms
+from zraft.hooks.startstop import describe_bound
 from zraft.system import family
-from zraft.text import iso, wants_colour
+from zraft.text import iso, one_line, wants_colour
 from zraft.wire.names import present
 
 app = typer.Typer(help="Check, list and pause leader scripts.", add_completion=False, no_args_is_help=True)
@@ -70,14 +72,17 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     """Check the configured programs on this host.
 
     A node makes the same checks when it starts: whether each program can be run, and whether other users could
-    replace it. The output also says how long a new leader may have to wait before its script starts.
+    replace it. The output also says how long a new leader may have to wait before its script starts, and
+    where the running nodes differ from the file.
 
     Exit code 2: something is wrong; one line for each mistake.
     """
-    found = with_bundled(load_config(config_file))
+    written = load_config(config_file)
+    found = with_bundled(written)
     mistakes, warnings = check_hooks(found)
     warnings += [] if family.can_find_descendants() else [_ONLY_GROUPS]
     settings = None if mistakes else hook_settings(found, found.nodes[0].id if found.nodes else "n1", {})
+    warnings += [] if settings is None else _of_running_nodes(written, settings)
     if as_json:
         checked = {} if settings is None else {"programs": _as_keys(found, settings), "handover": _handover(settings)}
         print(json.dumps({"mistakes": mistakes, "warnings": [*found.warnings, *warnings], **checked}))
@@ -86,6 +91,21 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
     if not as_json:
         lines = [*_as_text(found, settings), f"handover: {sentence(settings)}"]
         print("\n".join([*lines, *(f"warning: {warning}" for warning in (*found.warnings, *warnings))]))
+
+
+def _of_running_nodes(config: Config, settings: HookSettings) -> list[str]:
+    """Return where the nodes of this host differ from the file, and the bound of a start script, if it may be one."""
+    answers = drift.running(config)
+    differing = drift.by_text(drift.file_warnings(config, answers, shown="hooks"))
+    reports = drift.reports(answers).values()
+    advice = {each.advice for each in reports} if reports else {describe_bound(settings)}
+    return [one_line(f"{names}: {text}") for text, names in differing.items()] + sorted(advice - {""})
+
+
+def _command_line(event: str, program: Program) -> list[str]:
+    """Return a program with the arguments that a node adds; capitals stand for what varies."""
+    role = {"leader": "leader", "follower": "follower", "stop": "follower"}.get(event, "ROLE")
+    return [*program.argv, event, role, "NODE", "TERM"]
 
 
 def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
@@ -98,14 +118,15 @@ def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
             yield f"{event}: no program (zraft cluster up uses a script that comes with zraft)"
     found = config.hooks.check
     if found is not None:
+        user = "" if found.user is None else f"as user {found.user}; "
         yield (
             f"check: {shlex.join(found.run)}; every {found.interval_ms:,} ms, timeout {found.timeout_ms:,} ms; unfit"
-            f" after {found.fall} failures in a row, fit after {found.rise} successes; {_owner(found.run[0])}"
+            f" after {found.fall} failures in a row, fit after {found.rise} successes; {user}{_owner(found.run[0])}"
         )
 
 
 def _properties(config: Config, event: str, program: Program) -> Iterator[str]:
-    yield shlex.join(program.argv)
+    yield shlex.join(_command_line(event, program))
     if event == "leader":
         yield _MODES[program.mode]
     yield "no timeout" if program.timeout_ms is None else f"timeout {program.timeout_ms:,} ms"
@@ -114,6 +135,10 @@ def _properties(config: Config, event: str, program: Program) -> Iterator[str]:
     configured = config.hooks.program(event)
     if configured is not None and configured.user is not None:
         yield f"as user {configured.user}"
+    if program.cwd is not None:
+        yield f"in {program.cwd}"
+    if configured is not None and configured.env_file is not None:
+        yield f"variables from {configured.env_file}"
     yield _owner(program.argv[0])
 
 
@@ -122,7 +147,9 @@ def _as_keys(config: Config, settings: HookSettings) -> dict[str, Any]:
     found = {event: _program_keys(config, event, program) for event, program in settings.programs.items()}
     check = config.hooks.check
     if check is not None:
-        numbers = {name: getattr(check, name) for name in ("interval_ms", "timeout_ms", "rise", "fall")}
+        numbers = {
+            name: getattr(check, name) for name in ("interval_ms", "timeout_ms", "rise", "fall", "user", "env_file")
+        }
         found["check"] = {"run": list(check.run), **numbers, **_file(check.run[0])}
     return found
 
@@ -133,6 +160,8 @@ def _program_keys(config: Config, event: str, program: Program) -> dict[str, Any
     leaders = {"mode": program.mode.value, "on_failure": program.on_failure.value} if event == "leader" else {}
     return {
         "run": list(program.argv),
+        "command": _command_line(event, program),
+        "env_file": configured.env_file,
         **leaders,
         "timeout_ms": program.timeout_ms,
         "user": configured.user,

@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from zraft.config import Config
+from zraft.hooks.programs import Mode
 
 Listen = Annotated[
     str,
@@ -29,6 +30,13 @@ NoStart = Annotated[bool, typer.Option("--no-start", help="Only write the files.
 LeaderScript = Annotated[Path | None, typer.Option(metavar="PROGRAM", help="Run it when this node becomes leader.")]
 FollowerScript = Annotated[
     Path | None, typer.Option(metavar="PROGRAM", help="Run it when this node starts, or stops leading.")
+]
+LeaderMode = Annotated[
+    Mode | None,
+    typer.Option(
+        metavar="MODE",
+        help="oneshot: the next leader waits for the follower script; service: an exit is a failure; or any.",
+    ),
 ]
 StepTimeout = Annotated[float, typer.Option("--timeout", metavar="SECONDS", min=0.1, help="Time limit of each step.")]
 

@@ -1,8 +1,6 @@
 """``zraft init``: begins a cluster that other machines can join."""
 
 import json
-import os
-import shlex
 from typing import Annotated
 
 import typer
@@ -15,7 +13,7 @@ from zraft.cli.target import run_directory
 from zraft.cli.token import invitation, token_keys
 from zraft.cluster import firstnode
 from zraft.cluster.host import Machine
-from zraft.cluster.rundirectory import Scripts
+from zraft.cluster.scriptflags import Scripts
 from zraft.config.endpoints import is_private
 from zraft.config.machinelist import Choice
 from zraft.errors import ZraftError
@@ -34,6 +32,7 @@ def init(
     bind: options.Bind = None,
     leader_script: options.LeaderScript = None,
     follower_script: options.FollowerScript = None,
+    leader_mode: options.LeaderMode = None,
     machines: Machines = None,
     no_start: options.NoStart = False,
     timeout: options.StepTimeout = 30,
@@ -49,7 +48,7 @@ def init(
     """
     check_system()
     check_file_limit()
-    scripts = Scripts(leader_script, follower_script)
+    scripts = Scripts(leader_script, follower_script, leader_mode)
     machine = Machine.of(directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines))
     settings, token = firstnode.create(machine, name)
     where = options.where(settings, directory)
@@ -65,6 +64,5 @@ def init(
     if as_json:
         print(json.dumps(options.node_keys(settings, started=not no_start) | token_keys(token), indent=2))
         return
-    given = {"--leader-script": leader_script, "--follower-script": follower_script}
-    again = "".join(f" {option} {shlex.quote(os.path.abspath(path))}" for option, path in given.items() if path)
+    again = machine.scripts.words
     print(f"created the cluster {name} in {machine.directory.path}", state, invitation(token, again), sep="\n")

@@ -17,7 +17,7 @@ from zraft.cli.target import run_directory
 from zraft.client.tokens import Token, looks_like_token, read_token
 from zraft.cluster import joining, resize
 from zraft.cluster.host import Machine
-from zraft.cluster.rundirectory import Scripts
+from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
 from zraft.config.machinelist import Choice
 from zraft.errors import ConfigError, ZraftError
@@ -46,6 +46,7 @@ def join(
     bind: options.Bind = None,
     leader_script: options.LeaderScript = None,
     follower_script: options.FollowerScript = None,
+    leader_mode: options.LeaderMode = None,
     machines: Machines = None,
     no_start: options.NoStart = False,
     timeout: options.StepTimeout = 15,
@@ -60,7 +61,7 @@ def join(
     """
     check_system()
     check_file_limit()
-    scripts = Scripts(leader_script, follower_script)
+    scripts = Scripts(leader_script, follower_script, leader_mode)
     machine = Machine.of(directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines))
     settings = joining.enter(machine, _token(words or ["-"]), timeout, print_note)
     known = None if no_start else _take_part(machine, settings, timeout)

@@ -14,6 +14,7 @@ from zraft.cli import streams
 from zraft.cli.options import ConfigFile
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import listed_node, load_config, places
+from zraft.config.effective import Report, settings_of
 from zraft.config.machinelist import as_supervised
 from zraft.config.validation import LEVELS
 from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, TemporaryStorageError, UnfitMachine
@@ -100,6 +101,7 @@ def run(
     if node is None:
         directory = identical.take_directory(settings)
         node = directory.identity.node
+    report = Report(settings.path, settings_of(settings, node), supervised is not None)
     logsinks.configure(settings, node, file=log_file, quiet=quiet)
     if supervised is None:
         logsinks.say_warnings(settings)  # The supervisor logs them once for all of its nodes.
@@ -108,10 +110,15 @@ def run(
     gc.disable()  # Until the event loop runs: the recovered state stays, and scanning it as it grows takes time.
     with _telling_supervisor(supervised is not None), logsinks.saying_end():
         if directory is not None:
-            code = identical.run(settings, directory, join=join, status_every_s=status_every)
+            code = identical.run(settings, directory, join=join, status_every_s=status_every, report=report)
         else:
             listening = config.listening(settings, node)
             code = server.run(
-                settings, node, listening=listening, status_every_s=status_every, watches_lock=supervised is None
+                settings,
+                node,
+                listening=listening,
+                status_every_s=status_every,
+                watches_lock=supervised is None,
+                report=report,
             )
     raise typer.Exit(code)

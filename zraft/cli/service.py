@@ -14,6 +14,7 @@ from zraft.cli import gateway as of_gateway
 from zraft.cli.events import print_note
 from zraft.cli.options import ConfigFile, LocalNode
 from zraft.cli.target import load_config, local_node
+from zraft.client import drift
 from zraft.config import Config
 from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.environment import VARIABLES
@@ -122,6 +123,12 @@ def unit(
     config = load_config(config_file)
     own = local_node(config, config_file, node)
     print(gateway_unit_text(config, own, options, insecure=insecure) if gateway else unit_text(config, own), end="")
+    if not gateway and (report := drift.local_reports(config, drift.running(config)).get(own or "")):
+        for name, each in report.settings.items():
+            if each.beats_file and not os.environ.get(each.origin):
+                print_note(
+                    f"{own} runs with {name} from {each.origin}, which the unit lacks; put it into {config.path}"
+                )
 
 
 def unit_text(config: Config, node: NodeId | None) -> str:

@@ -13,6 +13,7 @@ from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.supervised import processes as ask_supervisor
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
+from zraft.client import drift
 from zraft.client.headcount import STAYS_OUT
 from zraft.client.sides import main_side, split_brain
 from zraft.client.status import StoreUse, ask_all, ask_statuses, differences, is_removed, machine_texts
@@ -99,11 +100,12 @@ def status(
     config = find_config(config_file)
     count = 0 if node is None else _LOG_DEFAULT if log is None and not json else log or 0
     if node is None or node not in (each.id for each in config.nodes):
-        config, answers = ask_all(config, count)
+        config, answers = ask_all(config, count, settings=True)
         answers = {name: answers[name] for name in chosen(config, [] if node is None else [node])}
     else:
-        answers = ask_statuses(config, [node], count)
+        answers = ask_statuses(config, [node], count, settings=True)
     verdict = _judged(config, answers if node is None else ask_all(config)[1]) if node is None or check else None
+    answers = drift.with_warnings(config, answers)
     if json:
         print(as_json(config, answers, with_log=node is not None and log is not None, verdict=verdict))
     elif node is None and verdict is not None:

@@ -33,20 +33,22 @@ TIMEOUT_S = 0.5
 _Answer = requests.Reply | ProtocolError | None
 
 
-def ask_statuses(config: Config, nodes: Iterable[NodeId], log: int = 0) -> dict[NodeId, Status | None]:
+def ask_statuses(
+    config: Config, nodes: Iterable[NodeId], log: int = 0, *, settings: bool = False
+) -> dict[NodeId, Status | None]:
     """Return the status of each node, with its newest `log` log entries; None for a node that does not answer."""
-    return _statuses(_ask_for_statuses(config, nodes, log))
+    return _statuses(_ask_for_statuses(config, nodes, log, settings=settings))
 
 
 def _ask_for_statuses(
-    config: Config, nodes: Iterable[NodeId], log: int, *, is_all: bool = False
+    config: Config, nodes: Iterable[NodeId], log: int, *, is_all: bool = False, settings: bool = False
 ) -> dict[NodeId, _Answer]:
     use_own_nodes(config)
     endpoints = {name: config.node(name).client for name in nodes}
     return _answers(
         config.cluster_id,
         endpoints,
-        functools.partial(StatusRequest, log=log),
+        functools.partial(StatusRequest, log=log, settings=settings),
         TIMEOUT_S,
         keyring=keyring_of(config),
         is_all=is_all,
@@ -59,7 +61,7 @@ def _statuses(answers: Mapping[NodeId, _Answer]) -> dict[NodeId, Status | None]:
     }
 
 
-def ask_all(config: Config, log: int = 0) -> tuple[Config, dict[NodeId, Status | None]]:
+def ask_all(config: Config, log: int = 0, *, settings: bool = False) -> tuple[Config, dict[NodeId, Status | None]]:
     """Ask all nodes for their status, including nodes that joined later and are missing in the configuration.
 
     A node that has answered at the address of another one is asked again there.
@@ -75,15 +77,15 @@ def ask_all(config: Config, log: int = 0) -> tuple[Config, dict[NodeId, Status |
         Another cluster answers in place of this one.
     """
     config = refreshed(config)
-    first = _ask_for_statuses(config, [node.id for node in config.nodes], log, is_all=True)
+    first = _ask_for_statuses(config, [node.id for node in config.nodes], log, is_all=True, settings=settings)
     answers = _statuses(first)
     met = {each.reached: name for name, each in first.items() if isinstance(each, Misdirected)}
     if moved := {node: other for node, other in met.items() if node in answers and answers[node] is None}:
         config = _exchanged(config, moved)
-        answers |= ask_statuses(config, moved, log)
+        answers |= ask_statuses(config, moved, log, settings=settings)
     whole = grown(config, answers.values())
     new = [node.id for node in whole.nodes if node not in config.nodes]
-    return whole, answers | (ask_statuses(whole, new, log) if new else {})
+    return whole, answers | (ask_statuses(whole, new, log, settings=settings) if new else {})
 
 
 def refreshed(config: Config) -> Config:

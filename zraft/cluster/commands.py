@@ -47,8 +47,6 @@ class SupervisedCluster(Protocol):
     """What commands need of the supervisor."""
 
     nodes: dict[NodeId, ManagedNode]
-    stop_ms: float
-    """How long a clean stop of a node may take."""
     config: Config
     environment: Mapping[str, str]
     """Environment variables of the nodes."""
@@ -56,6 +54,13 @@ class SupervisedCluster(Protocol):
     @property
     def stopping(self) -> bool:
         """Whether all nodes are being stopped."""
+
+    @property
+    def stop_ms(self) -> float:
+        """How long a clean stop of a node may take."""
+
+    def reload(self) -> tuple[dict[str, str], list[str]]:
+        """Read the file again, before a restart; return the changes by key, and notes."""
 
     def now_ms(self) -> float:
         """Return the time of the current turn."""
@@ -231,6 +236,13 @@ def _restart(cluster: SupervisedCluster, request: Request) -> Steps:
     return Answer(f"{node.id} restarted (pid {_pid(node)})")
 
 
+def _reload(cluster: SupervisedCluster, request: Request) -> Steps:
+    """Read the file again; return which node a restart means, if the request names one, and what changes."""
+    node = (yield from _node(cluster, request)).id if request.node else None
+    changes, notes = cluster.reload()
+    return Answer("", {"node": node, "changes": changes, "notes": notes, "stop_ms": cluster.stop_ms})
+
+
 def _pause(cluster: SupervisedCluster, request: Request) -> Steps:
     node = yield from _running_node(cluster, request)
     if node.state is State.PAUSED:
@@ -316,6 +328,7 @@ COMMANDS: dict[str, Callable[[SupervisedCluster, Request], Steps]] = {
     "stop": _stop,
     "start": _start,
     "restart": _restart,
+    "reload": _reload,
     "pause": _pause,
     "resume": _resume,
     "which": _which,

@@ -11,10 +11,12 @@ import time
 
 import msgspec
 
+from zraft import config
 from zraft.client.tokens import LASTS_S, Token, name_of
 from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import MEMBERS, SECRET
 from zraft.config import Config
+from zraft.config.effective import shared_sections
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
 from zraft.keys import new_pair
@@ -42,7 +44,9 @@ def create(machine: Machine, cluster: str) -> tuple[Config, Token]:
             f"{directory.path}: holds a cluster already, which is left as it is; start it with zraft cluster up --detach, get a"
             " token with zraft token create, or choose another directory with --dir"
         )
-    text = machine.text(node, cluster, 1 + secrets.randbelow((1 << 64) - 1), {})
+    cluster_id = 1 + secrets.randbelow((1 << 64) - 1)
+    given = config.load(directory.file, text=machine.text(node, cluster, cluster_id, {}), env=machine.environment)
+    text = machine.text(node, cluster, cluster_id, shared_sections(given))  # What a join will copy.
     settings = machine.checked(text)
     secret, pair, now_ms = new_pair(), new_pair(), time.time_ns() // 1_000_000
     first_token = keys.Create(name_of(pair.public), pair.public, keys.JOIN, lasts_ms=LASTS_S * 1_000, now_ms=now_ms)

@@ -12,8 +12,8 @@ from random import Random
 from zraft.cluster.nodestate import Backoff, describe_exit
 from zraft.cluster.process import NodeProcess
 from zraft.config import Config, Node
-from zraft.config.endpoints import host_of, is_loopback
-from zraft.config.nodelist import is_free
+from zraft.config.endpoints import host_of
+from zraft.config.nodelist import has_own_gateway, is_free
 from zraft.errors import ConfigError
 from zraft.raft.types import NodeId
 
@@ -37,6 +37,8 @@ OPEN_EVERY_S = 0.1
 """How often to try whether a gateway accepts connections."""
 OPEN_MS = 30_000
 """How long the supervisor waits for that before it says where the gateways are."""
+_UNUSED_SECTIONS = ("hooks", "storage", "supervisor")
+"""A change of these is no reason to restart a gateway."""
 STEADY_MS = 10_000
 """After this long, a gateway that ends is started again without a longer delay."""
 
@@ -51,6 +53,8 @@ class _Gateway:
         self.start_at_ms: float | None = 0.0
         """When to start it; None while it runs."""
         self.backoff = Backoff(*BACKOFF_MS, random)
+        self.is_outdated = False
+        """Whether the file has changed since its start."""
 
 
 class Gateways:
@@ -79,6 +83,19 @@ class Gateways:
         for name in wanted:
             self._gateways.setdefault(name, _Gateway(name, self._random))
 
+    def note_changes(self, keys: Iterable[str]) -> None:
+        """Remember that the gateways run with old values of these settings."""
+        if any(key.partition(".")[0] not in _UNUSED_SECTIONS for key in keys):
+            for each in self._gateways.values():
+                each.is_outdated = True
+
+    def renew(self, node: NodeId) -> None:
+        """Restart the gateway of a node, if it has old settings."""
+        each = self._gateways.get(node)
+        if each is not None and each.is_outdated:
+            each.start_at_ms = None if each.process else 0.0
+            self._end(each)
+
     @property
     def deadline_ms(self) -> float:
         """When to call `tick` next."""
@@ -94,6 +111,7 @@ class Gateways:
                 continue
             try:
                 each.process, each.start_at_ms, each.started_ms = self._spawn(each.node), None, now_ms
+                each.is_outdated = False
             except OSError as error:
                 self._wait(each, now_ms, f"cannot be started: {error.strerror}")
 
@@ -107,6 +125,9 @@ class Gateways:
         each = next(each for each in self._gateways.values() if each.process is process)
         each.process = None
         if self._is_stopping:
+            return
+        if each.is_outdated:
+            each.start_at_ms = now_ms
             return
         assert process.returncode is not None, "only a reaped process has ended"
         reason = describe_exit(process.returncode, process.last_error)
@@ -135,7 +156,7 @@ class Gateways:
 
 def supervised(nodes: Iterable[Node]) -> list[Node]:
     """Return the nodes whose gateways the supervisor runs. It has no certificates or users, so the operator runs all others."""
-    return [node for node in nodes if node.http and node.http.startswith("http:") and is_loopback(host_of(node.http))]
+    return [node for node in nodes if node.http and not has_own_gateway(node)]
 
 
 def describe_unsupervised(config: Config) -> tuple[str, ...]:

@@ -18,7 +18,8 @@ from typing import Any, NamedTuple
 from zraft import config
 from zraft.cluster import launch
 from zraft.cluster.ownmachines import check_machines
-from zraft.cluster.rundirectory import MEMBERS, SECRET, RunDirectory, Scripts, places_and_scripts
+from zraft.cluster.rundirectory import MEMBERS, SECRET, RunDirectory, places_and_scripts
+from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config, endpoints
 from zraft.config.machinelist import Choice, found_in
 from zraft.config.members import write_members
@@ -65,13 +66,12 @@ class Machine(NamedTuple):
             bind = None if bind is None else endpoints.listener(bind)
         except ValueError as error:
             raise ConfigError(f"--bind: {error}") from None
-        absolute = Scripts(*(path and path.absolute() for path in scripts))
         return cls(
             RunDirectory(directory.absolute()),
             _names(node),
             endpoints_at(listen),
             bind,
-            absolute,
+            scripts.absolute(),
             {**os.environ},
             choice,
         )

@@ -11,11 +11,12 @@ from zraft import config
 from zraft.client.client import Client
 from zraft.client.status import ask_statuses
 from zraft.client.tokens import Token, ask_to_join
-from zraft.cluster import resize
+from zraft.cluster import launch, ownmachines, resize
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import RUNNING, SECRET
 from zraft.config import Config
+from zraft.config.environment import read_text
 from zraft.config.schema import SHARED_SECTIONS
 from zraft.config.secret import read_secret
 from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
@@ -33,7 +34,7 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
         The directory holds something else, the node could not start, or the cluster does not let it in.
     """
     if machine.directory.file.exists():
-        return _entered(machine, token)
+        return _keep_flags(machine, _entered(machine, token), note)
     machine.checked(machine.text(machine.names[0], token.cluster, token.cluster_id, {}))
     with machine.locked():
         _refuse_other_secret(machine, token)
@@ -64,6 +65,28 @@ def _entered(machine: Machine, token: Token) -> Config:
             " choose another directory with --dir"
         )
     return settings
+
+
+def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None]) -> Config:
+    """Write the new flags of a repeated join into the file; raise `ConfigError` for those that it cannot keep."""
+    file, own, choice = machine.directory.file, settings.nodes[0], machine.choice
+    if machine.bind not in (None, own.listen):
+        raise ConfigError(
+            f'--bind: {own.id} has joined without it; set listen: "{machine.bind}" for it in {file}, and restart it'
+        )
+    if not (any(machine.scripts) or choice.machines):
+        return settings
+    before = read_text(file, "the configuration")
+    checked = launch.check_text(file, machine.environment, machine.scripts, before)
+    ownmachines.check_machines(checked, choice, machine.environment)
+    for line in machine.scripts.save(file):
+        note(line.removeprefix("note: "))
+    ownmachines.keep(file, choice)
+    if machine.scripts.unkept(file, {}) or ownmachines.pass_on(file, choice, {}):
+        raise ConfigError(f"{file}: cannot be changed automatically in this format; add scripts and machines by hand")
+    if read_text(file, "the configuration") != before and ask_statuses(settings, [own.id])[own.id] is not None:
+        note(f"the new flags are saved in {file}; {own.id} runs without them until its restart: zraft cluster restart")
+    return config.load(file, env=machine.environment)
 
 
 def _refuse_other_secret(machine: Machine, token: Token) -> None:

@@ -1,7 +1,6 @@
 """Starts and stops a cluster: `zraft cluster up`, in the foreground or detached, and `zraft cluster down`."""
 
 import os
-import shlex
 import signal
 import subprocess
 import sys
@@ -13,8 +12,6 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
-import msgspec
-
 from zraft import config
 from zraft.client.status import Elected
 from zraft.cluster.control import ControlClient, Reply, error_of, listens
@@ -24,28 +21,29 @@ from zraft.cluster.output import LOG_BYTES_MAX, OWN_NAME, BriefPrinter, Prefixer
 from zraft.cluster.ownmachines import check_machines, describe_forgotten, keep, pass_on
 from zraft.cluster.process import with_own_code
 from zraft.cluster.processlog import ProcessLog
+from zraft.cluster.reload import check_scripts, load_supervised
 from zraft.cluster.rundirectory import (
     NODES_DEFAULT,
     NODES_MAX,
     RunDirectory,
-    Scripts,
     already_running,
     lock_data,
     lock_files,
     packaged_scripts,
+    record_control,
 )
+from zraft.cluster.scriptflags import Scripts
 from zraft.cluster.status import ready_text
 from zraft.cluster.supervisor import Supervisor
 from zraft.cluster.verdictlines import VerdictLines
 from zraft.config import Config
-from zraft.config.hooklist import set_programs
-from zraft.config.loading import refuse_discovery
 from zraft.config.machinelist import Choice
-from zraft.config.nodelist import set_gateways
+from zraft.config.nodelist import has_own_gateway, set_gateways
+from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
-from zraft.hooks.programs import check_hooks, with_bundled
 from zraft.logwriter import RotatingFile
+from zraft.namedfiles import is_special
 from zraft.system.clock import boot_ms
 from zraft.system.descriptors import is_readable
 from zraft.system.exits import ExitWatch
@@ -111,61 +109,51 @@ def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[
         The options, the configuration or the scripts are invalid, or the cluster is already running.
     """
     _check_options(options)
-    options = options._replace(scripts=Scripts(*(path and path.absolute() for path in options.scripts)))
-    environment = dict(environment)
-    if options.env_file is not None:
-        environment |= config.read_env_file(options.env_file)
-    others = environment.copy()
-    _set_script_variables(environment, options.scripts)
-    if options.file is not None:
-        settings = _load(options.file, environment, options.scripts)
-        if listens(settings.supervisor.control):
-            raise ConfigError(already_running(str(options.file)))
-        _check_scripts(settings, Scripts())
-        check_gateways(settings)
-        _check_machines(settings, options, environment)
-        _enable_faults(environment, settings)
-        notes = (
-            *_warnings(settings),
-            *describe_unsupervised(settings),
-            *_describe_overridden_scripts(options.file, others, options.scripts),
-        )
-        notes += pass_on(options.file, options.machines, environment)
-        return Launch(settings, environment, lock_data(settings), ("--config", settings.path), notes)
-    assert options.directory is not None, "the options name neither a run directory nor a file"
-    directory = RunDirectory(options.directory.absolute())
+    options = options._replace(scripts=options.scripts.absolute())
+    environment = _environment(options, environment)
+    if options.file is None:
+        assert options.directory is not None, "the options name neither a run directory nor a file"
+        return _prepare_directory(RunDirectory(options.directory.absolute()), options, environment, confirm)
+    settings = load_supervised(options.file, environment)
+    if listens(settings.supervisor.control):
+        raise ConfigError(already_running(str(options.file)))
+    warnings = check_scripts(settings)
+    check_gateways(settings)
+    _check_machines(settings, options, environment)
+    notes = _notes(settings, options, warnings) + _pass_on_flags(options.file, options, environment)
+    return Launch(settings, environment, lock_data(settings), ("--config", settings.path), notes)
+
+
+def _prepare_directory(
+    directory: RunDirectory, options: UpOptions, environment: dict[str, str], confirm: Callable[[str], bool]
+) -> Launch:
     if options.fresh or options.nodes not in (None, 1):
         _refuse_one_of_several(directory, "--fresh" if options.fresh else "--nodes")
     if options.fresh or not directory.file.exists():
         _check_new_cluster(directory, options, environment)
-    forgotten = describe_forgotten(directory.file, options.machines) if options.fresh else ()
     lock = directory.open()
     try:
-        reused = _create_unless_exists(directory, options, confirm)
-        settings = _load(directory.file, environment, options.scripts)
+        forgotten = _clear(directory, options, confirm) if options.fresh and directory.file.exists() else ()
+        directory.check_size(options.nodes)
+        if not (reused := directory.file.exists()):
+            directory.create(options.nodes or NODES_DEFAULT, options.scripts)
+        settings = load_supervised(directory.file, environment)
         if reused:
             _check_machines(settings, options, environment)
+        warnings = check_scripts(settings)
         if options.http is not None:
             settings = set_gateways(settings, options.http, environment, check_gateways)
         else:
             check_gateways(settings)
-        defaults = _default_scripts(settings)
-        _check_scripts(settings, defaults)
-        unsaved = _save_scripts(directory.file, others, options.scripts) if reused else ()
+        notes = _notes(settings, options, warnings) + options.scripts.save(directory.file)
         keep(directory.file, options.machines)
-        unsaved += pass_on(directory.file, options.machines, environment)
+        notes += _pass_on_flags(directory.file, options, environment) + forgotten
+        if options.machines.machines:
+            settings = load_supervised(directory.file, environment)
     except BaseException:
         lock.release()
         raise
-    _set_script_variables(environment, defaults)
-    _enable_faults(environment, settings)
-    notes = (
-        *_warnings(settings),
-        *describe_unsupervised(settings),
-        *unsaved,
-        *forgotten,
-        *([_reuse_note(directory, settings)] if reused else []),
-    )
+    notes += (_reuse_note(directory, settings),) if reused else ()
     return Launch(settings, environment, lock, ("--dir", str(directory.path)), notes)
 
 
@@ -201,6 +189,7 @@ def supervise(
     With `steps`, print only the supervisor's own lines, and these once the cluster is ready. An output that cannot be written does not stop the
     cluster.
     """
+    record_control(launch.lock, launch.settings)
     fd = sys.stdout.fileno()
     names = [node.id for node in launch.settings.nodes]
     prefixer = Prefixer(names, colour=wants_colour(fd, launch.environment))
@@ -353,107 +342,51 @@ def _check_machines(settings: Config, options: UpOptions, environment: dict[str,
 
 def check_text(file: Path, environment: dict[str, str], flags: Scripts, text: str) -> Config:
     """Return the configuration that a file would have with this text; raise `ConfigError` if it could not be started."""
-    settings = _load(file, environment, flags, text)
-    _check_scripts(settings, _default_scripts(settings))
+    settings = load_supervised(file, Additions(flags.by_key).added_to(environment), text)
+    check_scripts(settings)
     return settings
 
 
-def _create_unless_exists(directory: RunDirectory, options: UpOptions, confirm: Callable[[str], bool]) -> bool:
-    """Create the cluster unless the directory holds one; return whether it did. With --fresh, delete that one first."""
-    if options.fresh and directory.file.exists():
-        if not confirm(f"Delete the cluster in {directory.path} with all its data?"):
-            raise ConfigError(f"{directory.path}: nothing was deleted; without --fresh the existing data is used")
-        directory.clear()
-    directory.check_size(options.nodes)
-    if directory.file.exists():
-        return True
-    directory.create(options.nodes or NODES_DEFAULT, options.scripts)
-    return False
+def _environment(options: UpOptions, own: dict[str, str]) -> dict[str, str]:
+    """Return the variables of the nodes, still with all flags. A detached supervisor inherits those of its command."""
+    inherited, file = Additions.of(own), options.env_file
+    defaults = {"cluster.faults": "enabled", **({} if options.file else packaged_scripts().by_key)}
+    env_file = inherited.env_file if file is None or is_special(file) else str(file.absolute())
+    additions = Additions(options.scripts.by_key or inherited.flags, defaults, env_file)
+    return additions.added_to(own | ({} if file is None else config.read_env_file(file)))
 
 
-def _load(file: Path, environment: dict[str, str], flags: Scripts, text: str | None = None) -> Config:
-    """Load the configuration as the nodes will see it; `text` is the content of a file that does not exist yet."""
-    settings = config.load(file, text=text, env=environment)
-    refuse_discovery(settings.discovery.dns, "zraft cluster up")
-    if len(settings.nodes) > 1 and environment.get("ZRAFT_CONTAINER_PORT"):
-        raise ConfigError(
-            f"ZRAFT_CONTAINER_PORT: is the port of one node, but {len(settings.nodes)} would share it; unset it"
+def _pass_on_flags(file: Path, options: UpOptions, environment: dict[str, str]) -> tuple[str, ...]:
+    """Leave only those flags in the environment that the file does not keep; return a note for each."""
+    unkept = options.scripts.unkept(file, environment)
+    if any(options.scripts):
+        flags = {key: options.scripts.by_key[key] for key in unkept}
+        environment |= Additions.of(environment)._replace(flags=flags).added_to({})
+    return (*unkept.values(), *pass_on(file, options.machines, environment))
+
+
+def _clear(directory: RunDirectory, options: UpOptions, confirm: Callable[[str], bool]) -> tuple[str, ...]:
+    """Delete the cluster, for ``--fresh``; return notes on the settings that the new one lacks."""
+    if not confirm(f"Delete the cluster in {directory.path} with all its data?"):
+        raise ConfigError(f"{directory.path}: nothing was deleted; without --fresh the existing data is used")
+    notes, copy = describe_forgotten(directory.file, options.machines), directory.name_for_copy(options.scripts)
+    directory.clear(copy)
+    return notes if copy is None else (*notes, f"note: the new cluster has a new file; your settings are in {copy}")
+
+
+def _notes(settings: Config, options: UpOptions, warnings: list[str]) -> tuple[str, ...]:
+    found = [*settings.warnings, *warnings]
+    if options.http is not None:
+        found += [
+            f"--http leaves {each.http} of {each.id} as it is" for each in settings.nodes if has_own_gateway(each)
+        ]
+    if options.env_file is not None and (
+        given := config.read_env_file(options.env_file).keys() & settings.origins.values()
+    ):
+        found.append(
+            f"{', '.join(sorted(given))} of {options.env_file}: for this start only, and not for zraft service unit"
         )
-    settings = config.apply_container_port(settings, settings.nodes[0].id, env=environment)
-    named = {f"hooks.{event}": f"--{event}-script" for event, path in flags._asdict().items() if path is not None}
-    return msgspec.structs.replace(settings, origins=settings.origins | named)
-
-
-def _check_scripts(settings: Config, defaults: Scripts) -> None:
-    """Raise `ConfigError` if a node could not run the scripts of the configuration, or `defaults` where it has none."""
-    hooks = msgspec.structs.replace(
-        settings.hooks,
-        leader=settings.hooks.leader or _text(defaults.leader),
-        follower=settings.hooks.follower or _text(defaults.follower),
-    )
-    mistakes, _ = check_hooks(with_bundled(msgspec.structs.replace(settings, hooks=hooks)))
-    if mistakes:
-        raise ConfigError(*mistakes)
-
-
-def _text(path: Path | None) -> str | None:
-    return None if path is None else str(path)
-
-
-def _set_script_variables(environment: dict[str, str], scripts: Scripts) -> None:
-    """Pass the scripts to the nodes in environment variables, which take precedence over the configuration file."""
-    for event, path in zip(("LEADER", "FOLLOWER"), scripts, strict=True):
-        if path is not None:
-            environment[f"ZRAFT_HOOKS_{event}"] = str(path)
-            environment.pop(f"ZRAFT_SCRIPT_{event}_PATH", None)
-
-
-def _default_scripts(settings: Config) -> Scripts:
-    """Return the packaged scripts for the events that have none in the configuration."""
-    packaged = packaged_scripts()
-    return Scripts(
-        None if settings.hooks.leader else packaged.leader, None if settings.hooks.follower else packaged.follower
-    )
-
-
-def _save_scripts(file: Path, others: dict[str, str], flags: Scripts) -> tuple[str, ...]:
-    """Write the scripts of the flags into the file of a run directory, for the next start; return a note if its format does not allow that."""
-    named = {event: path for event, path in flags._asdict().items() if path is not None}
-    if not named or set_programs(file, named):
-        return ()
-    return tuple(_describe_overridden_scripts(file, others, flags))
-
-
-def _describe_overridden_scripts(file: Path, others: dict[str, str], flags: Scripts) -> Iterator[str]:
-    """Yield a line for each script of the flags that a start without them would not run.
-
-    Parameters
-    ----------
-    file
-        The configuration.
-    others
-        Environment variables without those of the flags.
-    flags
-        The scripts of the flags.
-    """
-    if not any(flags):
-        return
-    hooks = config.load(file, env=others).hooks
-    for event, path in flags._asdict().items():
-        configured = hooks.program(event)
-        if path is not None and (configured is None or configured.run != (str(path),)):
-            other = "none" if configured is None else shlex.join(configured.run)
-            yield f"note: {event} script: {path}, for this start only; {file} names {other}"
-
-
-def _enable_faults(environment: dict[str, str], settings: Config) -> None:
-    """Enable fault injection unless the configuration sets `cluster.faults`."""
-    if settings.cluster.faults is None:
-        environment["ZRAFT_CLUSTER_FAULTS"] = "enabled"
-
-
-def _warnings(settings: Config) -> tuple[str, ...]:
-    return tuple(f"note: {warning}" for warning in settings.warnings)
+    return (*(f"note: {each}" for each in found), *describe_unsupervised(settings))
 
 
 def _reuse_note(directory: RunDirectory, settings: Config) -> str:

@@ -16,6 +16,7 @@ from random import Random
 from typing import Protocol
 
 from zraft import signals as stopsignals
+from zraft.config.schema import Supervisor
 from zraft.errors import TRY_AGAIN, UNFIT_MACHINE, ConfigError, StorageError
 from zraft.raft.types import NodeId
 from zraft.system.callrecord import CallState
@@ -129,7 +130,7 @@ class ManagedNode:
         self._spawn = spawn
         self._backoff = backoff
         self._hung_after_ms = hung_after_ms
-        self._stop_ms = stop_ms
+        self.stop_ms = stop_ms
         self._log = log
         self._record = record
         self._ending: _Ending | None = None
@@ -159,6 +160,11 @@ class ManagedNode:
         if self._ending is not None:
             return self._kill_at_ms
         return None if self.state is State.PAUSED else self.health.hung_at_ms(self._hung_after_ms)
+
+    def set_limits(self, limits: Supervisor, stop_ms: float) -> None:
+        """Set the times for the next process."""
+        self._backoff.lower_ms, self._backoff.upper_ms = limits.backoff_lower_ms, limits.backoff_upper_ms
+        self._hung_after_ms, self.stop_ms = limits.hung_after_ms, stop_ms
 
     def start(self, now_ms: float, *, is_restart: bool = False) -> None:
         """Start the process now."""
@@ -229,7 +235,7 @@ class ManagedNode:
             self.start(now_ms, is_restart=True)
         elif self._ending is not None:
             self._kill_at_ms = None
-            self._log(f"{self.id} did not stop within {self._stop_ms / 1_000:.0f} s; killing it")
+            self._log(f"{self.id} did not stop within {self.stop_ms / 1_000:.0f} s; killing it")
             self.process.signal(signal.SIGKILL)
         elif not self._waits_for_machine(self.process, now_ms):
             self._log(f"{self.id} is hung ({self.health.problem(now_ms)}); restarting it")
@@ -295,7 +301,7 @@ class ManagedNode:
         assert self.process is not None, f"{self.id} is not running"
         self._ending = ending
         if self._kill_at_ms is None:
-            self._kill_at_ms = now_ms + self._stop_ms
+            self._kill_at_ms = now_ms + self.stop_ms
         self.process.signal(number)
         self.process.signal(signal.SIGCONT)  # A suspended process reacts to SIGTERM only after this.
         self.state = State.RUNNING

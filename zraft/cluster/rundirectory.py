@@ -10,12 +10,16 @@ import secrets
 import shutil
 import stat
 from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from itertools import count
 from pathlib import Path
-from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from zraft import config
+from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
+from zraft.config.environment import read_text
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import NUMBERED, read_node_names
 from zraft.errors import ConfigError
@@ -34,13 +38,6 @@ _DRAFT = f"{FILE}.draft"
 _OWN_ENTRIES = frozenset((FILE, _DRAFT, _LOCK, "data", "log", "run"))
 _NAMES = tuple(f"n{number}" for number in range(1, NODES_MAX + 1))
 """Names of the nodes of a new run directory; nodes that are added later may have other names."""
-
-
-class Scripts(NamedTuple):
-    """The leader and the follower script, as absolute paths; None for no script."""
-
-    leader: Path | None = None
-    follower: Path | None = None
 
 
 class RunDirectory:
@@ -122,11 +119,31 @@ class RunDirectory:
         except OSError as error:
             raise ConfigError(f"{self.path}: cannot create a cluster: {error.strerror}: {error.filename}") from error
 
-    def clear(self) -> None:
-        """Delete its cluster, but no file that zraft has not created."""
+    def name_for_copy(self, scripts: Scripts) -> Path | None:
+        """Return a free name for the file, if the user has set more in it than state machines and these scripts."""
+        if not self.file.exists() or self._is_generated(scripts):
+            return None
+        names = (self.path / f"{FILE}.old{f'.{number}' if number > 1 else ''}" for number in count(1))
+        return next(each for each in names if not os.path.lexists(each))
+
+    def _is_generated(self, scripts: Scripts) -> bool:
+        try:
+            found = config.load(self.file, env={})
+            names, machines = tuple(node.id for node in found.nodes), Choice(found.machines, found.modules.path)
+            texts = (_configuration(names, found.cluster.id or "", each) for each in (Scripts(), scripts))
+            return read_text(self.file, "the configuration") in (
+                machines.written_in_new(self.file, each) for each in texts
+            )
+        except ConfigError:  # Only an edit makes it invalid.
+            return False
+
+    def clear(self, copy: Path | None = None) -> None:
+        """Delete its cluster, but no file that zraft has not created. With `copy`, the configuration gets that name."""
         try:
             for path in self._own_files():
-                if path.is_dir() and not path.is_symlink():
+                if path == self.file and copy is not None:
+                    path.rename(copy)
+                elif path.is_dir() and not path.is_symlink():
                     shutil.rmtree(path)
                 else:
                     path.unlink()
@@ -198,6 +215,21 @@ def lock_files(settings: Config) -> list[Path]:
     return [Path(settings.storage.directory) / _LOCK, *([path.with_name(_LOCK)] if path.name == FILE else [])]
 
 
+def record_control(lock: Lock, settings: Config) -> None:
+    """Write the control endpoint into the supervisor's lock file, so that commands find it after an edit of the option."""
+    with suppress(OSError):  # A full disk must not prevent the start. Commands then have only the option.
+        lock.path.write_text(json.dumps({settings.path: settings.supervisor.control}))
+
+
+def with_recorded_control(settings: Config) -> Config:
+    """Return the configuration with the control endpoint of the last supervisor that was started with its file."""
+    for path in reversed(lock_files(settings)):
+        with suppress(OSError, ValueError, KeyError):  # No supervisor has written it, or the directory is a copy.
+            control = json.loads(path.read_text())[settings.path]
+            return replace(settings, supervisor=replace(settings.supervisor, control=control))
+    return settings
+
+
 def already_running(where: str) -> str:
     """Return the error message for a cluster that is already running."""
     return f"{where}: {RUNNING}; see zraft cluster status, or stop it with zraft cluster down"
@@ -206,7 +238,8 @@ def already_running(where: str) -> str:
 def packaged_scripts() -> Scripts:
     """Return the scripts that come with zraft."""
     places = (bundled.DIRECTORY / name for name in ("leader.sh", "follower.sh"))
-    return Scripts(*(place if place.is_file() else None for place in places))
+    leader, follower = (place if place.is_file() else None for place in places)
+    return Scripts(leader, follower)
 
 
 def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts) -> str:
@@ -228,6 +261,8 @@ def _configuration(names: tuple[NodeId, ...], cluster_id: str, scripts: Scripts)
 
 def places_and_scripts(scripts: Scripts) -> list[str]:
     """Return the last lines of the configuration in a run directory."""
+    leader = json.dumps(str(scripts.leader))
+    leader = f"{{run: {leader}, mode: {scripts.mode}}}" if scripts.mode else leader
     return [
         "storage:",
         "  directory: data",
@@ -237,6 +272,6 @@ def places_and_scripts(scripts: Scripts) -> list[str]:
         "  control: ipc://run/supervisor.sock",
         "# Without entries here, `zraft cluster up` runs the scripts that come with zraft; /usr/bin/true does nothing.",
         "hooks:" if any(scripts) else "# hooks:",
-        f"  leader: {json.dumps(str(scripts.leader))}" if scripts.leader else "#   leader: /path/to/a/program",
+        f"  leader: {leader}" if scripts.leader else "#   leader: /path/to/a/program",
         f"  follower: {json.dumps(str(scripts.follower))}" if scripts.follower else "#   follower: /path/to/a/program",
     ]

@@ -21,6 +21,7 @@ from zraft.cluster.gateways import OPEN_EVERY_S, OPEN_MS, Gateways, addresses, a
 from zraft.cluster.nodestate import Backoff, ManagedNode, State
 from zraft.cluster.output import OWN_NAME, Printer
 from zraft.cluster.process import NodeProcess, Stream, changed_children, node_command, with_own_code
+from zraft.cluster.reload import Reload
 from zraft.cluster.status import StatusPoller, ready_text
 from zraft.config import Config
 from zraft.config.secret import keyring_of
@@ -85,8 +86,7 @@ class Supervisor:
         record: Callable[..., None] = lambda node, what, why, is_planned=False: None,
         report: Callable[[Verdict, float], None] | None = None,
     ) -> None:
-        self.stop_ms: float = config.hooks.stopping_ms + STOP_MARGIN_MS
-        self.config = config
+        self.config = self._first_config = config
         self._printer = printer
         self._record = record
         self._report = report
@@ -149,6 +149,11 @@ class Supervisor:
         """Whether all nodes are being stopped."""
         return self._shutdown is not None
 
+    @property
+    def stop_ms(self) -> float:
+        """How long a clean stop of a node may take, by the settings with which each was started."""
+        return max(node.stop_ms for node in self.nodes.values())
+
     def now_ms(self) -> float:
         """Return the time of the current turn."""
         return self._now_ms
@@ -188,6 +193,19 @@ class Supervisor:
             self.nodes.setdefault(name, self._new_node(name))
         self._gateways.set_nodes(config.nodes)
 
+    def reload(self) -> tuple[dict[str, str], list[str]]:
+        """Read the file again, before a restart; return the changes by key, and notes. Raises like `Reload`."""
+        found = Reload(self.config, self.environment)
+        notes = found.check(self._first_config)
+        self._apply(found)
+        return found.changes, notes
+
+    def _apply(self, found: Reload) -> None:
+        for change in found.changes.values():
+            self._log(f"changed {change}")
+        self._gateways.note_changes(found.changes)
+        self.set_config(found.config)
+
     def shut_down(self) -> None:
         """Start to stop all nodes."""
         if self._shutdown is None:
@@ -196,7 +214,7 @@ class Supervisor:
             self._shutdown = Shutdown(
                 self.nodes,
                 leader.node if leader else None,
-                scripts_ms=self.config.hooks.stopping_ms,
+                scripts_ms=self.stop_ms - STOP_MARGIN_MS,
                 log=self._log,
                 now_ms=self._now_ms,
             )
@@ -392,15 +410,26 @@ class Supervisor:
             self._spawn,
             Backoff(limits.backoff_lower_ms, limits.backoff_upper_ms, self._random),
             hung_after_ms=limits.hung_after_ms,
-            stop_ms=self.stop_ms,
+            stop_ms=self.config.hooks.stopping_ms + STOP_MARGIN_MS,
             log=self._log,
             record=partial(self._record, node_id),
         )
 
     def _spawn(self, node_id: NodeId) -> NodeProcess:
+        if self.nodes[node_id].exit_code is not None:
+            self._follow_file(self.nodes[node_id])
         process = self._run(self._command(self.config, node_id), node_id)
         self._status_poller.connect(node_id, self._now_ms)
         return process
+
+    def _follow_file(self, node: ManagedNode) -> None:
+        """Take over what the next process of a node will read in the file, also after a crash."""
+        try:
+            self._apply(Reload(self.config, self.environment))
+        except ConfigError as error:
+            self._log(f"the supervisor keeps its settings: {error.mistakes[0]}")
+        node.set_limits(self.config.supervisor, self.config.hooks.stopping_ms + STOP_MARGIN_MS)
+        self._gateways.renew(node.id)
 
     def _spawn_gateway(self, node_id: NodeId) -> NodeProcess:
         return self._run(gateway_command(self.config, node_id), f"{node_id} http")

@@ -3,9 +3,7 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-import msgspec
-
-from zraft.config.edit import with_option
+from zraft.config.edit import UnusualLayout, with_option
 from zraft.config.environment import read_text
 from zraft.config.loading import load
 from zraft.config.secret import write_private
@@ -21,8 +19,7 @@ def set_cluster_keys(files: Sequence[Path], keys: Sequence[str]) -> None:
 
 def _with_keys(file: Path, keys: Sequence[str]) -> str:
     text = read_text(file, "the file of a client")
-    before = load(file, text=text, env={}).security
-    known = before.cluster_keys
+    known = load(file, text=text, env={}).security.cluster_keys
     if known is None:
         raise ConfigError(f"{file}: has no security.cluster_keys; name a file that zraft key create has written")
     if not {*known.split()} & {*keys}:
@@ -30,9 +27,7 @@ def _with_keys(file: Path, keys: Sequence[str]) -> str:
             f"{file}: is for another cluster, or has missed a whole change of the secret; in the latter case, put this into it:"
             f' cluster_keys: "{" ".join(keys)}"'
         )
-    changed = with_option(text, "security", "cluster_keys", " ".join(keys))
-    if load(file, text=changed, env={}).security != msgspec.structs.replace(before, cluster_keys=" ".join(keys)):
-        raise ConfigError(
-            f"{file}: security.cluster_keys cannot be changed automatically in this format; set it by hand"
-        )
-    return changed
+    try:
+        return with_option(text, "security", "cluster_keys", " ".join(keys))
+    except UnusualLayout as error:
+        raise ConfigError(f"{file}: {error}") from error

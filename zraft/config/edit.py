@@ -1,78 +1,216 @@
-"""Changes options in the text of a configuration file. Comments and formatting are preserved."""
+"""Changes single values in the text of a configuration file. All comments, and the layout of all other keys, stay.
+
+Each change is checked against the same change of the parsed file. A layout that defeats it raises `UnusualLayout`.
+"""
 
 import json
 import os
 import re
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import yaml
 
+from zraft.config.yamlreader import Place, read
 from zraft.errors import ConfigError
 from zraft.files import replace_text, why_unwritable
 
 _PLAIN_KEY = re.compile(r"(?!(?:yes|no|on|off|true|false|null)$)[a-z][a-z_]*")
 """YAML reads such a key as text without quotes."""
+_COMMENT = re.compile(r"#[^\r\n]*")
+_REST_OF_LINE = re.compile(r"[^\r\n]*")
+
+
+class UnusualLayout(ConfigError):
+    """A value cannot be changed without harm to the rest of its file."""
+
+    def __init__(self, place: Place) -> None:
+        key = ".".join(map(str, place))
+        super().__init__(f"{key}: cannot be changed automatically in this format; change the file by hand")
 
 
 def with_option(text: str, section: str, key: str, value: Any) -> str:
-    """Return valid YAML with one option set. Load the result to check it: an unusual format may defeat the change."""
-    newline = "\r\n" if "\r\n" in text else "\n"
-    written = json.dumps(value, ensure_ascii=False)
-    pair = f"{key if _PLAIN_KEY.fullmatch(key) else json.dumps(key)}: {written}"
-    # The loader in Python counts characters as `str` does, but refuses tabs that libyaml takes.
-    found = _find(yaml.compose(text.replace("\t", " "), yaml.SafeLoader), section)
-    if found is None:
-        # The file of a run directory has the heading as a comment, above commented examples.
-        heading = re.search(rf"^# {section}:(?=(\r?\n(#[^\r\n]*)?)*\Z)", text, re.MULTILINE)
-        if heading:
-            return f"{text[: heading.start()]}{section}:{newline}  {pair}{text[heading.end() :]}"
-        return newline.join([text.removesuffix(newline), f"{section}:", f"  {pair}", ""])
-    title, options = found
-    if old := _find(options, key):
-        return _replace(text, *old, written, newline)
-    if not isinstance(options, yaml.MappingNode):
-        end = _line_end(text, title.end_mark.index)
-        return f"{text[: title.end_mark.index]}:{text[options.end_mark.index : end]}{newline}  {pair}{text[end:]}"
-    if options.flow_style:
-        at = _end(options.value[-1][1]) if options.value else options.start_mark.index + 1
-        return f"{text[:at]}{', ' if options.value else ''}{pair}{text[at:]}"
-    at = _line_end(text, _end(options))
-    return f"{text[:at]}{newline}{' ' * options.value[0][0].start_mark.column}{pair}{text[at:]}"
+    """Return the text of a valid file with one option set."""
+    return with_value(text, (section, key), value)
+
+
+def with_value(text: str, place: Place, value: Any) -> str:
+    """Return the text of a valid file with a value set. The position after the end of a list appends to that."""
+    wanted = read(text).value or {}
+    parent = _parent(wanted, place)
+    if isinstance(parent, list):
+        parent.append(value)
+    elif place[-1] in parent and parent[place[-1]] == value:
+        return text
+    else:
+        parent[place[-1]] = value
+    return _checked(_Source(text, place).set(value), wanted, place)
+
+
+def without(text: str, place: Place) -> str:
+    """Return the text of a valid file without a key or an item of a list."""
+    wanted = read(text).value
+    del _parent(wanted, place)[place[-1]]
+    return _checked(_Source(text, place).remove(), wanted, place)
 
 
 def rewrite(file: Path, text: str) -> None:
-    """Replace the text of a configuration file; raise `ConfigError` if the file cannot be written."""
+    """Replace the text of a configuration file, and keep its owner and mode; raise `ConfigError` if that is impossible."""
     target = Path(os.path.realpath(file))
     try:
-        replace_text(target, text, target.stat().st_mode & 0o777)
+        replace_text(target, text, target.stat().st_mode & 0o777, is_users=True)
     except OSError as error:
         raise ConfigError(f"{file}: cannot be changed: {why_unwritable(error)}") from error
 
 
-def _find(node: yaml.Node | None, key: str) -> tuple[yaml.Node, yaml.Node] | None:
-    pairs = node.value if isinstance(node, yaml.MappingNode) else []
-    return next((pair for pair in pairs if pair[0].value == key), None)
+def _parent(document: Any, place: Place) -> Any:
+    for step in place[:-1]:
+        if isinstance(document, dict) and document.get(step) is None:
+            document[step] = {}
+        document = document[step]
+    return document
 
 
-def _replace(text: str, key: yaml.Node, old: yaml.Node, written: str, newline: str) -> str:
-    """Replace a value. A map says more than the new value does, so the map stays as a comment."""
-    begin, end = key.end_mark.index, _end(old)
-    if not isinstance(old, yaml.MappingNode):
-        return f"{text[:begin]}: {written}{text[begin + len(text[begin:end].rstrip()) :]}"
-    column, line_end = key.start_mark.column, _line_end(text, end)
-    first, *more = text[key.start_mark.index : line_end].splitlines()
-    kept = "".join(f"{newline}{' ' * column}# {line}" for line in (first, *(each[column:] for each in more)))
-    return f"{text[:begin]}: {written}{kept}{text[line_end:]}"
+def _checked(text: str, wanted: Any, place: Place) -> str:
+    found = read(text)
+    if found.mistakes or found.value != wanted:
+        raise UnusualLayout(place)
+    return text
 
 
-def _end(node: yaml.Node) -> int:
-    """Return where the last value of a node ends. The mark of a block includes the comments after it."""
-    if isinstance(node, yaml.ScalarNode) or getattr(node, "flow_style", False):
-        return int(node.end_mark.index)
-    last = node.value[-1]
-    return _end(last[1] if isinstance(node, yaml.MappingNode) else last)
+class _Source:
+    """A text, and how far a place exists in it."""
+
+    def __init__(self, text: str, place: Place) -> None:
+        self._text = text
+        self._newline = "\r\n" if "\r\n" in text else "\n"
+        try:  # The loader in Python counts characters as `str` does, but refuses tabs that libyaml takes.
+            root = yaml.compose(text.replace("\t", " "), yaml.SafeLoader)
+        except yaml.YAMLError:
+            raise UnusualLayout(place) from None
+        self._masked = self._mask(root)
+        """The text with an x for each character of a scalar; so each # begins a comment."""
+        self._syntax = _COMMENT.sub(lambda comment: " " * len(comment[0]), self._masked)
+        self._parent: Any = None
+        self._key: Any = None
+        self._node: Any = root
+        """The deepest node on the way to the place, with its `_parent` and its `_key` in that."""
+        self._missing = place
+        while self._missing and (found := _child(self._node, self._missing[0])):
+            self._parent, (self._key, self._node), self._missing = self._node, found, self._missing[1:]
+
+    def set(self, value: Any) -> str:
+        node = self._node
+        for step in reversed(self._missing):
+            value = {step: value} if isinstance(step, str) else [value]
+        if self._missing and (isinstance(node, yaml.CollectionNode) or self._parent is None):
+            return self._add(value)
+        if self._missing and not self._parent.flow_style:  # An empty section.
+            at = self._line_end(self._end(node))
+            self._text = self._insert(at, _block(value), self._key.start_mark.column + 2)
+            return self._replace(self._key.end_mark.index, self._end(node), ":")
+        return self._replace(self._key.end_mark.index, self._end(node), f": {_flow(value)}")
+
+    def remove(self) -> str:
+        begin, end = (self._key or self._node).start_mark.index, self._end(self._node)
+        if not self._parent.flow_style:
+            begin = begin if self._key else self._syntax.rindex("-", 0, begin)
+        elif self._syntax[:begin].rstrip().endswith(","):
+            begin = self._syntax.rindex(",", 0, begin)
+        elif self._syntax[end:].lstrip().startswith(","):
+            end = self._syntax.index(",", end) + 1
+        first, last = self._line_start(begin), self._line_end(end)
+        if not (self._text[first:begin] + self._text[end:last]).strip():
+            begin, end = first, self._text.find("\n", last) + 1 or last
+        return self._replace(begin, end, "")
+
+    def _add(self, entry: Any) -> str:
+        """Add the only entry of a map or list to the node."""
+        node = self._node
+        if getattr(node, "flow_style", False):
+            at = self._end(_children(node)[-1]) if node.value else node.start_mark.index + 1
+            gap = " " * self._text.endswith(":", 0, at)  # After a key without a value.
+            return self._replace(at, at, f"{gap}{', ' * bool(node.value)}{_flow(entry)[1:-1]}")
+        if isinstance(node, yaml.SequenceNode):
+            dash = self._syntax.rindex("-", 0, node.value[0].start_mark.index)
+            return self._insert(
+                self._line_end(self._end(node)), [f"- {_flow(entry[0])}"], dash - self._line_start(dash)
+            )
+        column = node.start_mark.column if isinstance(node, yaml.MappingNode) else 0
+        if self._parent is not None or column or "\n..." in self._syntax:
+            return self._insert(self._line_end(self._end(node)), _block(entry), column)
+        # The file of a run directory has the heading as a comment, above commented examples.
+        if heading := re.search(rf"^# {self._missing[0]}:(?=(\r?\n(#[^\r\n]*)?)*\Z)", self._text, re.MULTILINE):
+            return self._text[: heading.start()] + self._newline.join(_block(entry)) + self._text[heading.end() :]
+        return self._newline.join([self._text.removesuffix(self._newline), *_block(entry), ""])
+
+    def _insert(self, at: int, lines: list[str], column: int) -> str:
+        return self._text[:at] + "".join(f"{self._newline}{' ' * column}{line}" for line in lines) + self._text[at:]
+
+    def _replace(self, begin: int, end: int, new: str) -> str:
+        """Replace a part of the text. The comments in that part move to lines of their own above it."""
+        text, first = self._text, self._line_start(begin)
+        indent = " " * (len(text[first:]) - len(text[first:].lstrip(" ")))
+        comments = "".join(indent + each + self._newline for each in _COMMENT.findall(self._masked, begin, end))
+        return text[:first] + comments + text[first:begin] + new + text[end:]
+
+    def _mask(self, root: yaml.Node | None) -> str:
+        characters = list(self._text)
+        for scalar in _scalars(root):
+            begin, end = scalar.start_mark.index, self._end(scalar)
+            begin = min(end, self._line_end(begin) + 1) if scalar.style in ("|", ">") else begin
+            characters[begin:end] = "x" * (end - begin)
+        return "".join(characters)
+
+    def _end(self, node: yaml.Node) -> int:
+        """Return where the last value of a node ends. The mark of a block includes the comments after it."""
+        if isinstance(node, yaml.CollectionNode) and not node.flow_style:
+            return self._end(_children(node)[-1])
+        begin = int(node.start_mark.index)
+        return begin + len(self._text[begin : node.end_mark.index].rstrip())
+
+    def _line_start(self, at: int) -> int:
+        return self._text.rfind("\n", 0, at) + 1 or int(self._text.startswith("\ufeff"))
+
+    def _line_end(self, at: int) -> int:
+        return next(_REST_OF_LINE.finditer(self._text, at)).end()
 
 
-def _line_end(text: str, at: int) -> int:
-    return at + len(re.split(r"[\r\n]", text[at:], maxsplit=1)[0])
+def _child(node: yaml.Node | None, step: str | int) -> tuple[yaml.Node | None, yaml.Node] | None:
+    if isinstance(node, yaml.MappingNode):
+        return next((pair for pair in node.value if pair[0].value == step), None)
+    is_there = isinstance(node, yaml.SequenceNode) and int(step) < len(node.value)
+    return (None, node.value[step]) if node is not None and is_there else None
+
+
+def _children(node: yaml.Node) -> list[yaml.Node]:
+    return [each for pair in node.value for each in pair] if isinstance(node, yaml.MappingNode) else node.value
+
+
+def _scalars(node: yaml.Node | None) -> Iterator[yaml.ScalarNode]:
+    if isinstance(node, yaml.ScalarNode):
+        yield node
+    elif node is not None:
+        for child in _children(node):
+            yield from _scalars(child)
+
+
+def _key(key: str) -> str:
+    return key if _PLAIN_KEY.fullmatch(key) else json.dumps(key)
+
+
+def _flow(value: Any) -> str:
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{_key(key)}: {_flow(each)}" for key, each in value.items()) + "}"
+    return f"[{', '.join(map(_flow, value))}]" if isinstance(value, list) else json.dumps(value, ensure_ascii=False)
+
+
+def _block(pairs: dict[str, Any]) -> list[str]:
+    lines = []
+    for key, value in pairs.items():
+        if isinstance(value, dict):
+            lines += [f"{_key(key)}:", *(f"  {line}" for line in _block(value))]
+        else:
+            lines.append(f"{_key(key)}: {_flow(value)}")
+    return lines

@@ -133,8 +133,8 @@ def priority(env: Mapping[str, str]) -> int | None:
     return int(text)
 
 
-def read_env_file(path: str | Path) -> dict[str, str]:
-    r"""Read a file of ``KEY=VALUE`` lines.
+def read_env_file(path: str | Path, *, once: bool = True) -> dict[str, str]:
+    r"""Read a file of ``KEY=VALUE`` lines. `once` is as for `read_text`.
 
     Lines may have comments and start with ``export``. Values may have single quotes (no escapes) or double quotes (with
     escapes such as ``\n``, ``\"`` and ``\\``).
@@ -146,7 +146,7 @@ def read_env_file(path: str | Path) -> dict[str, str]:
     """
     values: dict[str, str] = {}
     mistakes = []
-    content = read_text(Path(path), "the environment file", once=True)
+    content = read_text(Path(path), "the environment file", once=once)
     content = content.removeprefix("\ufeff")  # Some editors write this mark.
     for number, line in enumerate(content.splitlines(), 1):
         text = line.strip()

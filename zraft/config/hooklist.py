@@ -1,18 +1,16 @@
-"""Sets hook programs in a configuration file. Comments and formatting are preserved."""
+"""Writes the flags for scripts into a configuration file. Each changes only the key that it names."""
 
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
-import msgspec
-
-from zraft.config.edit import rewrite, with_option
+from zraft.config.edit import UnusualLayout, rewrite, with_value
 from zraft.config.environment import read_text
-from zraft.config.loading import load
-from zraft.config.schema import Config
-from zraft.errors import ConfigError
+from zraft.config.loading import load_file_alone
+from zraft.config.yamlreader import read
 
 
-def set_programs(file: Path, programs: Mapping[str, Path]) -> bool:
+def set_programs(file: Path, programs: Mapping[str, Path], mode: str | None = None) -> bool:
     """Write the programs into the file; return False if its format does not allow that, and leave the file as it is.
 
     Parameters
@@ -20,29 +18,33 @@ def set_programs(file: Path, programs: Mapping[str, Path]) -> bool:
     file
         A valid configuration.
     programs
-        The absolute path of the program for each event, such as ``leader``.
+        The absolute path of the program for each event, such as ``leader``. The same path keeps its arguments.
+    mode
+        The mode of the leader script; None to keep it.
 
     Raises
     ------
     ConfigError
         The file cannot be read or written.
     """
-    before = load(file, env={})
-    paths = {event: str(path) for event, path in programs.items()}
-    wanted = msgspec.structs.replace(before.hooks, **paths)
-    if wanted == before.hooks:
-        return True
-    text = read_text(file, "the configuration")
-    for event, path in paths.items():
-        text = with_option(text, "hooks", event, path)
-    if not _is_as_wanted(file, text, msgspec.structs.replace(before, hooks=wanted)):
+    hooks = load_file_alone(str(file)).hooks
+    text = before = read_text(file, "the configuration")
+    try:
+        for event, path in programs.items():
+            if (old := hooks.program(event)) is None or old.run[0] != str(path):
+                is_map = isinstance(_written(text, event), dict)
+                text = with_value(text, ("hooks", event, "run") if is_map else ("hooks", event), str(path))
+        leader = _written(text, "leader")
+        if mode is not None and isinstance(leader, dict):
+            text = with_value(text, ("hooks", "leader", "mode"), mode)
+        elif mode is not None and leader is not None:
+            text = with_value(text, ("hooks", "leader"), {"run": leader, "mode": mode})
+    except UnusualLayout:
         return False
-    rewrite(file, text)
+    if text != before:
+        rewrite(file, text)
     return True
 
 
-def _is_as_wanted(file: Path, text: str, wanted: Config) -> bool:
-    try:
-        return load(file, text=text, env={}) == wanted
-    except ConfigError:
-        return False
+def _written(text: str, event: str) -> Any:
+    return (read(text).value.get("hooks") or {}).get(event)

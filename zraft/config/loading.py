@@ -8,10 +8,20 @@ from typing import Any
 import msgspec
 
 from zraft.config import endpoints, validation
-from zraft.config.environment import CONTAINER_PORT, MACHINES, NODES, container_port, options, priority, read_text
+from zraft.config.environment import (
+    CONTAINER_PORT,
+    MACHINES,
+    NODES,
+    PRIORITY,
+    container_port,
+    options,
+    priority,
+    read_text,
+)
 from zraft.config.schema import OPTIONS, Config, Node
 from zraft.config.settings import Layer, Settings
-from zraft.config.yamlreader import read
+from zraft.config.upoptions import Additions
+from zraft.config.yamlreader import Document, read
 from zraft.errors import ConfigError
 from zraft.keys import is_secret
 from zraft.raft.types import NodeId
@@ -50,12 +60,10 @@ def load(
     if text is None:
         text = "{}" if path is None else read_text(Path(path), "the configuration")
     document = read(text)
-    settings = Settings(env)
-    settings.mistakes.extend(f"{shown}:{line}: {why}" for line, why in document.mistakes)
-    _put_defaults(settings, Layer(shown, file.parent, strict=True))
-    settings.put_document(document.value, Layer(shown, file.parent, strict=True, lines=document.lines))
+    settings, additions = _of_document(document, shown, file.parent, env), Additions.of(env)
     warnings = _put_environment(settings, env)
     _put_overrides(settings, overrides or {})
+    additions.put_flags(settings)
     unread = document.value is None and document.mistakes
     if "nodes" not in settings.sources and not unread and settings.values["discovery.dns"] is None:
         settings.mistakes.append(f"{shown}: nodes: missing; list at least one node with id, peer, client and events")
@@ -68,7 +76,24 @@ def load(
     if settings.mistakes:
         raise ConfigError(*_truncate(settings.mistakes))
     warnings.extend(validation.warnings(settings))
+    additions.put_defaults(settings)
     return settings.config("" if path is None else str(file), tuple(warnings))
+
+
+def load_file_alone(path: str) -> Config:
+    """Return what a file says without any variable; raise `ConfigError` if it cannot be read. It may be incomplete."""
+    settings = _of_document(read(read_text(Path(path), "the configuration")), path, Path(path).parent, os.environ)
+    if settings.mistakes:
+        raise ConfigError(*_truncate(settings.mistakes))
+    return settings.config(path, tuple(validation.mistakes(settings)))  # Variables may resolve these conflicts.
+
+
+def _of_document(document: Document, shown: str, directory: Path, env: Mapping[str, str]) -> Settings:
+    settings = Settings(env)
+    settings.mistakes.extend(f"{shown}:{line}: {why}" for line, why in document.mistakes)
+    _put_defaults(settings, Layer(shown, directory, strict=True))
+    settings.put_document(document.value, Layer(shown, directory, strict=True, lines=document.lines))
+    return settings
 
 
 def refuse_discovery(name: str | None, command: str) -> None:
@@ -142,6 +167,7 @@ def apply_priority(config: Config, node_id: NodeId, *, env: Mapping[str, str] | 
     chosen = priority(os.environ if env is None else env)
     if chosen is None:
         return config
+    config = msgspec.structs.replace(config, origins=config.origins | {f"nodes.{node_id}.priority": PRIORITY})
     return _replace_node(config, node_id, priority=chosen)
 
 

@@ -53,14 +53,12 @@ class Choice(NamedTuple):
         """Return the valid text of `file` with these machines; None if its format does not allow that."""
         before = load(file, text=text, env={})
         wanted = self.added_to(before)
-        for name, class_path in wanted.machines.items():
-            if before.machines.get(name) != class_path:
-                text = with_option(text, "machines", name, class_path)
-        if wanted.modules != before.modules:
-            text = with_option(
-                text, "modules", "path", [_from(Path(before.path).parent, each) for each in wanted.modules.path]
-            )
         try:
+            for name, class_path in wanted.machines.items():
+                text = with_option(text, "machines", name, class_path)
+            if wanted.modules != before.modules:
+                path = [_from(Path(before.path).parent, each) for each in wanted.modules.path]
+                text = with_option(text, "modules", "path", path)
             after = load(file, text=text, env={})
         except ConfigError:
             return None

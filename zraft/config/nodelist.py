@@ -5,22 +5,21 @@ own list of members. A node without data must then wait to be added, and not sta
 in the list.
 """
 
-import json
 import os
 import re
 import socket
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
 from zraft.config import endpoints
-from zraft.config.edit import rewrite
+from zraft.config.edit import rewrite, with_value, without
 from zraft.config.environment import read_text
 from zraft.config.loading import load
 from zraft.config.schema import Config, Node
-from zraft.config.yamlreader import Document, read
+from zraft.config.yamlreader import read
 from zraft.errors import ConfigError
 from zraft.raft.types import Endpoints, NodeId
 
@@ -28,18 +27,6 @@ _ENDPOINTS = ("peer", "client", "events")
 NUMBERED = re.compile(r"n([1-9][0-9]{0,5})")
 """The form of names that `next_name` returns."""
 _NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
-
-
-class _Item(NamedTuple):
-    """The text of one node."""
-
-    first: int
-    """Its first line, counted from 0."""
-    last: int
-    """Its last line."""
-    indent: str
-    """The indentation before its dash."""
-    value: dict[str, Any]
 
 
 def add_node(config: Config, name: NodeId, env: Mapping[str, str]) -> Config:
@@ -53,10 +40,15 @@ def add_node(config: Config, name: NodeId, env: Mapping[str, str]) -> Config:
         The file cannot be changed, or a variable or flag lists the nodes instead.
     """
     text, items = _read_items(config, env)
-    value = {"id": name, **_similar_endpoints(config, items[-1].value, name), "join": True}
-    lines = _mark_joining(text, items)
-    lines.insert(items[-1].last + 1, f"{items[-1].indent}- {_flow_map(value)}")
-    return _write(config, lines, env, {*(node.id for node in config.nodes), name})
+    value = {"id": name, **_similar_endpoints(config, items[-1], name), "join": True}
+    text = with_value(_mark_joining(text, items), ("nodes", len(items)), value)
+    return _write(config, text, env, {*(node.id for node in config.nodes), name})
+
+
+def has_own_gateway(node: Node) -> bool:
+    """Return whether the operator runs the gateway of a node: one with TLS, or one that other hosts can reach."""
+    url = node.http
+    return url is not None and not (url.startswith("http:") and endpoints.is_loopback(endpoints.host_of(url)))
 
 
 def set_gateways(config: Config, port: int, env: Mapping[str, str], check: Callable[[Config], None]) -> Config:
@@ -65,7 +57,7 @@ def set_gateways(config: Config, port: int, env: Mapping[str, str], check: Calla
     Parameters
     ----------
     port
-        0 takes all `http` endpoints away.
+        0 takes these endpoints away. That of a node that `has_own_gateway` always stays.
     check
         Called with the new configuration before it is written. It may raise.
 
@@ -76,29 +68,26 @@ def set_gateways(config: Config, port: int, env: Mapping[str, str], check: Calla
     """
     text, items = _read_items(config, env)
     wanted = [f"http://127.0.0.1:{port + number}" if port else None for number in range(len(items))]
+    wanted = [node.http if has_own_gateway(node) else at for node, at in zip(config.nodes, wanted, strict=True)]
     nodes = [msgspec.structs.replace(node, http=at) for node, at in zip(config.nodes, wanted, strict=True)]
     check(msgspec.structs.replace(config, nodes=tuple(nodes)))
     if [node.http for node in config.nodes] == wanted:
         return config
-    lines: list[str | None] = [*text.splitlines()]
-    for item, at in zip(items, wanted, strict=True):
-        _set_item(lines, item, _with_gateway(item.value, at))
-    return _write(config, lines, env, {node.id for node in config.nodes})
-
-
-def _with_gateway(node: Mapping[str, Any], http: str | None) -> dict[str, Any]:
-    others = {key: value for key, value in node.items() if key != "http"}
-    return others if http is None else others | {"http": http}
+    for number, (node, at) in enumerate(zip(config.nodes, wanted, strict=True)):
+        if node.http != at:
+            place = ("nodes", number, "http")
+            text = without(text, place) if at is None else with_value(text, place, at)
+    return _write(config, text, env, {node.id for node in config.nodes})
 
 
 def remove_node(config: Config, name: NodeId, env: Mapping[str, str]) -> Config:
     """Remove a node from the configuration file; return the new configuration; raises as `add_node` does."""
     text, items = _read_items(config, env)
-    lines = _mark_joining(text, items)
-    for item in items:
-        if item.value["id"] == name:
-            lines[item.first : item.last + 1] = [None] * (item.last + 1 - item.first)
-    return _write(config, lines, env, {node.id for node in config.nodes} - {name})
+    text = _mark_joining(text, items)
+    for number, item in enumerate(items):
+        if item["id"] == name:
+            text = without(text, ("nodes", number))
+    return _write(config, text, env, {node.id for node in config.nodes} - {name})
 
 
 def set_endpoints(config: Config, moves: Mapping[NodeId, Endpoints], env: Mapping[str, str]) -> Config:
@@ -107,19 +96,17 @@ def set_endpoints(config: Config, moves: Mapping[NodeId, Endpoints], env: Mappin
     A gateway or a `listen` at the old host goes to the new one.
     """
     text, items = _read_items(config, env)
-    lines: list[str | None] = [*text.splitlines()]
     nodes = list(config.nodes)
     for number, item in enumerate(items):
         if (to := moves.get(nodes[number].id)) is not None:
             old, new = (at.removeprefix("tcp://").rpartition(":")[0] for at in (nodes[number].peer, to.peer))
             host = re.compile(rf"(^|//){re.escape(old)}(?=:|$)")
-            kept = {
-                key: host.sub(rf"\g<1>{new}", str(item.value[key])) for key in ("http", "listen") if item.value.get(key)
-            }
+            kept = {key: host.sub(rf"\g<1>{new}", str(item[key])) for key in ("http", "listen") if item.get(key)}
             changed = msgspec.structs.asdict(to)
-            _set_item(lines, item, item.value | changed | kept)
+            for key, value in (changed | kept).items():
+                text = with_value(text, ("nodes", number, key), value)
             nodes[number] = msgspec.structs.replace(nodes[number], **changed)
-    return _write(msgspec.structs.replace(config, nodes=tuple(nodes)), lines, env, {node.id for node in nodes})
+    return _write(msgspec.structs.replace(config, nodes=tuple(nodes)), text, env, {node.id for node in nodes})
 
 
 def read_node_names(file: Path) -> list[NodeId]:
@@ -141,46 +128,21 @@ def next_name(config: Config) -> NodeId:
     return f"n{max(numbers, default=0) + 1}"
 
 
-def _read_items(config: Config, env: Mapping[str, str]) -> tuple[str, list[_Item]]:
+def _read_items(config: Config, env: Mapping[str, str]) -> tuple[str, list[dict[str, Any]]]:
     if "nodes" in config.origins:
         raise ConfigError(f"{config.origins['nodes']} lists the nodes, not {config.path}; change the list there")
     if env.get("ZRAFT_CONTAINER_PORT"):
         raise ConfigError("ZRAFT_CONTAINER_PORT is the port of one node, and more would share it; unset it")
     text = read_text(Path(config.path), "the configuration")
-    document = read(text)
-    lines = text.splitlines()
-    items = [_read_item(document, lines, number) for number in range(len(document.value["nodes"]))]
-    for before, item in zip([None, *items[:-1]], items, strict=True):
-        if not lines[item.first].lstrip().startswith("- ") or (before is not None and before.last >= item.first):
-            raise ConfigError(
-                f"{config.path}:{item.first + 1}: nodes: cannot be changed automatically, since the nodes are not"
-                " separate items with a dash each; write them so, or change the list by hand"
-            )
-    return text, items
+    load(config.path, text=text, env=env)  # The user may be editing the file.
+    return text, read(text).value["nodes"]
 
 
-def _read_item(document: Document, lines: list[str], number: int) -> _Item:
-    places = [line for place, line in document.lines.items() if place[:2] == ("nodes", number)]
-    first = min(places) - 1
-    indent = lines[first][: len(lines[first]) - len(lines[first].lstrip())]
-    return _Item(first, max(places) - 1, indent, document.value["nodes"][number])
-
-
-def _mark_joining(text: str, items: list[_Item]) -> list[str | None]:
-    """Return the lines with ``join: true`` for every node; None for a line that is no longer needed."""
-    lines: list[str | None] = [*text.splitlines()]
-    for item in items:
-        if not item.value.get("join"):
-            _set_item(lines, item, {**item.value, "join": True})
-    return lines
-
-
-def _set_item(lines: list[str | None], item: _Item, value: Mapping[str, Any]) -> None:
-    lines[item.first : item.last + 1] = [f"{item.indent}- {_flow_map(value)}", *[None] * (item.last - item.first)]
-
-
-def _flow_map(value: Mapping[str, Any]) -> str:
-    return "{" + ", ".join(f"{key}: {json.dumps(each)}" for key, each in value.items()) + "}"
+def _mark_joining(text: str, items: list[dict[str, Any]]) -> str:
+    """Return the text with ``join: true`` for every node."""
+    for number in range(len(items)):
+        text = with_value(text, ("nodes", number, "join"), True)
+    return text
 
 
 def _similar_endpoints(config: Config, like: Mapping[str, Any], name: NodeId) -> dict[str, str]:
@@ -229,15 +191,14 @@ def bind_error(host: str, port: int) -> OSError | None:
     return None
 
 
-def _write(config: Config, lines: list[str | None], env: Mapping[str, str], names: set[NodeId]) -> Config:
-    """Replace the file by `lines`, after a check that only the expected nodes have changed."""
-    text = "\n".join(line for line in lines if line is not None) + "\n"
+def _write(config: Config, text: str, env: Mapping[str, str], names: set[NodeId]) -> Config:
+    """Replace the file by `text`, after a check that only the expected nodes have changed."""
     after = load(config.path, text=text, env=env)
     before = {node.id: node for node in config.nodes}
     moved = [node.id for node in after.nodes if node.id in before and _ends(node) != _ends(before[node.id])]
     if {node.id for node in after.nodes} != names or moved:
         raise ConfigError(
-            f"{config.path}: nodes: cannot be changed automatically in this format; change the list by hand"
+            f"{config.path}: nodes: the list was edited since the start; run zraft cluster restart, or undo the edit"
         )
     rewrite(Path(config.path), text)
     return after

@@ -140,8 +140,11 @@ class HookProgram(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     run: tuple[str, ...]
     """Its absolute path and its arguments."""
-    mode: Literal["any", "oneshot", "service"] = "any"
-    """Only for `leader`. ``oneshot``: exits by itself; ``service``: runs as long as the node leads; ``any``: either."""
+    mode: Literal["any", "oneshot", "service"] | None = None
+    """Only for `leader`. ``oneshot``: exits by itself; ``service``: runs as long as the node leads; ``any``: either.
+
+    None is like ``any``, but after an exit the next leader waits for the cleanup, within the script lease.
+    """
     timeout_ms: Milliseconds | None = None
     """Time limit; None: see `Hooks.timeout_of`."""
     on_failure: Literal["step_down", "retry", "ignore"] = "step_down"
@@ -152,6 +155,8 @@ class HookProgram(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Working directory, absolute; by default the directory of the configuration file."""
     env: dict[str, str] = {}
     """Additional environment variables."""
+    env_file: str | None = None
+    """A file with more of them, as ``KEY=VALUE`` lines; `env` beats it. The node reads the file when it starts."""
 
 
 class HookCheck(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -167,6 +172,10 @@ class HookCheck(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Number of successes in a row after which the node is fit again."""
     fall: Count = 3
     """Number of failures in a row after which the node is unfit."""
+    user: str | None = None
+    """User that it runs as; by default that of the node."""
+    env_file: str | None = None
+    """As in `HookProgram`."""
 
 
 class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -277,7 +286,10 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     warnings: tuple[str, ...] = ()
     """Settings that are allowed but probably unintended, one line each; set by `load`."""
     origins: dict[str, str] = {}
-    """The variable or flag that set each option, ``nodes`` or ``machines``; none for those set by file or default."""
+    """The variable or flag that set each option, ``nodes`` or ``machines``; none for those set by file or default.
+
+    The key of a script stands for its ``run``; with ``.*`` after it, for all its fields.
+    """
     security: Security = Security()
     discovery: Discovery = Discovery()
     modules: Modules = Modules()

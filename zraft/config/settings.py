@@ -93,12 +93,7 @@ class Settings:
             self.mistakes.append(f"{at}: {key}: no such option{nearest(key, OPTIONS)}; correct or remove it")
             return
         if key in _PROGRAM_KEYS:
-            found = read_program(key, value, layer)
-            self.mistakes.extend(found.mistakes)
-            self.sources = {
-                name: at for name, at in self.sources.items() if not name.startswith(f"{key}.")
-            } | found.sources
-            checked = found.value
+            checked = self._check_program(key, value, layer)
         elif key == "modules.path":
             checked = self._check_directories(key, value, at, layer)
         else:
@@ -214,6 +209,20 @@ class Settings:
                 values[key] = checked
         return values
 
+    def _check_program(self, key: str, value: Any, layer: Layer) -> Any:
+        """Return a program. A path replaces only `run` of an earlier layer; a map or null replaces all fields."""
+        found, before = read_program(key, value, layer), self.values.get(key)
+        self.mistakes.extend(found.mistakes)
+        if found.value is INVALID:
+            return INVALID
+        if found.value is None or found.sources:
+            self.sources = {name: at for name, at in self.sources.items() if not name.startswith(f"{key}.")}
+            self.sources |= found.sources
+            self.origins |= {} if layer.strict else {f"{key}.*": layer.at()}
+        elif isinstance(before, HookProgram | HookCheck):
+            return msgspec.structs.replace(before, run=(endpoints.absolute(value, layer.base),))
+        return found.value
+
     def _check_directories(self, key: str, value: Any, at: str, layer: Layer) -> Any:
         if isinstance(value, str):
             value = [value] if layer.strict else list(filter(None, value.split(os.pathsep)))
@@ -315,7 +324,7 @@ class _ProgramReader:
             return self._refuse((name,), str(error))
         if isinstance(found, str) and (not found or "\0" in found):
             return self._refuse((name,), f"must be text or null, not {describe_value(value)}")
-        return endpoints.absolute(found, self._layer.base) if name == "cwd" and found else found
+        return endpoints.absolute(found, self._layer.base) if name in ("cwd", "env_file") and found else found
 
     def _read_arguments(self, value: Any) -> Any:
         words = value if isinstance(value, list) else [value]

@@ -1,5 +1,6 @@
 """What a survey tells a client: which cluster has the name and who its members are, or why there is none."""
 
+import socket
 from collections import Counter
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
@@ -14,6 +15,7 @@ from zraft.errors import ClusterReplaced, KeyRefused, Unavailable
 from zraft.raft.types import NodeId
 from zraft.text import one_line
 from zraft.wire.names import is_member
+from zraft.wire.sockets import is_own
 
 _NAMED_MAX = 5
 """How many addresses or nodes a message names."""
@@ -42,7 +44,7 @@ class _Hello(msgspec.Struct, frozen=True):
 
 
 def cluster_in(survey: Survey, surveyor: Surveyor, cluster_id: int = 0) -> Found:
-    """Return the cluster with this id; for 0, the only one.
+    """Return the cluster with this id; for 0, the only one, or else that of the replica on this host.
 
     Raises
     ------
@@ -59,6 +61,8 @@ def cluster_in(survey: Survey, surveyor: Surveyor, cluster_id: int = 0) -> Found
     for each in survey.answers.values():
         if each is not None and each.cluster_id:
             clusters.setdefault(each.cluster_id, {})[each.node] = each
+    if len(clusters) > 1 and not cluster_id:
+        cluster_id = _local_cluster(survey)
     if cluster_id in clusters or (len(clusters) == 1 and not cluster_id):
         return _described(clusters[cluster_id or next(iter(clusters))].values())
     if not clusters:
@@ -75,6 +79,16 @@ def cluster_in(survey: Survey, surveyor: Surveyor, cluster_id: int = 0) -> Found
         f"the name {surveyor.name} leads to cluster {listed}, not to {cluster_id:016x}: that one was replaced; open a new"
         " client, or start the command again, with the configuration of the new cluster"
     )
+
+
+def _local_cluster(survey: Survey) -> int:
+    """Return the id of the cluster that has a replica in this container or on this host; 0 unless there is exactly one."""
+    local = {
+        each.cluster_id
+        for address, each in survey.answers.items()
+        if each is not None and each.host in ("", socket.gethostname()) and is_own(address.strip("[]"))
+    }
+    return local.pop() if len(local) == 1 else 0
 
 
 def _described(sightings: Collection[Sighting]) -> Found:

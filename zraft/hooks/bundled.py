@@ -1,12 +1,29 @@
 """The scripts that come with zraft. They lie beside the code that is running, so they are as trustworthy as that code."""
 
 import os
+import zlib
+from collections.abc import Sequence
 from pathlib import Path
 
 _PACKAGE = Path(__file__).resolve().parents[1]
 DIRECTORY = _PACKAGE / "scripts" if (_PACKAGE / "scripts").is_dir() else _PACKAGE.parent / "scripts"
 """Inside an installed package, or next to the package in a checkout."""
 SHELL = "/bin/sh"
+_CHECKSUMS = {"leader.sh": 0x0B46D781, "follower.sh": 0x1E513760}
+"""CRC-32 of the commands in the default scripts. In a clone, users edit the originals themselves."""
+_DEFAULT_BYTES_MAX = 1 << 14
+
+
+def is_default(run: Sequence[str]) -> bool:
+    """Return whether a command line runs an unchanged default script, or a copy. These only print a line."""
+    path = Path(run[1] if run[0] == SHELL and run[1:] else run[0])
+    try:
+        if path.name not in _CHECKSUMS or not path.is_file() or path.stat().st_size > _DEFAULT_BYTES_MAX:
+            return False
+        commands = [line for line in path.read_bytes().splitlines() if line and not line.startswith(b"#")]
+    except OSError:
+        return False  # The check of the script says what is wrong with it.
+    return zlib.crc32(b"\n".join(commands)) == _CHECKSUMS[path.name]
 
 
 def is_bundled(path: str) -> bool:

@@ -35,6 +35,9 @@ class CheckSettings(msgspec.Struct, frozen=True):
     """Number of successes in a row that make an unfit node fit."""
     fall: int
     """Number of failures in a row that make a fit node unfit."""
+    user: Mapping[str, Any] | None = None
+    env: Mapping[str, str] = {}
+    """These two come from `Surroundings`."""
 
 
 class HealthCheck:
@@ -140,6 +143,7 @@ class CheckState:
         self._seq += 1
         self._running = True
         env = {name: text for name, text in settings.base_env.items() if name in PASSED_THROUGH or name[:3] == "LC_"}
+        env |= settings.env
         env |= {"ZRAFT_NODE": settings.node, "ZRAFT_CLUSTER": settings.cluster}
         limits = {"timeout_ms": settings.timeout_ms, "grace_ms": 0, "deadline_ms": None}
         run = {
@@ -150,7 +154,7 @@ class CheckState:
             "env": env,
             "cwd": settings.cwd,
         }
-        return {**run, "user": None, **limits, "office": None, "follows": None, "afterwards": None}
+        return {**run, "user": settings.user, **limits, "office": None, "follows": None, "afterwards": None}
 
     def reported(self, report: Mapping[str, Any]) -> str:
         """Handle a report of the guard; return a log line if the fitness has changed, else an empty string."""

@@ -9,22 +9,24 @@ could replace them (`permissions`).
 
 import codecs
 import errno
+import json
 import os
-import pwd
+import re
 import shlex
 import stat
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 from enum import StrEnum
 from typing import Any, NamedTuple
 
 import msgspec
 
 from zraft.config import Config, HookProgram
-from zraft.config.schema import HOOK_EVENTS
+from zraft.config.schema import HOOK_EVENTS, HookCheck
 from zraft.errors import ConfigError
 from zraft.hooks import bundled
 from zraft.hooks.guard.scriptlease import CLEANERS
-from zraft.hooks.permissions import MAKE_EXECUTABLE, Flaw, describe, flaws_of, steps_to
+from zraft.hooks.permissions import MAKE_EXECUTABLE, Flaw, describe, flaws_of
+from zraft.hooks.surroundings import Surroundings
 from zraft.raft.types import NodeId, Term
 
 HOOK_API = 1
@@ -67,6 +69,8 @@ PASSED_THROUGH = ("PATH", "HOME", "USER", "LOGNAME", "LANG", "TZ", "TMPDIR")
 """Variables of the node's environment that a script gets, together with ``LC_*``."""
 FINDING = ("ZRAFT_DISCOVERY_DNS", "ZRAFT_DISCOVERY_PORT", "ZRAFT_SECURITY_SECRET_FILE")
 """If the first is set, a script gets these too: its commands find the cluster by them."""
+_CALLS_ZRAFT = re.compile(rb"^[^#\n]*\bzraft}?\"? +[a-z](?!.*--config)", re.MULTILINE)
+_SEARCHED_BYTES = 1 << 14
 _FIRST_LINE_BYTES = 256
 """Length of the first line that the kernel reads."""
 
@@ -109,7 +113,10 @@ class Program(msgspec.Struct, frozen=True):
     env: Mapping[str, str] = {}
     """Configured variables."""
     is_bundled: bool = False
-    """Whether the script is an example that comes with zraft."""
+    """Whether the script is an unchanged default script of zraft."""
+    is_mode_given: bool = True
+    own_command: Mapping[str, str] = {}
+    """As in `Surroundings`."""
 
 
 class HookSettings(msgspec.Struct, frozen=True):
@@ -137,6 +144,15 @@ class HookSettings(msgspec.Struct, frozen=True):
     """Largest permitted deviation of a clock rate."""
     interrupted: bool = False
     """The previous process of this node died while its `leader` script may have been running."""
+
+    @property
+    def lasting(self) -> bool | None:
+        """Whether the effects of `leader` last until a cleanup has ended; None: if that script exits by itself."""
+        given = {event for event, program in self.programs.items() if not program.is_bundled}
+        leader = self.programs.get("leader")
+        if leader is not None and "leader" in given and not leader.is_mode_given and given & {*CLEANERS}:
+            return None
+        return leader is not None and leader.mode is Mode.ONESHOT
 
     @property
     def handover_ms(self) -> int:
@@ -191,19 +207,21 @@ def _program(config: Config, event: str) -> Program | None:
     if found is None:
         return None
     try:
-        account = account_of(found.user)
+        around = Surroundings.of(found, config.path)
     except ValueError as error:
         option = f"hooks.{event}"
         raise ConfigError(f"{config.origins.get(option, option)}: {error} (in {config.path})") from error
     return Program(
         argv=found.run,
         timeout_ms=config.hooks.timeout_of(event),
-        mode=Mode(found.mode),
+        mode=Mode(found.mode or Mode.ANY),
         on_failure=OnFailure(found.on_failure),
-        user=None if account is None else {"uid": account.uid, "gid": account.gid, "groups": list(account.groups)},
-        cwd=found.cwd,
-        env=({} if account is None else account.environment) | found.env,
-        is_bundled=any(map(bundled.is_bundled, found.run)),
+        user=around.user,
+        cwd=around.cwd,
+        env=around.env,
+        own_command=around.own_command,
+        is_bundled=bundled.is_default(found.run),
+        is_mode_given=found.mode is not None,
     )
 
 
@@ -274,58 +292,11 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
     passed = {name: text for name, text in settings.base_env.items() if _is_passed_on(name)}
     if settings.base_env.get(FINDING[0]):
         passed |= {name: settings.base_env[name] for name in FINDING if name in settings.base_env}
-    return passed | dict(program.env) | {name: str(value) for name, value in own.items()}
+    return passed | dict(program.env) | dict(program.own_command) | {name: str(value) for name, value in own.items()}
 
 
 def _is_passed_on(name: str) -> bool:
     return name in PASSED_THROUGH or name.startswith("LC_")
-
-
-class Account(NamedTuple):
-    """A user account that runs a script."""
-
-    name: str
-    uid: int
-    gid: int
-    groups: tuple[int, ...]
-    home: str
-
-    @property
-    def environment(self) -> dict[str, str]:
-        """Variables that name the user. Otherwise the script would get the home directory of another user."""
-        return {"HOME": self.home, "USER": self.name, "LOGNAME": self.name}
-
-    def may_execute(self, info: os.stat_result) -> bool:
-        """Return whether the mode of a file lets the user execute it, or enter it if it is a directory."""
-        if info.st_uid == self.uid:
-            return bool(info.st_mode & stat.S_IXUSR)
-        if info.st_gid in (self.gid, *self.groups):
-            return bool(info.st_mode & stat.S_IXGRP)
-        return bool(info.st_mode & stat.S_IXOTH)
-
-
-def account_of(name: str | None) -> Account | None:
-    """Return the account that a script runs as; None for the user of this process.
-
-    Raises
-    ------
-    ValueError
-        The user does not exist, or this process may not change to it. The message says what to do.
-    """
-    if name is None:
-        return None
-    try:
-        found = pwd.getpwnam(name)
-    except KeyError:
-        raise ValueError(f"user: this host has no user {name!r}; correct the name, or create the user") from None
-    if found.pw_uid == os.geteuid():
-        return None
-    if os.geteuid() != 0:
-        raise ValueError(
-            f"user: only root can run a script as {name}; run the node as root or as {name}, or remove the option"
-        )
-    groups = tuple(sorted(os.getgrouplist(name, found.pw_gid)))
-    return Account(name, found.pw_uid, found.pw_gid, groups, found.pw_dir)
 
 
 def with_bundled(config: Config) -> Config:
@@ -340,12 +311,13 @@ def with_bundled(config: Config) -> Config:
 
 
 class _Script(NamedTuple):
-    """A script to check; the fields are the parameters of `check_script`."""
+    """A script to check; the first fields are the parameters of `check_script`."""
 
     path: str
     option: str
     config_path: str = ""
     trusted: tuple[int, ...] = ()
+    arguments: tuple[str, ...] = ()
 
 
 def check_hooks(config: Config) -> tuple[list[str], list[str]]:
@@ -353,14 +325,11 @@ def check_hooks(config: Config) -> tuple[list[str], list[str]]:
     errors: list[str] = []
     warnings: list[str] = []
     scripts: list[_Script] = []
-    for event in HOOK_EVENTS:
-        program = config.hooks.program(event)
+    for event in (*HOOK_EVENTS, "check"):
+        program = config.hooks.check if event == "check" else config.hooks.program(event)
         if program is not None:
-            cwd = program.cwd or os.path.dirname(config.path) or "/"
-            script = _Script(program.run[0], *_origin(config, f"hooks.{event}"))
-            scripts.append(_check_user(program, cwd, script, errors, warnings))
-    if config.hooks.check is not None:
-        scripts.append(_Script(config.hooks.check.run[0], *_origin(config, "hooks.check")))
+            script = _Script(program.run[0], *_origin(config, f"hooks.{event}"), arguments=program.run[1:])
+            scripts.append(_check_surroundings(program, config.path, script, errors, warnings))
     script_errors, script_warnings = _check_scripts(scripts, checks_permissions=config.hooks.check_permissions)
     return errors + script_errors, script_warnings + warnings
 
@@ -371,31 +340,42 @@ def _origin(config: Config, option: str) -> tuple[str, str]:
     return (option, config.path) if origin is None else (origin, "")
 
 
-def _check_user(program: HookProgram, cwd: str, script: _Script, errors: list[str], warnings: list[str]) -> _Script:
-    """Add the errors and warnings for the user and the working directory of a script; return it with that user trusted."""
+def _check_surroundings(
+    program: HookProgram | HookCheck, config_path: str, script: _Script, errors: list[str], warnings: list[str]
+) -> _Script:
+    """Add the errors and warnings for the user, directory and variables of a script; return it with that user trusted."""
     option, where = script.option, f" (in {script.config_path})" if script.config_path else ""
-    account = None
+    account, cwd = None, program.cwd if isinstance(program, HookProgram) else None
     try:
-        account = account_of(program.user)
+        account = Surroundings.of(program, config_path).account
     except ValueError as error:
         errors.append(f"{option}: {error}{where}")
-    if program.cwd is not None and not os.path.isdir(cwd):  # The directory of the configuration may not exist yet.
+    if cwd is not None and not os.path.isdir(cwd):
         errors.append(f"{option}: cwd: {cwd} is not a directory; create it, or choose another{where}")
     if account is None:
         return script
-    steps = dict.fromkeys(step for path in (script.path, cwd) if os.path.exists(path) for step in steps_to(path))
-    warnings += [f"{option}: user: {each}{where}" for each in _inaccessible(account, steps)]
+    for path, other_fix in ((script.path, "move the script"), (cwd or "/", "set cwd to another directory")):
+        for step in account.obstacles(path):
+            is_private = step == os.path.dirname(config_path)  # `zraft cluster up` would close it again.
+            fix = (
+                other_fix
+                if is_private
+                else f"run: chmod o+{'x' if os.path.isdir(step) else 'rx'} {shlex.quote(step)}, or {other_fix}"
+            )
+            warnings.append(f"{option}: user: {step} is not accessible to {account.name}; {fix}{where}")
+    if account.obstacles(config_path, os.R_OK) and _calls_zraft(script):
+        warnings.append(
+            f"{option}: user: {account.name} cannot read $ZRAFT_CONFIG, so zraft commands in the script fail; give them"
+            f" --config with a file of zraft key create, or run the node as {account.name}{where}"
+        )
     return script._replace(trusted=(0, os.geteuid(), account.uid))
 
 
-def _inaccessible(account: Account, steps: Iterable[str]) -> Iterator[str]:
-    """Yield the files and directories that the user cannot access.
-
-    Checks only modes; access control lists may permit more.
-    """
-    for step in steps:
-        if not account.may_execute(os.stat(step)):
-            yield f"{step} is not accessible to {account.name}; run: chmod o+x {shlex.quote(step)}, or set cwd to another directory"
+def _calls_zraft(script: _Script) -> bool:
+    if not (os.path.isfile(script.path) and os.access(script.path, os.R_OK)):
+        return False
+    with open(script.path, "rb") as file:
+        return any(map(_CALLS_ZRAFT.search, (file.read(_SEARCHED_BYTES), *map(os.fsencode, script.arguments))))
 
 
 def check_script(
@@ -424,7 +404,7 @@ def _check_scripts(scripts: list[_Script], *, checks_permissions: bool) -> tuple
     flaws: list[Flaw] = []
     for script in scripts:
         found = _flaws(script) if checks_permissions else []
-        error = _start_error(script.path)
+        error = _command_line_error(script) or _start_error(script.path)
         if error is not None and found and not os.access(script.path, os.X_OK, effective_ids=True):
             found.append(Flaw(f"{script.path} is not executable", script.path, MAKE_EXECUTABLE))
         elif error is not None:
@@ -447,6 +427,22 @@ def _named(scripts: list[_Script]) -> str:
     """Return scripts for a message, with their options and their file."""
     file = max(script.config_path for script in scripts)
     return ", ".join(f"{script.option}: {script.path}" for script in scripts) + (f" (in {file})" if file else "")
+
+
+def _command_line_error(script: _Script) -> str | None:
+    """Return the advice for a missing program that seems to be a command for a shell; None for any other."""
+    if os.path.lexists(script.path):
+        return None
+    from shutil import which  # noqa: PLC0415 - needed only after a mistake
+
+    written = script.path.removeprefix((os.path.dirname(script.config_path) or os.getcwd()).rstrip("/") + "/")
+    if " " not in written and ("/" in written or not (script.arguments or which(written))):
+        return None
+    line = json.dumps(" ".join([written, *map(shlex.quote, script.arguments)]), ensure_ascii=False)
+    return (
+        "there is no such file; zraft uses no shell or PATH, and adds arguments, so correct the path, or write a command"
+        f" as run: [/bin/sh, -c, {line}]"
+    )
 
 
 def _start_error(path: str) -> str | None:

@@ -255,6 +255,8 @@ class HookScheduler:
         for name in ("line", "stream", "exit_code", "signal", "reason", "duration_ms", "at_ms"):
             if report.get(name) is not None:
                 data[name] = report[name]
+        if self.settings.programs[run.event].is_bundled:
+            data["is_bundled"] = True
         if output:
             data["output"] = output
         if kind in ("exited", "dropped", "stuck"):

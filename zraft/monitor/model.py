@@ -307,10 +307,11 @@ def _script_run(event: Event) -> ScriptRun | None:
     run = next(iter(hook_runs([event])), None)
     if run is None or run.event != "leader":
         return None
+    is_bundled = event.data.get("is_bundled") is True
     if run.ended is None:
-        return ScriptRun("runs", run.term, 0)
+        return ScriptRun("runs", run.term, 0, is_bundled=is_bundled)
     if run.exit_code == 0:
-        return ScriptRun("done", run.term, 0, "exit code 0")
+        return ScriptRun("done", run.term, 0, "exit code 0", is_bundled=is_bundled)
     has_failed = run.reason == "exit" or event.data.get("state") == "failed"
     how = f"killed by signal {run.signal}" if run.signal else f"exit code {run.exit_code}"
     return ScriptRun("failed" if has_failed else "ended", run.term, 0, how, run.output)

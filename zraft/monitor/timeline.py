@@ -116,13 +116,13 @@ def _no_leader(after: LeaderPeriod) -> Happening:
 
 
 def _of_scripts(events: Iterable[Event]) -> Iterator[Happening]:
-    """Yield the ends of leader scripts, the starts of those that run for longer, and the failures of others."""
+    """Yield the ends of users' leader scripts, the starts of those that run for longer, and the failures of others."""
     running: dict[tuple[NodeId, str, int], Event] = {}
     for event in events:
         data = event.data
         if event.kind != "hook" or data.get("event") not in ("leader", "follower", "stop"):
             continue
-        if data["event"] != "leader":
+        if data["event"] != "leader" or data.get("is_bundled"):
             if data.get("exit_code") != 0 and (text := _script_end(data)) is not None:
                 yield Happening(_at(event), event.node, text, is_bad=True)
             continue

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from zraft import config as configuration
 from zraft.config import Config, Node
+from zraft.config.effective import Report
 from zraft.config.secret import node_keyring
 from zraft.discovery.founding import Identity, Terms
 from zraft.discovery.members import node_of
@@ -25,7 +26,14 @@ def take_directory(config: Config) -> ReplicaDirectory:
     return volume.take_directory(Path(config.storage.directory))
 
 
-def run(config: Config, directory: ReplicaDirectory, *, join: bool = False, status_every_s: float | None = None) -> int:
+def run(
+    config: Config,
+    directory: ReplicaDirectory,
+    *,
+    join: bool = False,
+    status_every_s: float | None = None,
+    report: Report | None = None,
+) -> int:
     """Found or join a cluster if the directory has none yet, and run its node; returns and raises like `server.run`."""
     node_id = directory.identity.node
     listening = _listening(node_id, config.discovery.port)
@@ -39,7 +47,9 @@ def run(config: Config, directory: ReplicaDirectory, *, join: bool = False, stat
             return code
         _say_cluster(directory.identity)
     config = _of_member(config, directory)
-    return server.run(config, node_id, listening=listening, status_every_s=status_every_s, directory=directory)
+    return server.run(
+        config, node_id, listening=listening, status_every_s=status_every_s, directory=directory, report=report
+    )
 
 
 def all_addresses() -> str:

@@ -6,18 +6,16 @@ it. So its token is checked at the moment at which the secret leaves, and the se
 A learner whose data directory is not registered has never answered. A request with its endpoints is a repetition.
 """
 
-from typing import Any
-
 import msgspec
 from loguru import logger
 
 from zraft.config import Config
+from zraft.config.effective import shared_sections
 from zraft.config.endpoints import is_canonical, is_private
-from zraft.config.schema import SHARED_SECTIONS
 from zraft.config.secret import read_secret
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
-from zraft.hooks.bundled import is_bundled
+from zraft.hooks.bundled import is_default
 from zraft.raft.core import Raft
 from zraft.raft.membership import Change, NotYet, Refused
 from zraft.raft.types import Endpoints, NodeId
@@ -112,9 +110,9 @@ class Joins:
         return Welcome(
             node=node,
             members=self._addresses.of(self._raft.memberships.current),
-            settings=_shared_settings(config),
+            settings=shared_sections(config),
             secret=self._secret(),
-            has_script=script is not None and not any(map(is_bundled, script.run)),
+            has_script=script is not None and not is_default(script.run),
         )
 
 
@@ -136,13 +134,3 @@ def _check(request: JoinRequest, members: dict[NodeId, Endpoints]) -> None:
                 f"{node} listens at {at.peer}, which other hosts cannot reach; join on its host with a loopback"
                 " address, or begin again with zraft init and an address in the network"
             )
-
-
-def _shared_settings(config: Config) -> dict[str, dict[str, Any]]:
-    """Return the options that all nodes should have alike, without those that have their defaults."""
-    found: dict[str, dict[str, Any]] = {"machines": config.machines}
-    for name in SHARED_SECTIONS:
-        section = getattr(config, name)
-        values = ((field, getattr(section, field.name)) for field in msgspec.structs.fields(section))
-        found[name] = {field.name: value for field, value in values if value != field.default and field.name != "file"}
-    return {name: options for name, options in found.items() if options}

@@ -23,6 +23,7 @@ from loguru import logger
 from zraft import __version__
 from zraft.config import Config
 from zraft.config import Node as NodeConfig
+from zraft.config.effective import Report, settings_of
 from zraft.config.endpoints import url_for_others
 from zraft.discovery.hostnames import with_hosts
 from zraft.discovery.survey import Survey
@@ -37,6 +38,7 @@ from zraft.hooks.previousruns import LOCK, read_previous_runs
 from zraft.hooks.programs import hook_settings, with_bundled
 from zraft.hooks.scheduler import HookScheduler
 from zraft.keys import Keyring, fingerprint
+from zraft.machines.keys import rights
 from zraft.machines.registry import mount, size_describers
 from zraft.machines.user.chunks import RestoreFailed
 from zraft.node import bootstrap, debuglog, digestfile, logsinks, memory, servicemanager
@@ -69,7 +71,16 @@ from zraft.wire.codec import new_boot_id
 from zraft.wire.counters import Counters
 from zraft.wire.events import Event, Publisher
 from zraft.wire.generations import LEAP_MIN
-from zraft.wire.requests import CountersRequest, Hello, JoinRequest, LinkFaults, Outcome, PastEvents, Reply
+from zraft.wire.requests import (
+    CountersRequest,
+    Hello,
+    JoinRequest,
+    LinkFaults,
+    Outcome,
+    PastEvents,
+    Reply,
+    StatusRequest,
+)
 
 MESSAGES_PER_TURN_MAX = 256
 """How many messages from peers, and how many from clients, one turn of the loop takes."""
@@ -97,6 +108,7 @@ def run(
     directory: ReplicaDirectory | None = None,
     on_ready: Callable[[], None] | None = None,
     resets: bool = False,
+    report: Report | None = None,
 ) -> int:
     """Run the node `node_id` of `config` until SIGTERM, SIGINT or SIGHUP; return the exit code.
 
@@ -114,6 +126,8 @@ def run(
         Called once the node serves its sockets.
     resets
         Whether clients may empty its machines, as the pytest plugin does.
+    report
+        Its settings, as they were loaded; None if a program has made the configuration.
 
     Raises
     ------
@@ -130,7 +144,7 @@ def run(
         if directory is not None:
             directory.note_log()
             node.on_voting = directory.note_voting
-        node.on_ready = on_ready
+        node.on_ready, node.report = on_ready, report
         code = node.run(status_every_s)
     except BaseException as error:
         node.failed(error)
@@ -180,6 +194,8 @@ class Node:
     """Called every second while this node is a voter and has a leader."""
     on_ready: Callable[[], None] | None = None
     """Called once it serves its sockets."""
+    report: Report | None = None
+    """As for `run`."""
 
     def __init__(
         self, config: Config, node_id: NodeId, listening: NodeConfig | None = None, *, resets: bool = False
@@ -323,6 +339,7 @@ class Node:
             mark=self._mark,
         )
         replica.lease_holder.take_over_leases(self._past)
+        replica.lease_holder.start_stop.take_over([*(each.data for each in self._event_file.hooks), *self._past.alone])
         bootstrap.check_repairable(replica.raft, self._storage)
         bootstrap.check_movable(replica.raft, self._peer_membership.addresses)
         return replica
@@ -427,11 +444,20 @@ class Node:
                     self._transport.reply(client, self._faulty_links.apply(request))
                 case CountersRequest():
                     self._transport.reply(client, Reply(request.id, Outcome.DONE, self._counted()))
+                case StatusRequest(settings=True) if key is None or not rights.SETTINGS.refusal(key):
+                    self._transport.reply(client, self._status_with_settings(request))
                 case Hello(unlisted=(node, boot_id)) if key is None and self._name_watch is not None:
                     self._name_watch.heard(Process(node, boot_id), self._clock.now_ms())
                     self._replica.request(client, request, batch, key)
                 case _:
                     self._replica.request(client, request, batch, key)
+
+    def _status_with_settings(self, request: StatusRequest) -> Reply:
+        replica = self._replica
+        self.report = self.report or Report("", settings_of(msgspec.structs.replace(self._config, path=""), self._id))
+        report = msgspec.structs.replace(self.report, advice=replica.lease_holder.start_stop.advice)
+        status = msgspec.to_builtins(replica.status(request.log, request.until, with_values=True, with_private=True))
+        return Reply(request.id, Outcome.DONE, status | {"settings": msgspec.to_builtins(report)}, replica.raft.leader)
 
     def _counted(self) -> Counters:
         """Return what this node has counted, and the sizes that it knows without asking the disk, which may hang."""

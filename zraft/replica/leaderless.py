@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from math import inf
 
+from zraft.discovery.survey import Survey
 from zraft.raft import quorum
 from zraft.raft.candidate import PreCandidate
 from zraft.raft.core import Raft
@@ -26,6 +27,8 @@ class Leaderless:
         Called with level and line, for the node's log.
     is_refused
         Says whether the others have refused this process as their member. Then they may well have a majority.
+    survey
+        Returns who answers at the name of identical replicas; None if the nodes are listed.
     """
 
     def __init__(
@@ -34,9 +37,10 @@ class Leaderless:
         log: Callable[[str, str], None],
         is_refused: Callable[[float], bool],
         *,
-        has_identical_replicas: bool = False,
+        survey: Callable[[], Survey | None] | None = None,
     ) -> None:
-        self._last_resort = LAST_RESORT_OF_REPLICAS if has_identical_replicas else LAST_RESORT
+        self._last_resort = LAST_RESORT if survey is None else LAST_RESORT_OF_REPLICAS
+        self._survey = survey
         self._raft = raft
         self._is_refused = is_refused
         self._log = log
@@ -62,6 +66,12 @@ class Leaderless:
             return False
         return self._warned_at > -inf
 
+    def _is_unlisted(self) -> bool:
+        survey = None if self._survey is None else self._survey()
+        if survey is None or survey.failure:
+            return False
+        return all(each is None or each.node != self._raft.id for each in survey.answers.values())
+
     def _warn(self, attempt: PreCandidate, now: float) -> None:
         """Log why a pre-vote has failed, if it has."""
         current = self._raft.memberships.current
@@ -75,6 +85,11 @@ class Leaderless:
             advice = "this node is no member any more, and can be stopped"
         elif self._is_refused(now) or quorum.tally(dict.fromkeys(attempt.votes, True), current) is quorum.Tally.WON:
             advice = "zraft status says why"
+        elif self._is_unlisted():
+            advice = (
+                "the name lacks this node's address, so the others cannot answer; after a restart, that lasts as long as"
+                f" the name server's cache; {self._last_resort}"
+            )
         else:
             advice = f"start the other nodes, or check the network; {self._last_resort}"
         self._warned_at = now

@@ -211,7 +211,9 @@ class Replica:
             on_change=self._difference_changed,
         )
         self._hindrances = Hindrances(self.raft, log)
-        self._leaderless = Leaderless(self.raft, log, self.moves.is_refused, has_identical_replicas=bool(discovery))
+        self._leaderless = Leaderless(
+            self.raft, log, self.moves.is_refused, survey=discovery.survey if discovery else None
+        )
         self._verifier = Verifier(self.raft, self.comparison, self._hindrances, environment.network, compare_every_ms)
         self._query_watches = QueryWatches(
             self.raft, machines, environment.network, self.comparison.refusal, self.pending.usage

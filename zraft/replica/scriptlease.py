@@ -15,6 +15,7 @@ import msgspec
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.previousruns import OVER, PreviousRuns
 from zraft.hooks.scheduler import HookScheduler, NodeRole, free_from
+from zraft.hooks.startstop import StartStopWatch
 from zraft.machines.state import Machines
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
@@ -86,6 +87,7 @@ class LeaseHolder:
         self._secrets = secrets
         self._unfit = unfit
         self._log = log
+        self.start_stop = StartStopWatch(scheduler.settings)
         self._reason = "startup"
         """Reason for the current role and term."""
         self._transfer_reason = ""
@@ -153,6 +155,8 @@ class LeaseHolder:
             self.notices.spread(Notice(report["term"], bytes.fromhex(report["secret"])))
             return None
         event = self._scheduler.reported(report, self._clock.now_ms())
+        if event and (line := self.start_stop.observe(event, self._clock.now_ms(), leads=self.holds_lease)):
+            self._log("WARNING", line)
         if self._unbounded is not None and event and event["event"] in CLEANERS and event["state"] in OVER:
             # The cleanup script started when nothing was left of the scripts of earlier guards.
             self.notices.prove(self._unbounded, is_clean=event["state"] == "ended")
@@ -331,8 +335,7 @@ class LeaseHolder:
         self._leader_run = order["seq"]
         self._guard_deadline = self._script_deadline(role)
         order["deadline_ms"] = int(self._guard_deadline)
-        lasting = self._scheduler.settings.programs["leader"].mode == "oneshot"
-        order["office"] = current.for_guard(lasting=lasting)
+        order["office"] = current.for_guard(lasting=self._scheduler.settings.lasting)
 
     def _renew_if_due(self, role: Leader) -> None:
         until = self._script_deadline(role)
@@ -397,7 +400,8 @@ class LeaseHolder:
     def warnings(self) -> list[str]:
         """Return what a person should know of the scripts of this node."""
         failure = self._scheduler.cleanup_failure
-        return [f"the follower script has failed ({failure}): zraft hooks history"] if failure else []
+        failed = failure and f"the follower script has failed ({failure}): zraft hooks history"
+        return [each for each in (failed, self.start_stop.warning(self._clock.now_ms())) if each]
 
 
 class LeaseNotices:

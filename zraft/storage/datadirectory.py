@@ -12,7 +12,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from zraft.errors import ConfigError, StorageError
-from zraft.files import make_directory
+from zraft.files import inherit_owner, keep_owner, make_directory
 from zraft.raft.messages import CHUNK_BYTES_MAX, InstallSnapshot
 from zraft.raft.ready import Write
 from zraft.raft.types import Entry, EntryId, HardState, NodeId, Recovered, Snapshot, decode_membership
@@ -199,7 +199,8 @@ def unfinished_path(directory: Path, suffix: str) -> Path:
 def beside(directory: Path, suffix: str) -> Iterator[OsFileSystem]:
     """Create an empty directory under the temporary name of `directory`, to be filled by the block.
 
-    If the block fails, the directory is removed. The remains of an earlier attempt are removed first.
+    If the block fails, the directory is removed. The remains of an earlier attempt are removed first. Under root, the
+    directory gets the owner of the old one, or else of its parent.
     """
     draft = unfinished_path(directory, suffix)
     fs = OsFileSystem(draft)
@@ -207,6 +208,11 @@ def beside(directory: Path, suffix: str) -> Iterator[OsFileSystem]:
         if os.path.lexists(draft):
             shutil.rmtree(draft)
         try:
+            new = [each for each in (draft, *draft.absolute().parents) if not each.exists()]
+            fs.mkdir("")
+            for each in reversed(new):
+                inherit_owner(each)
+            keep_owner(draft, directory)
             yield fs
         except BaseException:
             shutil.rmtree(draft, ignore_errors=True)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
-from zraft.files import sync_directory
+from zraft.files import inherit_owner, keep_owner, sync_directory
 from zraft.system.disk import sync_data, write_at
 
 
@@ -159,7 +159,10 @@ class OsFileSystem:
     def open(self, path: str, *, create: bool = False) -> File:
         """Open for reading and writing; with `create`, the file must not exist yet."""
         full = self._path(path)
-        return OsFile(os.open(full, self._access | _FLAGS | (os.O_CREAT | os.O_EXCL if create else 0), 0o600), full)
+        file = OsFile(os.open(full, self._access | _FLAGS | (os.O_CREAT | os.O_EXCL if create else 0), 0o600), full)
+        if create and self._locks:  # A data directory, and not that of a backup.
+            inherit_owner(Path(full))
+        return file
 
     def list(self, path: str = "") -> list[str]:
         """Return the names in a directory, sorted."""
@@ -174,6 +177,7 @@ class OsFileSystem:
         full = Path(self._path(path))
         if path:
             _make_directory(full)
+            inherit_owner(full)
             return
         for directory in [*reversed(full.absolute().parents), full.absolute()]:
             if not directory.exists():
@@ -184,6 +188,7 @@ class OsFileSystem:
 
     def rename(self, source: str, target: str) -> None:
         """Atomically replace `target`; durable once the directory is synced."""
+        keep_owner(Path(self._path(source)), Path(self._path(target)))
         os.replace(self._path(source), self._path(target))
 
     def unlink(self, path: str) -> None:
@@ -202,6 +207,8 @@ class OsFileSystem:
         fd = os.open(full, os.O_RDWR | os.O_CREAT | _FLAGS, 0o600)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if not os.fstat(fd).st_size:
+                inherit_owner(Path(full))
             os.ftruncate(fd, os.pwrite(fd, str(os.getpid()).encode(), 0))
         except OSError as error:
             os.close(fd)

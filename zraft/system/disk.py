@@ -15,6 +15,15 @@ def write_at(descriptor: int, buffers: Sequence[memoryview], offset: int) -> int
     return int(pwritev(descriptor, buffers, offset)) if pwritev else os.pwrite(descriptor, b"".join(buffers), offset)
 
 
+def has_acl(path: str) -> bool:
+    """Return whether a file has an access control list of Linux, which may permit more than its mode says."""
+    listxattr = getattr(os, "listxattr", None)
+    try:
+        return listxattr is not None and "system.posix_acl_access" in listxattr(path)
+    except OSError:  # The file system has no such attributes.
+        return False
+
+
 def sync(descriptor: int) -> None:
     """Return once a file or a directory would survive a power failure."""
     if not _sync_drive(descriptor):

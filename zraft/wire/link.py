@@ -376,7 +376,8 @@ def check_cluster(channels: Collection[Channel], *, waits: bool = False) -> None
     if left_s <= 0:
         raise ClusterReplaced(
             f"the nodes at {', '.join(foreign)} belong to another cluster now: it was restored or replaced; open a new"
-            " client, or start the command again, with the configuration of that cluster"
+            " client, or start the command again, with the configuration of that cluster; if a variable such as"
+            " ZRAFT_APP_NAME gives the nodes another cluster.name or cluster.id, set it here too"
         )
     if waits:
         time.sleep(left_s)

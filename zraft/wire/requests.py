@@ -151,6 +151,8 @@ class StatusRequest(msgspec.Struct, frozen=True, array_like=True):
     """Number of log entries to include, newest first; the reply has fewer if they are too large."""
     until: Index = 0
     """Index of the newest entry to include; 0 for the end of the log."""
+    settings: bool = False
+    """Whether to include the node's settings. Only the secret and keys with the role ``admin`` get them."""
 
 
 class TransferRequest(msgspec.Struct, frozen=True, array_like=True):
@@ -420,7 +422,7 @@ class MachineView(msgspec.Struct, frozen=True):
 
 LAST_RESORT = "if a majority is lost for good, the last resort is zraft cluster recover"
 """The end of the advice for a cluster without a majority, in the log and in the verdict."""
-LAST_RESORT_OF_REPLICAS = "if a majority is lost for good, restore a backup (zraft help containers)"
+LAST_RESORT_OF_REPLICAS = 'if a majority is lost for good, see "Lost data" in zraft help containers'
 """The same for identical replicas, which have no ``recover``."""
 
 
@@ -521,6 +523,8 @@ class Status(msgspec.Struct, frozen=True):
     """The related generations that serve, other than its own."""
     stays_out: str = ""
     """Why it takes no part, with the fix; empty if it does. This is among the `warnings` too."""
+    settings: dict[str, Any] | None = None
+    """A `config.effective.Report` as a map, if that was requested and permitted; None from a version up to 0.11."""
 
     @property
     def generation(self) -> Generation:

@@ -133,10 +133,10 @@ class Claim(NamedTuple):
         """Return the data of the log entry by which `node` acquires the lease."""
         return entry_data(ScriptLease(self.term, node, handover_ms, hash_secret(self.released), hash_secret(self.died)))
 
-    def for_guard(self, *, lasting: bool) -> dict[str, object]:
+    def for_guard(self, *, lasting: bool | None) -> dict[str, object]:
         """Return the lease as part of the guard's order to run a script.
 
-        `lasting` means that the script's effects outlast its processes.
+        `lasting` means that the script's effects outlast its processes; None, that they do if it exits by itself.
         """
         return {"term": self.term, "released": self.released.hex(), "died": self.died.hex(), "lasting": lasting}
 

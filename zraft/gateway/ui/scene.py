@@ -29,6 +29,7 @@ HAPPENED_MAX = 150
 """How many lines it shows of what happened."""
 OUTPUT_MAX = 6
 """How many lines of the leader script it shows."""
+NO_SCRIPT = "None. To run a job on the leader, start with --leader-script PROGRAM: zraft help leader-scripts."
 MOVES_MAX = 200
 """How many messages between nodes are kept until they are sent."""
 NEWS_MS = 5_000
@@ -176,7 +177,7 @@ class Picture:
         if event.data.get("state") == "started" or run != self._output_of:
             self._output.clear()
         self._output_of = run
-        self._program = str(event.data.get("hook", ""))
+        self._program = "" if event.data.get("is_bundled") else str(event.data.get("hook", ""))
         if event.data.get("state") == "output" and event.data.get("line"):
             self._output.append(one_line(str(event.data["line"])))
 
@@ -258,8 +259,9 @@ def script_state(nodes: Iterable[NodeRow]) -> tuple[NodeId, str, bool, str]:
         return newest, run_text(newest, runs[newest]), True, runs[newest].output
     if leader is not None and leader.office is not None and leader.office.waits_for:
         return leader.node, f"{leader.node} waits for {leader.office.waits_for}", False, ""
-    if newest is None:
-        return "", "None has run since the nodes started.", False, ""
+    if newest is None or runs[newest].is_bundled:
+        has_none = newest is not None or {each.has_script for each in up} == {False}
+        return "", NO_SCRIPT if has_none else "None has run since the nodes started.", False, ""
     return newest, run_text(newest, runs[newest]), False, ""
 
 

@@ -79,6 +79,8 @@ class ActiveRun:
         """The script could not be started."""
         self.has_escaped = False
         """A process of the script may be left that this system cannot end. Then nothing proves the end of its lease."""
+        self.has_exited = False
+        """The script has exited by itself, even if processes of it were left."""
         self._keeper = keeper
         self._grace_ms: int = order["grace_ms"]
         self._reporter = reporter
@@ -235,6 +237,7 @@ class ActiveRun:
 
     def _handle_report(self, report: dict[str, Any]) -> None:
         kind = report["kind"]
+        self.has_exited |= self._reason is None if kind == "exited" else report.get("reason") == "exit"
         if kind == "killing":
             self._kill_due_at = None
         elif kind == "escaped":

@@ -12,7 +12,8 @@ run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, of
          node), `timeout_ms`, and `follows`, the ``leader`` run that this run cleans up after. The following belong to
          ``leader`` runs, and are null for all others. `deadline_ms`: when the script lease ends. `office`: the script
          lease, with its term, two secrets of 32 bytes in hex (released, died), and lasting: whether the effects of the
-         script outlast it. `afterwards`: a whole run order without ZRAFT_REASON, for the cleanup that the guard starts
+         script outlast it, or null if they do once it has exited by itself.
+         `afterwards`: a whole run order without ZRAFT_REASON, for the cleanup that the guard starts
          by itself when the deadline passes or the node dies
 renew    seq, n, deadline_ms, order: extend the lease of that ``leader`` run to the deadline, or remove the deadline
          if it is null. `order` lists the nodes that should campaign if this node dies, the preferred one first
@@ -133,8 +134,12 @@ def _is_user_or_null(value: object) -> bool:
     return value is None or _has({"uid": _is_integer, "gid": _is_integer, "groups": _is_pids}, value)
 
 
+def _is_flag_or_null(value: object) -> bool:
+    return value is None or _is_flag(value)
+
+
 def _is_lease_or_null(value: object) -> bool:
-    fields = {"term": _is_integer, "released": _is_secret, "died": _is_secret, "lasting": _is_flag}
+    fields = {"term": _is_integer, "released": _is_secret, "died": _is_secret, "lasting": _is_flag_or_null}
     return value is None or _has(fields, value)
 
 

@@ -92,6 +92,8 @@ class RunQueue:
         """
         if not self.leases.has_unpublished or not self._has_lock(now_ms):
             return []  # Another guard of this node may still run the script of an older lease.
+        if self.idle:
+            self.leases.expect_no_cleanup()
         return self.leases.over(self._run is not None and self._run.event == "leader")
 
     def due_ms(self) -> float | None:
@@ -334,6 +336,8 @@ class RunQueue:
             self._reporter.cleaned()
         if run.has_escaped and run.event == "leader":
             self.leases.escaped(run.order)
+        if run.order["office"] is not None and run.order["office"]["lasting"] is None and run.has_exited:
+            self.leases.exited(run.seq)
         if run.failed:
             self.leases.failed(run.seq)
         self.leases.ended(run.event, by_itself=run.is_done)

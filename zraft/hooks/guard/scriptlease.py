@@ -138,6 +138,19 @@ class GuardLeases:
         if self._pending is not None and self._pending.seq == seq and not self._pending.is_retry:
             self._set_pending(None)
 
+    def exited(self, seq: int) -> None:
+        """Record that a `leader` script without a mode has exited by itself: it has started something."""
+        self._uncleaned.add(seq)
+        self._was_cut_short = False
+
+    def expect_no_cleanup(self) -> None:
+        """Record that no script runs or waits. Without a mode, a closed lease does not wait for a `stop` that is not due."""
+        lease = self.current
+        if lease is None or lease.open or lease.claim is None or self._was_cut_short:
+            return
+        if lease.claim["lasting"] is None and lease.afterwards is None:
+            self._uncleaned.clear()
+
     def escaped(self, order: dict[str, Any]) -> None:
         """Record that a `leader` script may have left a process that cannot be ended."""
         if order["office"] is not None:

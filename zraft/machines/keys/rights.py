@@ -50,6 +50,8 @@ WRITING = Rule(WRITE, "write", with_prefix=True)
 READING = Rule(READ, "read values", with_prefix=True)
 LOG = Rule(MONITOR, "read the log")
 """For a `StatusRequest` with entries of the log, which name keys of the store. Arguments have values only with `OWN_QUERIES`."""
+SETTINGS = Rule(ADMIN, "read the settings")
+"""For that part of a status. Other keys get the status without it."""
 RENEWING = Rule(WRITE, "keep leases alive", with_prefix=True)
 """For a `KeepAlive` that renews."""
 

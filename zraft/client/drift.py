@@ -1,0 +1,102 @@
+"""Configuration drift: compares the settings with which nodes run to their file, and to each other."""
+
+import os
+import socket
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from zraft.client.status import ask_all, is_removed
+from zraft.config import Config
+from zraft.config.effective import MUST_AGREE, Report, Setting, differences, settings_of
+from zraft.config.loading import load_file_alone
+from zraft.config.members import with_members
+from zraft.errors import ConfigError, ZraftError
+from zraft.raft.types import NodeId
+from zraft.wire.requests import Status
+
+Answers = Mapping[NodeId, Status | None]
+
+
+def running(config: Config) -> Answers:
+    """Return the statuses of the nodes with their settings, for a command that also works without a running cluster."""
+    try:
+        return ask_all(with_members(config), settings=True)[1]
+    except ZraftError:  # No node runs with this configuration, as far as this user can tell. `zraft status` says why.
+        return {}
+
+
+def reports(answers: Answers) -> dict[NodeId, Report]:
+    """Return the settings of the nodes that have reported them."""
+    return {name: msgspec.convert(each.settings, Report) for name, each in answers.items() if each and each.settings}
+
+
+def local_reports(config: Config, answers: Answers) -> dict[NodeId, Report]:
+    """Return the settings of the nodes that this host has started with this file. Other hosts may have the same path."""
+    found = {}
+    for name, report in reports(answers).items():
+        status, data = answers[name], os.path.join(report.settings["storage.directory"].value, name)
+        is_here = status is not None and status.host == socket.gethostname()
+        may_have_data = os.path.isdir(data) or not os.access(os.path.dirname(data), os.X_OK)
+        if report.file and os.path.realpath(report.file) == os.path.realpath(config.path) and is_here and may_have_data:
+            found[name] = report
+    return found
+
+
+def file_warnings(config: Config, answers: Answers, *, shown: str | None = None) -> dict[NodeId, list[str]]:
+    """Return, for each node of this host, the keys in which it differs from its file.
+
+    A variable that only replaces a default is no difference, unless the command shows another value for that section, `shown`.
+    """
+    found, own = {}, settings_of(config) if shown else {}
+    for name, report in local_reports(config, answers).items():
+        try:
+            written = settings_of(load_file_alone(report.file), name)
+        except ConfigError as error:
+            found[name] = [f"its file is invalid now: {error.mistakes[0]}"]
+            continue
+        misleading = {key for key, _, _ in differences(report.settings, own) if key.startswith(f"{shown}.")}
+        found[name] = [
+            _describe(key, runs, wanted, report)
+            for key, runs, wanted in differences(report.settings, written)
+            if wanted.is_from_file or not runs.beats_file or key in misleading
+        ]
+        found[name] += [
+            f"{key}: runs with {runs}; {wanted} comes from {wanted.origin} in this shell"
+            for key, runs, wanted in differences(report.settings, own)
+            if key in misleading and wanted.beats_file
+        ]
+    return found
+
+
+def _describe(key: str, runs: Setting, wanted: Setting, report: Report) -> str:
+    what = "other variables than the file has" if runs.value == wanted.value else f"{runs}, but the file has {wanted}"
+    if not runs.beats_file:
+        fix = "zraft cluster restart" if report.is_supervised else "restart the node"
+        return f"{key}: runs with {what}; to apply the file: {fix}"
+    again = "zraft cluster down, then zraft cluster up" if report.is_supervised else "start the node"
+    return f"{key}: runs with {what}; {runs.origin} beats the file; to apply the file: {again} without it"
+
+
+def disagreements(answers: Answers) -> Iterator[str]:
+    """Yield a line for each setting that must agree, and in which members differ."""
+    members = reports({name: each for name, each in answers.items() if each and not is_removed(each, answers.values())})
+    for key in MUST_AGREE:
+        values = by_text({name: [str(each.settings[key])] for name, each in members.items() if key in each.settings})
+        if len(values) > 1:
+            listed = ", ".join(f"{value} on {names}" for value, names in values.items())
+            yield f"{key} differs between nodes: {listed}; give all the same value, and restart them"
+
+
+def with_warnings(config: Config, answers: Answers) -> dict[NodeId, Status | None]:
+    """Return the statuses with all drift among their warnings."""
+    own, common = file_warnings(config, answers), list(disagreements(answers))
+    return {
+        name: each and msgspec.structs.replace(each, warnings=[*each.warnings, *own.get(name, ()), *common])
+        for name, each in answers.items()
+    }
+
+
+def by_text(texts: Mapping[NodeId, list[str]]) -> dict[str, str]:
+    """Return each text once, with the names of the nodes that have it."""
+    return {text: " ".join(name for name in texts if text in texts[name]) for own in texts.values() for text in own}

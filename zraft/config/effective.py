@@ -1,0 +1,158 @@
+"""The settings of a configuration by key, each with its origin: what a node reports, and what commands compare."""
+
+import json
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from zraft.config.environment import read_env_file, read_text
+from zraft.config.schema import HOOK_EVENTS, OPTIONS, SHARED_SECTIONS, Config, HookCheck, HookProgram
+from zraft.config.upoptions import DEFAULT_OF_UP
+from zraft.config.yamlreader import Place, read
+from zraft.errors import ConfigError
+from zraft.raft.types import NodeId
+
+DEFAULT, HIDDEN = "default", "(hidden)"
+SHARED_KEYS = tuple(key for key in OPTIONS if key.partition(".")[0] in SHARED_SECTIONS and key != "membership.file")
+"""The options that ``zraft init`` saves and ``zraft join`` copies."""
+MUST_AGREE = (*SHARED_KEYS, "cluster.name", "discovery.expect", "discovery.remove_after_ms")
+"""If nodes differ in one of these, the cluster changes its behavior at a failover."""
+_PROGRAMS = (*HOOK_EVENTS, "check")
+_CHECKSUM_DIGITS = 5
+"""Enough to notice an edit, and too few to identify a password."""
+
+
+class Setting(msgspec.Struct, frozen=True, array_like=True):
+    """The value of one key."""
+
+    value: Any = None
+    origin: str = DEFAULT
+    """``FILE:LINE``, a variable, a flag, or a default."""
+    checksum: str = ""
+    """Stands for the values of a script's variables."""
+
+    @property
+    def is_from_file(self) -> bool:
+        """Whether the configuration file has this value."""
+        return self.origin.startswith("/")
+
+    @property
+    def beats_file(self) -> bool:
+        """Whether a variable or flag has set this value."""
+        return not self.is_from_file and self.origin not in (DEFAULT, DEFAULT_OF_UP)
+
+    def equals(self, other: "Setting") -> bool:
+        """Return whether both have the same effect under the same command."""
+        own, others = ((None if each.origin == DEFAULT_OF_UP else each.value, each.checksum) for each in (self, other))
+        return own == others or (self.value, self.checksum) == (other.value, other.checksum)
+
+    def __str__(self) -> str:
+        return self.value if isinstance(self.value, str) else json.dumps(self.value, ensure_ascii=False)
+
+
+class Report(msgspec.Struct, frozen=True):
+    """The settings with which a node runs."""
+
+    file: str
+    """The file that a restart reads again; empty if there is none."""
+    settings: dict[str, Setting]
+    is_supervised: bool = False
+    advice: str = ""
+    """What ``zraft hooks check`` should say of the runs of its scripts."""
+
+
+def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting]:
+    """Return all settings, without secrets and the values of variables; of `nodes`, only the entry of `node`, if given."""
+    lines, found = _lines(config), {}
+    for key, place, value in _values(config, node):
+        written = f"{config.path}:{lines[place]}" if place in lines else DEFAULT
+        shown, checksum = _shown(key, value)
+        found[key] = Setting(shown, _text(_override(config, key) or written), checksum)
+    return found
+
+
+def differences(before: Mapping[str, Setting], after: Mapping[str, Setting]) -> Iterator[tuple[str, Setting, Setting]]:
+    """Yield each key whose values differ, with both. A script's further keys are left out where it has no program."""
+    for key in {**before, **after}:
+        old, new = before.get(key, Setting()), after.get(key, Setting())
+        if not old.equals(new) and (key in before and key in after or {old.origin, new.origin} != {DEFAULT}):
+            yield key, old, new
+
+
+def describe_change(key: str, old: Setting, new: Setting) -> str:
+    """Return a difference for people."""
+    return f"{key}: other variables" if old.value == new.value else f"{key}: {old} -> {new}"
+
+
+def shared_sections(config: Config) -> dict[str, dict[str, Any]]:
+    """Return the options that all nodes should have alike, by section, without those that have their defaults."""
+    found: dict[str, dict[str, Any]] = {"machines": config.machines} if config.machines else {}
+    for key in SHARED_KEYS:
+        section, _, name = key.partition(".")
+        if (value := getattr(getattr(config, section), name)) != OPTIONS[key].default:
+            found.setdefault(section, {})[name] = value
+    return found
+
+
+def _lines(config: Config) -> Mapping[Place, int]:
+    is_file = bool(config.path) and Path(config.path).is_file()
+    return read(read_text(Path(config.path), "the configuration")).lines if is_file else {}
+
+
+def _values(config: Config, node: NodeId | None) -> Iterator[tuple[str, Place, Any]]:
+    """Yield each key, its place in a file, and its value."""
+    for number, each in enumerate(config.nodes):
+        for name in each.__struct_fields__ if node in (None, each.id) else ():
+            if name not in ("id", "join"):  # `join` counts only without data, and commands set it for running nodes.
+                yield f"nodes.{each.id}.{name}", ("nodes", number, name), getattr(each, name)
+    for key in OPTIONS:
+        section, _, name = key.partition(".")
+        value = getattr(getattr(config, section), name)
+        if section == "hooks" and name in _PROGRAMS:
+            yield from _program_values(name, HookProgram((value,)) if isinstance(value, str) else value)
+        else:
+            yield key, (section, name), value
+    for name, class_path in config.machines.items():
+        yield f"machines.{name}", ("machines", name), class_path
+
+
+def _program_values(event: str, program: HookProgram | HookCheck | None) -> Iterator[tuple[str, Place, Any]]:
+    yield f"hooks.{event}.run", ("hooks", event), program and program.run
+    for name in () if program is None else program.__struct_fields__[1:]:
+        if event == "leader" or name not in ("mode", "on_failure"):
+            yield f"hooks.{event}.{name}", ("hooks", event, name), getattr(program, name)
+
+
+def _override(config: Config, key: str) -> str | None:
+    """Return what has set a key in place of the file."""
+    wider = (key.removesuffix(".run"), f"{key.rpartition('.')[0]}.*", key.partition(".")[0])
+    return next((config.origins[each] for each in wider if each in config.origins), None)
+
+
+def _shown(key: str, value: Any) -> tuple[Any, str]:
+    """Return a value as others may see it, and the checksum of what is hidden."""
+    if isinstance(value, dict):
+        return (dict.fromkeys(value, HIDDEN), _checksum(value)) if value else (None, "")
+    if isinstance(value, tuple):
+        return [*map(_text, value)], ""
+    if not isinstance(value, str):
+        return value, ""
+    if key.startswith("hooks.") and key.endswith(".env_file"):
+        try:
+            return _text(value), _checksum(read_env_file(value, once=False))
+        except ConfigError:  # The check of the scripts says why.
+            return f"{_text(value)} (cannot be read)", ""
+    return HIDDEN if key == "security.key" else _text(value), ""
+
+
+def _text(value: str) -> str:
+    """Return text that can be sent, also for a path that is not UTF-8."""
+    return value.encode(errors="backslashreplace").decode()
+
+
+def _checksum(variables: Mapping[str, str]) -> str:
+    from hashlib import sha256  # noqa: PLC0415 - loads OpenSSL, which takes a while
+
+    return sha256(json.dumps(variables, sort_keys=True).encode()).hexdigest()[:_CHECKSUM_DIGITS]

@@ -1,0 +1,78 @@
+"""Tells the user how long the next leader waits for a stop script, if the leader script has no mode. No I/O.
+
+Such a script counts as a start script once it has exited by itself. The guard then withholds its proof until the cleanup has
+ended. But the script lease has no time for a cleanup, so a slow one overlaps with the next leader's script.
+"""
+
+from collections.abc import Iterable, Mapping
+from math import inf
+from typing import Any
+
+from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.previousruns import OVER
+from zraft.hooks.programs import HookSettings
+from zraft.hooks.scheduler import waits_ms
+
+_FIX = "set mode: oneshot in hooks.leader (--leader-mode oneshot)"
+
+
+def describe_bound(settings: HookSettings) -> str:
+    """Return how long the next leader waits for the cleanup, and how to change that; empty if the mode decides."""
+    if settings.lasting is not None:
+        return ""
+    return (
+        "after the leader script has exited by itself, the next leader waits for the follower or stop script, but at most"
+        f" {waits_ms(settings):,} ms ({waits_ms(settings) / 1_000:.1f} s); if that script can take longer, {_FIX}"
+    )
+
+
+class StartStopWatch:
+    """Follows the `hook` events of one node."""
+
+    def __init__(self, settings: HookSettings) -> None:
+        self._settings = settings
+        self._applies = settings.lasting is None
+        self.advice = ""
+        """`describe_bound`, once the leader script has exited by itself."""
+        self._is_logged = False
+        self._needs_cleanup = False
+        self._cleanup = "", inf
+        """The event of the cleanup that runs, and its start."""
+        self._slow = ""
+        """The event of a cleanup that has outlasted the bound."""
+
+    def take_over(self, past: Iterable[Mapping[str, Any]]) -> None:
+        """Take in the events of earlier processes, since a `stop` script ends with its node. Their last cleanup counts."""
+        for event in past:
+            self._slow = "" if self._needs_cleanup else self._slow
+            self.observe(event, inf, leads=False)
+        self._is_logged = False
+
+    def observe(self, event: Mapping[str, Any], now_ms: float, *, leads: bool) -> str:
+        """Take in the data of an event; return a warning for the log, or an empty text."""
+        name, state = event.get("event", ""), event.get("state")
+        program = self._settings.programs.get(name)
+        if not self._applies or program is None or event.get("hook") != program.argv[0]:
+            return ""
+        has_left_processes = leads and state == "output" and "duration_ms" in event
+        if name == "leader" and (state == "ended" or has_left_processes):
+            self._needs_cleanup, self.advice = True, describe_bound(self._settings)
+            was_logged, self._is_logged = self._is_logged, True
+            return "" if was_logged else self.advice
+        if name in CLEANERS and self._needs_cleanup and state == "started":
+            self._cleanup = name, now_ms
+        elif name in CLEANERS and self._needs_cleanup and state in OVER:
+            self._needs_cleanup, self._cleanup = False, ("", inf)
+            if event.get("duration_ms", 0) > waits_ms(self._settings):
+                self._slow = name
+                return self.warning(now_ms)
+        return ""
+
+    def warning(self, now_ms: float) -> str:
+        """Return a warning if a cleanup has outlasted the bound, or does so now; otherwise an empty text."""
+        name, began_ms = self._cleanup
+        slow = self._slow or (name if name and now_ms - began_ms > waits_ms(self._settings) else "")
+        return slow and (
+            f"the {slow} script has taken longer than the {waits_ms(self._settings):,} ms that the next leader waits, so"
+            f" the job may have run on two nodes at once; {_FIX}"
+        )

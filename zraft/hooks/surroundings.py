@@ -1,0 +1,129 @@
+"""The user, the working directory and the variables with which a script runs."""
+
+import os
+import pwd
+import sys
+from typing import Any, NamedTuple
+
+from zraft.config.environment import PREFIX, read_env_file
+from zraft.config.schema import HookCheck, HookProgram
+from zraft.errors import ConfigError
+from zraft.hooks.permissions import steps_to
+from zraft.system.disk import has_acl
+
+ENV_FILE_BYTES_MAX = 1 << 16
+"""Of the variables in an `env_file`. Each order to the guard carries them."""
+_OWN_COMMAND = os.path.join(os.path.dirname(os.path.abspath(__file__)), "bin")
+"""Has only ``zraft``. The directory of a virtual environment would also bring its ``python`` and ``pip``."""
+_SHELL_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+"""Where a shell searches without a PATH."""
+
+
+class Account(NamedTuple):
+    """A user account that runs a script."""
+
+    name: str
+    uid: int
+    gid: int
+    groups: tuple[int, ...]
+    home: str
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """Variables that name the user. Otherwise the script would get the home directory of another user."""
+        return {"HOME": self.home, "USER": self.name, "LOGNAME": self.name}
+
+    def obstacles(self, path: str, right: int = os.X_OK) -> list[str]:
+        """Return what keeps the user from a path: the directories on the way, and the path itself without that right.
+
+        Checks only modes; access control lists may permit more.
+        """
+        steps = steps_to(path) if os.path.exists(path) else ()
+        return [step for step in steps if not self._may(os.stat(step), os.X_OK if os.path.isdir(step) else right)]
+
+    def _may(self, info: os.stat_result, right: int) -> bool:
+        shift = 6 if info.st_uid == self.uid else 3 if info.st_gid in (self.gid, *self.groups) else 0
+        return bool(info.st_mode >> shift & right)
+
+
+def account_of(name: str | None) -> Account | None:
+    """Return the account that a script runs as; None for the user of this process.
+
+    Raises
+    ------
+    ValueError
+        The user does not exist, or this process may not change to it. The message says what to do.
+    """
+    if name is None:
+        return None
+    try:
+        found = pwd.getpwnam(name)
+    except KeyError:
+        raise ValueError(f"user: this host has no user {name!r}; correct the name, or create the user") from None
+    if found.pw_uid == os.geteuid():
+        return None
+    if os.geteuid() != 0:
+        raise ValueError(
+            f"user: only root can run a script as {name}; run the node as root or as {name}, or remove the option"
+        )
+    groups = tuple(sorted(os.getgrouplist(name, found.pw_gid)))
+    return Account(name, found.pw_uid, found.pw_gid, groups, found.pw_dir)
+
+
+class Surroundings(NamedTuple):
+    """What a script is started with."""
+
+    account: Account | None
+    cwd: str | None
+    """None for the directory of the configuration."""
+    env: dict[str, str]
+    own_command: dict[str, str]
+    """The variables with which it finds ``zraft``; they beat `env`."""
+
+    @classmethod
+    def of(cls, program: HookProgram | HookCheck, config_path: str) -> "Surroundings":
+        """Look up the user, and read the `env_file`; raise ValueError, with the key and the fix, if that fails."""
+        account = account_of(program.user)
+        cwd, env = (program.cwd, program.env) if isinstance(program, HookProgram) else (None, {})
+        if (
+            cwd is None
+            and account is not None
+            and not all(map(has_acl, account.obstacles(os.path.dirname(config_path))))
+        ):
+            cwd = "/"  # As under systemd. A run directory is closed to other users.
+        env = ({} if account is None else account.environment) | _read(program.env_file) | env
+        return cls(account, cwd, env, _own_command(env.get("PATH", os.environ.get("PATH")), account))
+
+    @property
+    def user(self) -> dict[str, Any] | None:
+        """The user in the form of `zraft.hooks.guard.protocol`."""
+        account = self.account
+        return None if account is None else {"uid": account.uid, "gid": account.gid, "groups": list(account.groups)}
+
+
+def _own_command(path: str | None, account: Account | None) -> dict[str, str]:
+    """Return the variables that put the zraft of this process at the end of a PATH; none if that has a zraft."""
+    path = path or _SHELL_PATH
+    for each in (os.path.join(directory, "zraft") for directory in path.split(os.pathsep) if os.path.isabs(directory)):
+        if os.path.isfile(each) and os.access(each, os.X_OK) and not (account and account.obstacles(each)):
+            return {}
+    return {"PATH": f"{path}{os.pathsep}{_OWN_COMMAND}", "_ZRAFT_PYTHON": sys.executable}
+
+
+def _read(env_file: str | None) -> dict[str, str]:
+    try:
+        variables = {} if env_file is None else read_env_file(env_file, once=False)
+    except ConfigError as error:
+        raise ValueError(f"env_file: {error.mistakes[0]}") from error
+    for name, value in variables.items():
+        if name.startswith(PREFIX):
+            raise ValueError(
+                f"env_file: {env_file}: {name} must not start with {PREFIX}: zraft sets these variables itself"
+            )
+        if "\0" in value:
+            raise ValueError(f"env_file: {env_file}: {name} has a zero byte; remove it")
+    if sum(len(f"{name}={value}".encode()) for name, value in variables.items()) > ENV_FILE_BYTES_MAX:
+        raise ValueError(
+            f"env_file: {env_file}: has over {ENV_FILE_BYTES_MAX >> 10} KiB of variables; pass a path instead"
+        )
+    return variables
