@@ -9,6 +9,7 @@ from zraft.client.status import elected
 from zraft.client.verdict import Level, Process, judge
 from zraft.raft.types import Endpoints
 from zraft.wire.comparison import Difference
+from zraft.wire.generations import Generation, Side
 from zraft.wire.requests import LAST_RESORT, Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
@@ -359,3 +360,10 @@ def test_leader_without_the_script_that_others_have_is_not_ok(leader, other, lev
 
 def test_advice_names_enough_nodes_for_a_majority() -> None:
     assert verdict("n1", "n2", "n3", "n4", leader=None)[2].startswith("start n1 and n2   (or n3, n4) on their hosts")
+
+
+def test_second_bootstrap_beside_a_recovered_node_is_not_ok() -> None:
+    """Old hosts were emptied, and started without `join`."""
+    side = Side(Generation(10**15, 1), "n5", ("n5",), ("disk",))
+    level, _, advice = verdict(n5=status("n5", "n5", side=side, voters=["n5"], members={"n5": MEMBERS["n5"]}))
+    assert level is Level.DEGRADED and advice.startswith("n2 and n5 lead different clusters")

@@ -1,5 +1,6 @@
 """A node that restarts without a quorum has what it knew to be committed, and no more."""
 
+from contextlib import closing
 from random import Random
 
 import msgspec
@@ -9,8 +10,10 @@ from tests.replica.replies import value_in
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.machines.kv.commands import Get, encode
 from zraft.raft.core import Raft
+from zraft.raft.ready import Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, Recovered
+from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.wal import Storage
 from zraft.wire.requests import BackupPiece, BackupRequest, From, Outcome, Queries, Reply
 
@@ -81,3 +84,17 @@ def test_stored_commit_counts_only_if_the_log_has_that_entry(stored: EntryId, ex
     entries = [Entry(1, index, EntryKind.TICK, 0, b"") for index in (1, 2, 3)]
     found = Recovered(HardState(2), entries, committed=stored)
     assert Raft(Settings("n1", "d"), found, Membership(("n1", "n2")), Random(0), 0).log.commit_index == expected
+
+
+def test_idle_log_stores_a_commit_index_that_comes_after_its_last_write(tmp_path) -> None:
+    def opened(fs: OsFileSystem) -> Storage:
+        return Storage.open(fs, cluster_id=1, node="n1", segment_bytes=1 << 16, new_disk_id=lambda: "d" * 32)
+
+    with closing(OsFileSystem(tmp_path)) as fs:
+        with closing(opened(fs)) as storage:
+            storage.write([Write(1, 1, HardState(1), entries=[Entry(1, 1, EntryKind.TICK, 0, b"")])])
+            storage.settle()
+            storage.note_commit(EntryId(1, 1))
+            storage.flush_commit()
+        with closing(opened(fs)) as storage:
+            assert storage.recovered.committed == EntryId(1, 1)

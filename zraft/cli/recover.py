@@ -2,17 +2,21 @@
 
 import json
 import os
+import shlex
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import typer
 
+from zraft.cli.target import run_directory
 from zraft.cluster import recovery
 from zraft.cluster.control import listens
 from zraft.cluster.othersides import refuse_if_served
 from zraft.cluster.recovery import Plan, Recovered, Survivor
+from zraft.cluster.rundirectory import lock_files
 from zraft.config import Config
 from zraft.config.endpoints import is_private
 from zraft.errors import ConfigError
@@ -83,7 +87,7 @@ def _finish(config: Config, nodes: list[NodeId], *, dry_run: bool) -> None:
         print(f"the recovery of {names} was interrupted at its last step; without --dry-run this command finishes it")
         return
     recovery.finish(config, nodes)
-    print(f"finished the recovery of {names}, which was interrupted; start it with: zraft cluster up")
+    print(f"finished the recovery of {names}, which was interrupted; start it with: {_start_command(config)}")
 
 
 @contextmanager
@@ -129,18 +133,29 @@ def _confirm(config: Config, typed: str | None) -> None:
         raise ConfigError(f"{typed.strip()!r} is not the id of this cluster, which is {wanted}; nothing was changed")
 
 
+def _start_command(config: Config) -> str:
+    """Return the command that starts the recovered node as before. A plain ``cluster up`` might create a new cluster."""
+    of_data, *of_directory = lock_files(config)
+    if any(map(Path.exists, of_directory)):
+        is_default = of_directory[0].parent == run_directory().resolve()
+        return "zraft cluster up" + ("" if is_default else f" --dir {shlex.quote(str(of_directory[0].parent))}")
+    return f"zraft {'cluster up' if of_data.exists() else 'node run'} --config {shlex.quote(config.path)}"
+
+
 def _print_recovered(config: Config, plan: Plan, done: Recovered) -> None:
     for node, place in done.aside.items():
         print(f"{node}: old data moved to {place}")
     last = done.snapshot.last
-    adding = "zraft cluster add 2"
+    if done.old_file is not None:
+        print(f"the old list of nodes is in {done.old_file}")
+    starting, adding = _start_command(config), "zraft cluster add 2"
     if config.spans_machines:
         adding = "zraft token create, and zraft join in new directories"
-    elif not all(is_private(node.peer) for node in config.nodes):
-        adding = "zraft node run --join on their hosts, and zraft member add"
+    elif "node run" in starting or not all(is_private(node.peer) for node in config.nodes):
+        adding = "on their hosts, set join: true and zraft node run --join without data; then zraft member add"
     print(
         f"{plan.chosen.node} continues after entry {last.index}, in term {last.term + 1}, as the only node in"
-        f" {config.path}. Start it with zraft cluster up, then add nodes: {adding}"
+        f" {config.path}. Start it with {starting}, then add nodes: {adding}"
     )
 
 

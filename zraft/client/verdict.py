@@ -105,7 +105,7 @@ def judge(
         verdict = _with_conflicts(_with_addresses(_without_leader(nodes, processes, leaderless_s), nodes), nodes)
     else:
         verdict = _with_leader(nodes, processes, nodes.known[leader.leader], before)
-    verdict = _with_nodes_out(verdict, nodes)
+    verdict = _with_strangers(_with_nodes_out(verdict, nodes), statuses.values())
     hosts = hosts_of(statuses.values())
     return Verdict(verdict.level, with_hosts(verdict.text, hosts), with_hosts(verdict.advice, hosts))
 
@@ -177,6 +177,18 @@ def _with_nodes_out(verdict: Verdict, nodes: Headcount) -> Verdict:
     is_cause = verdict.level is Level.OK or any(each.node in nodes.voters.names for each in out)
     level = Level.DEGRADED if verdict.level is Level.OK else verdict.level
     return Verdict(level, text, out[0].stays_out if is_cause else verdict.advice)
+
+
+def _with_strangers(verdict: Verdict, statuses: Iterable[Status | None]) -> Verdict:
+    """Return the verdict with other advice if sides serve that are not known to be related, as after a second bootstrap."""
+    leaders = {each.generation: each.node for each in statuses if each is not None and each.leader == each.node}
+    if len(leaders) <= 1:
+        return verdict
+    advice = (
+        f"{' and '.join(leaders.values())} lead different clusters with one id, and each runs the leader script; stop the"
+        " nodes of the wrong one, and join them again: see zraft help backup"
+    )
+    return Verdict(Level.DEGRADED if verdict.level is Level.OK else verdict.level, verdict.text, advice)
 
 
 def _with_differences(verdict: Verdict, nodes: Headcount) -> Verdict:

@@ -37,6 +37,7 @@ from zraft.cluster.status import ready_text
 from zraft.cluster.supervisor import Supervisor
 from zraft.cluster.verdictlines import VerdictLines
 from zraft.config import Config
+from zraft.config.edit import keep_copy
 from zraft.config.machinelist import Choice
 from zraft.config.nodelist import has_own_gateway, set_gateways
 from zraft.config.upoptions import Additions
@@ -369,8 +370,9 @@ def _clear(directory: RunDirectory, options: UpOptions, confirm: Callable[[str],
     """Delete the cluster, for ``--fresh``; return notes on the settings that the new one lacks."""
     if not confirm(f"Delete the cluster in {directory.path} with all its data?"):
         raise ConfigError(f"{directory.path}: nothing was deleted; without --fresh the existing data is used")
-    notes, copy = describe_forgotten(directory.file, options.machines), directory.name_for_copy(options.scripts)
-    directory.clear(copy)
+    notes = describe_forgotten(directory.file, options.machines)
+    copy = None if directory.is_generated(options.scripts) else keep_copy(directory.file)
+    directory.clear()
     return notes if copy is None else (*notes, f"note: the new cluster has a new file; your settings are in {copy}")
 
 

@@ -20,8 +20,9 @@ PATIENCE_TIMEOUTS = 2
 def refuse_if_served(config: Config, hosts: Sequence[MemberHost]) -> list[str]:
     """Raise `InvalidRequest` if a related side serves at these hosts; return warnings about nodes that run there."""
     until = time.monotonic() + PATIENCE_TIMEOUTS * config.election.timeout_upper_ms / 1_000
+    unplaced = sorted({host.node for host in hosts} - {host.node for host in hosts if host.endpoints is not None})
     while True:
-        warnings: list[str] = []
+        warnings = [f"{node} was not asked whether it serves, since this host lacks its address" for node in unplaced]
         statuses = list(_related(config, hosts, warnings))
         leader = next(filter(None, (side_of(each).leader for each in statuses)), None)
         if leader is None:

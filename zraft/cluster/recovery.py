@@ -35,6 +35,7 @@ from pathlib import Path
 import msgspec
 
 from zraft.config import Config, nodelist
+from zraft.config.edit import keep_copy
 from zraft.config.members import with_members
 from zraft.errors import ConfigError, InvalidRequest, NotFound, StorageError
 from zraft.machines.leap import leap_target, new_generation
@@ -286,6 +287,8 @@ class Recovered(msgspec.Struct, frozen=True):
     """The snapshot from which the cluster continues."""
     aside: dict[NodeId, str]
     """The new paths of the old data directories."""
+    old_file: Path | None = None
+    """A copy of the configuration from before, if nodes were removed from that."""
 
 
 def plan(config: Config, survivors: Iterable[Survivor], node: NodeId | None = None) -> Plan:
@@ -362,6 +365,9 @@ def losses(plan: Plan) -> list[str]:
     lines = [continues]
     if chosen.is_short:
         lines.append(f"lost: {chosen.loss}, which {chosen.node} had acknowledged; its log is damaged")
+    if chosen.mark.is_superseded:
+        served = " ".join(chosen.mark.stays_out_for) or "another side"
+        lines.append(f"lost: all that was written to {served} since the sides parted; save a backup there first")
     if chosen.is_mark_damaged:
         lines.append(f"lost: the members before earlier recoveries; {generationfile.NAME} of {chosen.node} is damaged")
     if plan.missing:
@@ -424,11 +430,12 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
             segment_bytes=config.storage.segment_bytes,
             generation=mark.encode(),
         )
+        old_file = keep_copy(Path(config.path)) if len(config.nodes) > 1 and "nodes" not in config.origins else None
         _remove_others(config, chosen.node, environment)
     aside = {other.node: str(datadirectory.set_aside(other.directory)) for other in plan.others}
     aside[chosen.node] = str(datadirectory.set_aside(chosen.directory))
     datadirectory.rename_into_place(chosen.directory, RECOVERING)
-    return Recovered(snapshot, aside)
+    return Recovered(snapshot, aside, old_file)
 
 
 def _remove_others(config: Config, survivor: NodeId, environment: dict[str, str]) -> None:

@@ -11,7 +11,6 @@ import shutil
 import stat
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
-from itertools import count
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -119,14 +118,8 @@ class RunDirectory:
         except OSError as error:
             raise ConfigError(f"{self.path}: cannot create a cluster: {error.strerror}: {error.filename}") from error
 
-    def name_for_copy(self, scripts: Scripts) -> Path | None:
-        """Return a free name for the file, if the user has set more in it than state machines and these scripts."""
-        if not self.file.exists() or self._is_generated(scripts):
-            return None
-        names = (self.path / f"{FILE}.old{f'.{number}' if number > 1 else ''}" for number in count(1))
-        return next(each for each in names if not os.path.lexists(each))
-
-    def _is_generated(self, scripts: Scripts) -> bool:
+    def is_generated(self, scripts: Scripts) -> bool:
+        """Return whether the user has set nothing in the file but state machines and these scripts."""
         try:
             found = config.load(self.file, env={})
             names, machines = tuple(node.id for node in found.nodes), Choice(found.machines, found.modules.path)
@@ -137,13 +130,11 @@ class RunDirectory:
         except ConfigError:  # Only an edit makes it invalid.
             return False
 
-    def clear(self, copy: Path | None = None) -> None:
-        """Delete its cluster, but no file that zraft has not created. With `copy`, the configuration gets that name."""
+    def clear(self) -> None:
+        """Delete its cluster, but no file that zraft has not created."""
         try:
             for path in self._own_files():
-                if path == self.file and copy is not None:
-                    path.rename(copy)
-                elif path.is_dir() and not path.is_symlink():
+                if path.is_dir() and not path.is_symlink():
                     shutil.rmtree(path)
                 else:
                     path.unlink()

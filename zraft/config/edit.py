@@ -7,6 +7,7 @@ import json
 import os
 import re
 from collections.abc import Iterator
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ import yaml
 
 from zraft.config.yamlreader import Place, read
 from zraft.errors import ConfigError
-from zraft.files import replace_text, why_unwritable
+from zraft.files import keep_owner, replace_text, why_unwritable
 
 _PLAIN_KEY = re.compile(r"(?!(?:yes|no|on|off|true|false|null)$)[a-z][a-z_]*")
 """YAML reads such a key as text without quotes."""
@@ -62,6 +63,19 @@ def rewrite(file: Path, text: str) -> None:
         replace_text(target, text, target.stat().st_mode & 0o777, is_users=True)
     except OSError as error:
         raise ConfigError(f"{file}: cannot be changed: {why_unwritable(error)}") from error
+
+
+def keep_copy(file: Path) -> Path:
+    """Copy a file, with its owner and mode, to a free name beside it; return that. Raises like `rewrite`."""
+    names = (file.with_name(f"{file.name}.old{f'.{number}' if number > 1 else ''}") for number in count(1))
+    copy = next(each for each in names if not os.path.lexists(each))
+    try:
+        with open(os.open(copy, os.O_WRONLY | os.O_CREAT | os.O_EXCL, file.stat().st_mode & 0o777), "wb") as target:
+            keep_owner(target.fileno(), file)
+            target.write(file.read_bytes())
+    except OSError as error:
+        raise ConfigError(f"{copy}: cannot be written: {why_unwritable(error)}") from error
+    return copy
 
 
 def _parent(document: Any, place: Place) -> Any:

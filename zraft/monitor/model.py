@@ -250,7 +250,7 @@ class MonitorModel:
         is_silent = row.state == "stopped" or (self._counts_silence and row.state != "up") or name in self._gone
         if status is None or is_silent or (process is not None and process.state != "running"):
             return None
-        role = row.role if self._counts_silence else status.role
+        role = row.role if self._counts_silence and not self._has_generations else status.role
         age_s = (now_ms - self._told_at[name]) / 1_000
         script = status.script
         if name in self._scripts:
@@ -259,6 +259,11 @@ class MonitorModel:
         return msgspec.structs.replace(
             status, role=role, role_s=status.role_s + age_s, uptime_s=status.uptime_s + age_s, script=script
         )
+
+    @property
+    def _has_generations(self) -> bool:
+        """Whether the nodes are of several generations, whose terms and indexes cannot be compared."""
+        return len({each.generation for each in self._statuses.values() if each.last_index}) > 1
 
     def _judge(self, statuses: Mapping[NodeId, Status | None], now_ms: float, wall_ms: int) -> Verdict:
         leads = [status for status in statuses.values() if status is not None and status.role == Role.LEADER]
@@ -285,7 +290,7 @@ class MonitorModel:
         """Return how many entries a node lacked for certain when it told the length of its log."""
         status, told_at = self._statuses.get(name), self._told_at.get(name, 0.0)
         earlier = [index for at_ms, index in self._last_indexes if at_ms <= told_at]
-        if status is None or not earlier:
+        if status is None or not earlier or self._has_generations:
             return None
         return max(0, earlier[-1] - status.last_index)
 

@@ -185,6 +185,8 @@ class Generations:
             newest = max(mark.rival, *(each.side.generation for each in serving))
             hosts = newest_hosts((*mark.rival_hosts, *(host for each in serving for host in each.hosts)))
             self._store(msgspec.structs.replace(mark, rival=newest, rival_hosts=hosts))
+            if mark.stays_out_for and newest > mark.rival:
+                self._stay_out(next(each.side for each in serving if each.side.generation == newest), now)
         if not self._is_undecided:
             return
         own = [each.presence for (_, generation), each in self._heard.items() if generation == mark.generation]

@@ -55,8 +55,11 @@ def about_others_out(nodes: Iterable[NodeId]) -> list[str]:
 
 def _rejoin(*, has_joined_hosts: bool) -> str:
     if has_joined_hosts:
-        return "move its run directory aside, and zraft join with a new token"
-    return "move its data directory aside, zraft node run --join, and zraft member add"
+        return "move its run directory aside, and zraft join with a new token and its scripts"
+    return (
+        "move its data directory aside, list all members in its file with join: true, zraft node run --join, and"
+        " zraft member add"
+    )
 
 
 def _members(side: Side, sides: Sequence[Side]) -> list[NodeId]:
