@@ -168,17 +168,21 @@ storage:
 #     timeout_ms: 30000                     # time limit; see hooks.timeout_ms
 #     on_failure: retry                     # only for leader, see there
 #     user: backup                          # run as this user, with its groups and HOME; needs root for another user
-#     cwd: ../work                          # working directory; default: that of this file, if `user` may enter it
+#     cwd: ../work                          # working directory; default: that of this file, or / if closed to `user`
 #     env: {TARGET: "/srv/backup"}          # extra variables; names must not start with ZRAFT_
+#     env_file: /etc/app.env                # up to 64 KiB more, as KEY=VALUE lines; read at the node's start; env wins
 #
 # In a variable, write the map as YAML in one line: ZRAFT_HOOKS_LEADER='{run: /srv/lead, mode: service}'.
+# A path there replaces only `run`.
 # `zraft hooks check` checks all programs and shows how long a change of leader may take.
 hooks:
   # Runs on the leader while it holds the script lease. Only one node holds the lease at a time: the program never
   # starts while that of another node may still run. Default: null
   # Also: ZRAFT_SCRIPT_LEADER_PATH.
   # mode:
-  #   any        (default) The program exits by itself, or runs as long as the node leads.
+  #   any        The program exits by itself, or runs as long as the node leads.
+  #   null       (default) Like any. But once it has exited by itself, the next leader waits for your follower or stop
+  #              program, as long as the script lease lasts.
   #   oneshot    It exits within its timeout. Its effects last until the follower program has undone them, so the next
   #              leader waits for that too.
   #   service    It runs as long as the node leads; if it exits earlier, it has failed.
@@ -199,7 +203,7 @@ hooks:
   # Runs on every node when the leader changes. ZRAFT_LEADER is the new leader.
   leader_changed: null
   # Health check: exit code 0 means that this node is fit to lead. A path, or a map:
-  #   {run: [PATH, ARG], interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3}
+  #   {run: [PATH, ARG], interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3, user: NAME, env_file: PATH}
   # It runs every `interval_ms`, and fails if it takes longer than `timeout_ms`, which must be shorter. After `fall`
   # failures in a row the node starts no election and transfers leadership. After `rise` successes in a row it is fit
   # again.

@@ -372,3 +372,32 @@ def test_down_knows_the_lock_of_each_supervisor(place: Path):
     for options in (UpOptions(directory=place / "d"), UpOptions(file=place / "d/cluster.yaml")):
         launch = prepared(options)
         assert launch.lock.path in lock_files(launch.settings)
+
+
+def test_repeated_flag_changes_nothing_and_does_not_outlive_an_edit(place: Path):
+    one, file = script(place / "one.sh"), place / "d/cluster.yaml"
+    options = UpOptions(directory=place / "d", scripts=Scripts(leader=one))
+    prepared(options)
+    file.write_text(text := file.read_text().replace(f'"{one}"', f"{{run: [{one}, -v], env: {{A: b}}}}"))
+    launch = prepared(options)
+    assert (file.read_text(), launch.settings.hooks.leader.run) == (text, (str(one), "-v"))
+    file.write_text(text.replace(str(one), "/usr/bin/true").replace("faults: enabled", "faults: disabled"))
+    later = config.load(file, env=launch.environment)
+    assert (later.hooks.leader.run[0], later.cluster.faults) == ("/usr/bin/true", "disabled")
+
+
+def test_leader_mode_needs_a_script_and_is_kept(place: Path):
+    with pytest.raises(ConfigError, match="--leader-mode: there is no leader script"):
+        prepared(UpOptions(directory=place / "d", scripts=Scripts(mode="service")))
+    for scripts in (Scripts(script(place / "one.sh"), mode="service"), Scripts(mode="any")):
+        prepared(UpOptions(directory=place / "d", scripts=scripts))
+        assert prepared(UpOptions(directory=place / "d")).settings.hooks.leader.mode == scripts.mode
+
+
+def test_fresh_names_a_copy_of_each_edited_file(place: Path):
+    file, texts = Path(prepared(UpOptions(directory=place / "d")).settings.path), {}
+    for more in ("# mine\n", "limits: {key_bytes_max: 9}\n"):
+        file.write_text(text := file.read_text() + more)
+        (note,) = prepared(UpOptions(directory=place / "d", fresh=True), lambda _: True).notes
+        texts[text] = Path(note.split()[-1])
+    assert [copy.read_text() for copy in texts.values()] == [*texts]

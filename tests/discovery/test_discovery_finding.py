@@ -44,6 +44,11 @@ def test_without_a_leader_most_nodes_say_it_and_nobody_is_gone():
     assert (found.members, found.gone("z")) == (("a", "b", "c"), [])
 
 
+def test_command_in_a_replica_takes_the_cluster_of_that_replica():
+    answers = {"192.0.2.1": sighting("a", "a"), "127.0.0.1": sighting("x", "x", cluster_id=0xD2)}
+    assert cluster_in(Survey(1, answers), Surveyor(NAME, 7100, None)).members == ("x",)
+
+
 def test_two_clusters_are_both_named_unless_one_is_chosen():
     both = sighting("a", "a"), sighting("x", "x", cluster_id=0xD2), sighting("e", cluster_id=0)
     with pytest.raises(Unavailable, match=r"2 different clusters: 0+c1 \(a\) and 0+d2 \(x\); .*ZRAFT_CLUSTER_ID"):

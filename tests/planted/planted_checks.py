@@ -152,6 +152,14 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "settings": Check(
+        _pytest(
+            "tests/hooks/test_hooks_startstop.py",
+            "tests/cluster/test_cluster_rundirectory.py",
+            "tests/config/test_config_rewrites.py",
+        ),
+        _failed_test,
+    ),
     "edit": Check(_pytest("tests/config/test_config_hooklist.py"), _failed_test),
     "keys": Check(_pytest("tests/replica/test_replica_access.py"), _failed_test),
     "export": Check(_pytest("tests/node/test_node_exportchild.py"), _failed_test),

@@ -1,0 +1,127 @@
+"""Start and stop scripts without a mode, real programs, and the default scripts."""
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.hooks.hooks_rig import lease
+from zraft import config
+from zraft.hooks import bundled
+from zraft.hooks.programs import check_hooks, hook_settings
+from zraft.hooks.startstop import StartStopWatch
+
+NODES = "nodes: [{id: n1, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]\n"
+
+
+def load(place: Path, hooks: str, **env: str) -> config.Config:
+    return config.load(place / "cluster.yaml", text=f"{NODES}hooks: {{{hooks}}}", env=env)
+
+
+@pytest.mark.parametrize(
+    ("hooks", "lasting"),
+    [
+        ("leader: /a, follower: /b", None),
+        ("leader: {run: /a}, stop: /b", None),
+        ("leader: {run: /a, mode: any}, follower: /b", False),
+        ("leader: {run: /a, mode: service}, follower: /b", False),
+        ("leader: /a", False),
+        ("leader: /a, follower: follower.sh", False),
+        ("leader: leader.sh, follower: /b", False),
+    ],
+)
+def test_only_a_pair_of_the_user_without_a_mode_takes_turns(hooks: str, lasting: bool | None) -> None:
+    settings = hook_settings(load(bundled.DIRECTORY, hooks), "n1", {})
+    assert (settings.lasting, settings.handover_ms) == (lasting, 6_500)
+
+
+def test_default_script_with_a_new_command_is_the_users(tmp_path: Path) -> None:
+    copy = Path(shutil.copy(bundled.DIRECTORY / "leader.sh", tmp_path))
+    assert bundled.is_default([str(copy)])
+    copy.write_text(copy.read_text() + "docker start app\n")
+    assert not bundled.is_default([str(copy)])
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize(
+    ("script", "report", "waits"),
+    [
+        ("true", "ended", True),
+        ("exit 3", "ended", True),
+        ("sleep 600 &", "exited", True),
+        ("exec sleep 600", "started", False),
+    ],
+)
+def test_guard_withholds_its_proof_only_after_an_exit(rig, tmp_path: Path, script, report, waits) -> None:
+    rig.shell(1, "leader", script, office=lease(lasting=None))
+    rig.until(report, seq=1)
+    rig.shell(2, "follower", f"until [ -e {tmp_path}/go ]; do sleep 0.02; done", follows=1)
+    rig.until("started", seq=2)
+    if waits:
+        rig.never("released", 0.2)
+    else:
+        rig.until("released")
+    (tmp_path / "go").touch()
+    rig.until("released")
+
+
+@pytest.mark.processes
+def test_guard_does_not_wait_for_a_stop_script_that_is_not_due(rig) -> None:
+    rig.shell(1, "leader", "true", office=lease(lasting=None))
+    rig.until("ended", seq=1)
+    rig.guard.tell({"kind": "end"})
+    assert rig.until("released")["term"] == 3
+
+
+@pytest.mark.parametrize(
+    ("ending", "durations", "warns"),
+    [("ended", [9000], True), ("ended", [9000, 7900], False), ("killed", [9000], False)],
+)
+def test_slow_stop_script_is_reported_after_the_restart(tmp_path: Path, ending, durations, warns) -> None:
+    watch = StartStopWatch(hook_settings(load(tmp_path, "leader: /a, stop: /b"), "n1", {}))
+    start, stop = {"hook": "/a", "event": "leader", "state": ending}, {"hook": "/b", "event": "stop", "state": "ended"}
+    watch.take_over(event for each in durations for event in (start, stop | {"duration_ms": each}))
+    assert ("7,945 ms" in watch.warning(0)) == warns
+
+
+@pytest.mark.parametrize(
+    ("run", "line"),
+    [
+        ("systemctl start app",) * 2,
+        ("/usr/bin/systemctl start app",) * 2,
+        ("[docker, start, my app]", "docker start 'my app'"),
+    ],
+)
+def test_command_for_a_shell_gets_an_example(tmp_path: Path, run: str, line: str) -> None:
+    (error,), _ = check_hooks(load(tmp_path, f"leader: {{run: {run}}}"))
+    assert error.endswith(f'[/bin/sh, -c, "{line}"]')
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ("x y", ":1: not KEY=VALUE"),
+        ("ZRAFT_TERM=1", "must not start"),
+        ("A=\0", "zero byte"),
+        ("A=" + "x" * 70_000, "64 KiB"),
+    ],
+    ids=range(4),
+)
+def test_invalid_env_file_is_refused(tmp_path: Path, text: str, why: str) -> None:
+    (tmp_path / "env").write_text(text)
+    (error,), _ = check_hooks(load(tmp_path, "leader: {run: /bin/sh, env_file: env}"))
+    assert "hooks.leader: env_file: " in error and why in error
+
+
+def test_path_in_a_variable_replaces_only_run(tmp_path: Path) -> None:
+    written = "leader: {run: [/a, x], user: nobody}, check: {run: /a, rise: 9}"
+    hooks = load(tmp_path, written, ZRAFT_SCRIPT_LEADER_PATH="/b", ZRAFT_HOOKS_CHECK="/c").hooks
+    assert (hooks.leader.run, hooks.leader.user, hooks.check.run, hooks.check.rise) == (("/b",), "nobody", ("/c",), 9)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root runs programs as another user")
+def test_user_that_cannot_read_the_configuration_is_warned_about(tmp_path: Path) -> None:
+    (tmp_path / "cluster.yaml").touch(0o600)
+    _, (warning,) = check_hooks(load(tmp_path, "leader: {run: [/bin/sh, -c, zraft kv get a], user: nobody}"))
+    assert "nobody cannot read $ZRAFT_CONFIG" in warning and "zraft key create" in warning
