@@ -365,5 +365,7 @@ def test_advice_names_enough_nodes_for_a_majority() -> None:
 def test_second_bootstrap_beside_a_recovered_node_is_not_ok() -> None:
     """Old hosts were emptied, and started without `join`."""
     side = Side(Generation(10**15, 1), "n5", ("n5",), ("disk",))
-    level, _, advice = verdict(n5=status("n5", "n5", side=side, voters=["n5"], members={"n5": MEMBERS["n5"]}))
+    level, _, advice = verdict(
+        n5=status("n5", "n5", term=10**15, side=side, voters=["n5"], members={"n5": MEMBERS["n5"]})
+    )
     assert level is Level.DEGRADED and advice.startswith("n2 and n5 lead different clusters")

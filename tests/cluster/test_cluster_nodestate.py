@@ -7,6 +7,7 @@ from math import inf
 from random import Random
 
 from zraft.cluster.nodestate import Backoff, ManagedNode, State
+from zraft.config.schema import Supervisor
 from zraft.system.callrecord import CallState
 from zraft.wire.requests import Status
 
@@ -346,3 +347,10 @@ def test_supervisor_waits_only_for_a_long_call():
     assert killed_at(CallState(4_990, inf, 0, "own")) == 5_000
     assert killed_at(CallState(100, 12_000, 0, "own")) == 15_000
     assert killed_at(CallState(ended_ms=4_990)) == 9_990
+
+
+def test_longer_grace_counts_at_the_next_stop() -> None:
+    story = Story()
+    story.node.set_limits(Supervisor(), 40_000)
+    story.node.stop(story.now)
+    assert story.delay() == 40_000

@@ -125,7 +125,7 @@ def test_wrong_fields_are_named() -> None:
         "grace_ms": [None, -1],
         "deadline_ms": [-1, "1"],
         "user": [7, "root", {}, USER | {"uid": "root"}, USER | {"groups": 7}, USER | {"shell": "/bin/sh"}],
-        "office": [3, {}, *({**OFFICE, name: None} for name in OFFICE), OFFICE | {"died": SECRET[1:]}],
+        "office": [3, {}, *({**OFFICE, name: ""} for name in OFFICE), OFFICE | {"died": SECRET[1:]}],
         "follows": [-1, "1"],
         "afterwards": [1, {}, LEADING, CLEANING | {"env": 1}, CLEANING | {"env": {"ZRAFT_REASON": "x"}}],
     }

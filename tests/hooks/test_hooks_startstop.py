@@ -53,25 +53,25 @@ def test_default_script_with_a_new_command_is_the_users(tmp_path: Path) -> None:
         ("exec sleep 600", "started", False),
     ],
 )
-def test_guard_withholds_its_proof_only_after_an_exit(rig, tmp_path: Path, script, report, waits) -> None:
-    rig.shell(1, "leader", script, office=lease(lasting=None))
-    rig.until(report, seq=1)
-    rig.shell(2, "follower", f"until [ -e {tmp_path}/go ]; do sleep 0.02; done", follows=1)
-    rig.until("started", seq=2)
+def test_guard_withholds_its_proof_only_after_an_exit(guard, tmp_path: Path, script, report, waits) -> None:
+    guard.shell(1, "leader", script, office=lease(lasting=None))
+    guard.until(report, seq=1)
+    guard.shell(2, "follower", f"until [ -e {tmp_path}/go ]; do sleep 0.02; done", follows=1)
+    guard.until("started", seq=2)
     if waits:
-        rig.never("released", 0.2)
+        guard.never("released", 0.2)
     else:
-        rig.until("released")
+        guard.until("released")
     (tmp_path / "go").touch()
-    rig.until("released")
+    guard.until("released")
 
 
 @pytest.mark.processes
-def test_guard_does_not_wait_for_a_stop_script_that_is_not_due(rig) -> None:
-    rig.shell(1, "leader", "true", office=lease(lasting=None))
-    rig.until("ended", seq=1)
-    rig.guard.tell({"kind": "end"})
-    assert rig.until("released")["term"] == 3
+def test_guard_does_not_wait_for_a_stop_script_that_is_not_due(guard) -> None:
+    guard.shell(1, "leader", "true", office=lease(lasting=None))
+    guard.until("ended", seq=1)
+    guard.process.tell({"kind": "end"})
+    assert guard.until("released")["term"] == 3
 
 
 @pytest.mark.parametrize(

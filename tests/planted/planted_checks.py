@@ -154,6 +154,8 @@ CHECKS = {
     ),
     "settings": Check(
         _pytest(
+            "tests/cluster/test_cluster_nodestate.py",
+            "tests/cli/test_cli_monitor_timeline.py",
             "tests/hooks/test_hooks_startstop.py",
             "tests/cluster/test_cluster_rundirectory.py",
             "tests/config/test_config_rewrites.py",

@@ -13,11 +13,13 @@ from tests.replica.virtual_state import levels
 from zraft.client.headcount import headcount
 from zraft.client.verdict import Level, Verdict, judge
 from zraft.client.voters import why_no_writes
+from zraft.discovery.survey import Survey
 from zraft.gateway.metrics import Reading, text_of
 from zraft.monitor.noderow import Cluster, Seen, node_row
 from zraft.raft.leader import Leader
 from zraft.raft.messages import AppendEntries
 from zraft.raft.types import FEATURE_LEVEL, NodeId, Role
+from zraft.replica.leaderless import Leaderless
 from zraft.wire.comparison import Verification
 from zraft.wire.requests import (
     LAST_RESORT,
@@ -259,6 +261,21 @@ def test_verify_does_not_wait_for_stuck_voters(cluster: VirtualCluster, leader: 
     found = msgspec.convert(cluster.call(leader, request).result, Verification)
     waits = {leader.id: "waits for a majority that gets further"} if count == 2 else {}
     assert found.not_compared == {node.id: "gets no further" for node in stuck} | waits
+
+
+def test_replica_that_the_name_lacks_says_so(cluster: VirtualCluster, follower: VirtualNode) -> None:
+    """A new pod, while the name server still has the address of the old one."""
+    lines = []
+    follower.replica._leaderless = Leaderless(
+        follower.replica.raft,
+        lambda _, line: lines.append(line),
+        lambda _: False,
+        survey=lambda: Survey(1, {"10.0.0.9": None}),
+    )
+    for node in [each for each in cluster.running if each is not follower]:
+        node.kill()
+    cluster.run(10_000)
+    assert "the name lacks this node's address" in lines[0] and "Lost data" in lines[0] and "recover" not in lines[0]
 
 
 def test_node_without_a_majority_warns_once_a_minute(cluster: VirtualCluster, follower: VirtualNode) -> None:

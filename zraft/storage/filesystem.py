@@ -187,7 +187,7 @@ class OsFileSystem:
             raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), str(full))
 
     def rename(self, source: str, target: str) -> None:
-        """Atomically replace `target`; durable once the directory is synced."""
+        """Atomically replace `target`, and keep its owner if this user may; durable once the directory is synced."""
         keep_owner(Path(self._path(source)), Path(self._path(target)))
         os.replace(self._path(source), self._path(target))
 
