@@ -149,7 +149,8 @@ def test_variable_beats_the_file_and_is_named(clusters: Clusters) -> None:
     assert "ZRAFT_HOOKS_GRACE_MS, which the unit lacks" in clusters.run("service", "unit").stderr
     edit(clusters, {"hooks.grace_ms": 7000})
     (clusters.place / "env").write_text("ZRAFT_HOOKS_GRACE_MS=9000\n")
-    said = clusters.run("cluster", "restart").stdout
+    said = clusters.run("cluster", "restart", ZRAFT_LOG_LEVEL="DEBUG").stdout
+    assert "ZRAFT_LOG_LEVEL of this shell" in said
     assert "ZRAFT_HOOKS_GRACE_MS beats the file" in said and "--env-file" in said and "changed" not in said
     assert running(clusters)["hooks.grace_ms"] == {"value": 20000, "origin": "ZRAFT_HOOKS_GRACE_MS"}
 
@@ -171,10 +172,11 @@ def test_init_and_a_repeated_join_keep_what_they_were_given(clusters: Clusters) 
     def host(name: str) -> list[str]:
         return ["--dir", name, "--id", name, "--listen", f"tcp://127.0.0.1:{free_ports_in_a_row(3)}"]
 
-    said = clusters.run("init", *host("a"), "--no-start", ZRAFT_LIMITS_VALUE_BYTES_MAX="2000").stdout
+    scripts = "--leader-script", "/usr/bin/true", "--follower-script", "/usr/bin/true"
+    said = clusters.run("init", *host("a"), "--no-start", *scripts, ZRAFT_LIMITS_VALUE_BYTES_MAX="2000").stdout
     clusters.run("cluster", "up", "--detach", "--dir", "a")
     join = ["join", re.search(r"zraft1\w+", said)[0], *host("b")]
-    clusters.run(*join)
+    assert "ZRAFT_HOOKS_GRACE_MS: not saved" in clusters.run(*join, ZRAFT_HOOKS_GRACE_MS="4000").stderr
     assert "--bind" in clusters.run(*join, "--bind", "127.0.0.1", code=2).stderr
     assert "cluster restart" in clusters.run(*join, "--leader-script", "/usr/bin/true", "--leader-mode", "any").stderr
     edit(clusters, {"limits.value_bytes_max": 3000}, "b")
@@ -185,6 +187,7 @@ def test_init_and_a_repeated_join_keep_what_they_were_given(clusters: Clusters) 
         "limits.value_bytes_max differs between nodes: 2000 on a, 3000 on b"
         in clusters.run("status", "--dir", "a").stdout
     )
+    assert "hooks.follower is missing on b" in clusters.run("status", "--dir", "a").stdout
     for role, code in (("write", 7), ("admin", 0)):
         clusters.run("key", "create", role, "--role", role, "--output", role, "--dir", "a")
         clusters.run("config", "show", "--config", role, code=code)

@@ -8,6 +8,7 @@ import pytest
 
 from tests.hooks.hooks_rig import lease
 from zraft import config
+from zraft.errors import ConfigError
 from zraft.hooks import bundled
 from zraft.hooks.programs import check_hooks, hook_settings
 from zraft.hooks.startstop import StartStopWatch
@@ -125,3 +126,8 @@ def test_user_that_cannot_read_the_configuration_is_warned_about(tmp_path: Path)
     (tmp_path / "cluster.yaml").touch(0o600)
     _, (warning,) = check_hooks(load(tmp_path, "leader: {run: [/bin/sh, -c, zraft kv get a], user: nobody}"))
     assert "nobody cannot read $ZRAFT_CONFIG" in warning and "zraft key create" in warning
+
+
+def test_list_in_place_of_a_script_gets_an_example(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=r'{run: \[/bin/sh, -c, "docker start x"\]}'):
+        load(tmp_path, "leader: [docker, start, x]")

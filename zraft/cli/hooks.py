@@ -97,9 +97,10 @@ def _of_running_nodes(config: Config, settings: HookSettings) -> list[str]:
     """Return where the nodes of this host differ from the file, and the bound of a start script, if it may be one."""
     answers = drift.running(config)
     differing = drift.by_text(drift.file_warnings(config, answers, shown="hooks"))
-    reports = drift.reports(answers).values()
-    advice = {each.advice for each in reports} if reports else {describe_bound(settings)}
-    return [one_line(f"{names}: {text}") for text, names in differing.items()] + sorted(advice - {""})
+    reports = drift.reports(answers)
+    advice = drift.by_text({name: [each.advice] for name, each in reports.items() if each.advice})
+    lines = [one_line(f"{names}: {text}") for text, names in (differing | advice).items()]
+    return lines if reports else [*filter(None, [describe_bound(settings)])]
 
 
 def _command_line(event: str, program: Program) -> list[str]:
@@ -118,10 +119,11 @@ def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
             yield f"{event}: no program (zraft cluster up uses a script that comes with zraft)"
     found = config.hooks.check
     if found is not None:
-        user = "" if found.user is None else f"as user {found.user}; "
+        given = "" if found.user is None else f"as user {found.user}; "
+        given += "" if found.env_file is None else f"variables from {found.env_file}; "
         yield (
             f"check: {shlex.join(found.run)}; every {found.interval_ms:,} ms, timeout {found.timeout_ms:,} ms; unfit"
-            f" after {found.fall} failures in a row, fit after {found.rise} successes; {user}{_owner(found.run[0])}"
+            f" after {found.fall} failures in a row, fit after {found.rise} successes; {given}{_owner(found.run[0])}"
         )
 
 

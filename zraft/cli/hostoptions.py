@@ -7,7 +7,10 @@ from typing import Annotated
 
 import typer
 
+from zraft.cli.events import print_note
 from zraft.config import Config
+from zraft.config.effective import differences, settings_of
+from zraft.config.loading import load_file_alone
 from zraft.hooks.programs import Mode
 
 Listen = Annotated[
@@ -45,6 +48,13 @@ def where(settings: Config, directory: Path | None) -> str:
     """Return the words that a command needs at its end to find this node; empty if it needs none."""
     named = directory or (Path(settings.path).parent if os.environ.get("ZRAFT_CONFIG") else None)
     return "" if named is None else f" --dir {shlex.quote(str(named))}"
+
+
+def note_unsaved(settings: Config) -> None:
+    """Name the variables whose values a later start will lack."""
+    found = differences(settings_of(settings), settings_of(load_file_alone(settings.path)))
+    if unsaved := sorted({given.origin for _, given, _ in found if given.beats_file}):
+        print_note(f"{', '.join(unsaved)}: not saved; for later starts, put the same into {settings.path}")
 
 
 def not_started(settings: Config, directory: Path | None) -> str:

@@ -51,6 +51,7 @@ def init(
     scripts = Scripts(leader_script, follower_script, leader_mode)
     machine = Machine.of(directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines))
     settings, token = firstnode.create(machine, name)
+    options.note_unsaved(settings)
     where = options.where(settings, directory)
     try:
         state = options.not_started(settings, directory) if no_start else machine.start(timeout, process_start_ms())

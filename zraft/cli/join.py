@@ -64,6 +64,7 @@ def join(
     scripts = Scripts(leader_script, follower_script, leader_mode)
     machine = Machine.of(directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines))
     settings = joining.enter(machine, _token(words or ["-"]), timeout, print_note)
+    options.note_unsaved(settings)
     known = None if no_start else _take_part(machine, settings, timeout)
     if known is None:
         lines = [f"{settings.nodes[0].id} may join {settings.cluster.name}", options.not_started(settings, directory)]

@@ -11,6 +11,7 @@ from zraft.config import Config
 from zraft.config.effective import MUST_AGREE, Report, Setting, differences, settings_of
 from zraft.config.loading import load_file_alone
 from zraft.config.members import with_members
+from zraft.config.upoptions import DEFAULT_OF_UP
 from zraft.errors import ConfigError, ZraftError
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Status
@@ -86,6 +87,15 @@ def disagreements(answers: Answers) -> Iterator[str]:
         if len(values) > 1:
             listed = ", ".join(f"{value} on {names}" for value, names in values.items())
             yield f"{key} differs between nodes: {listed}; give all the same value, and restart them"
+    cleans = {name: _has_script(each, "follower") for name, each in members.items() if _has_script(each, "leader")}
+    if len({*cleans.values()}) > 1:
+        lacking = " ".join(name for name in cleans if not cleans[name])
+        yield f"hooks.follower is missing on {lacking}, so nothing undoes the leader script there; set it as on the others"
+
+
+def _has_script(report: Report, event: str) -> bool:
+    setting = report.settings.get(f"hooks.{event}.run", Setting())
+    return setting.value is not None and setting.origin != DEFAULT_OF_UP
 
 
 def with_warnings(config: Config, answers: Answers) -> dict[NodeId, Status | None]:

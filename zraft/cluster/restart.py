@@ -10,7 +10,7 @@ from zraft.cluster import rolling
 from zraft.cluster.control import ControlClient
 from zraft.cluster.gateways import OPEN_MS, addresses, wait_until_open
 from zraft.config import Config
-from zraft.config.effective import describe_change, differences
+from zraft.config.effective import describe_change, differences, settings_of
 from zraft.errors import ClusterReplaced, InvalidRequest, KeyRefused
 from zraft.raft.types import NodeId
 
@@ -45,11 +45,16 @@ def restart(settings: Config, node: NodeId | None, timeout_s: float) -> Iterator
             own = tuple(each for each in settings.nodes if line.startswith(f"{each.id} "))
             wait_until_open(msgspec.structs.replace(settings, nodes=own), OPEN_MS / 1_000)
     after = _ask(settings, node)
+    ignored: set[str] = set()
     for name, report in drift.reports(after).items():
         for key, old, new in differences(before.get(name, report).settings, report.settings):
             changes[key] = describe_change(key, old, new)
+        ignored |= {
+            new.origin for _, _, new in differences(report.settings, settings_of(settings, name)) if new.beats_file
+        }
     yield from (f"changed {change}" for change in changes.values())
     yield from addresses(settings) if node is None and any(key.endswith(".http") for key in changes) else ()
+    yield from (f"note: {each} of this shell counts only after zraft cluster down and up" for each in sorted(ignored))
     yield from (f"note: {each}" for each in (*reloaded.notes, *drift.by_text(drift.file_warnings(settings, after))))
 
 

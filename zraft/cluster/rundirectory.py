@@ -71,7 +71,10 @@ class RunDirectory:
                     f"{self.path}: holds {others[0]} and no {FILE}; choose a new or empty directory with --dir"
                 )
             if info.st_uid != os.geteuid():
-                raise ConfigError(f"{self.path}: this run directory belongs to another user; choose another with --dir")
+                raise ConfigError(
+                    f"{self.path}: this run directory belongs to another user; choose another with --dir, start as that"
+                    f" user, or take it over with chown -R"
+                )
             if stat.S_IMODE(info.st_mode) != 0o700:  # noqa: PLR2004
                 self.path.chmod(0o700)
             return Lock(self.path / _LOCK)

@@ -57,8 +57,12 @@ class Scripts(NamedTuple):
             program = plain.hooks.program(event)
             words = () if program is None else (program.mode or "none",) if key == LEADER_MODE else program.run
             if words[:1] != (value,):
-                what, source = "mode" if key == LEADER_MODE else "script", plain.origins.get(key, file)
-                notes[key] = (
-                    f"note: {event} {what}: {value}, for this start only; {source} names {shlex.join(words) or 'none'}"
+                what, other = "mode" if key == LEADER_MODE else "script", shlex.join(words) or "none"
+                variable = plain.origins.get(f"hooks.{event}")
+                why = (
+                    f"but without the flag, {variable} beats the file, and"
+                    if variable
+                    else f"for this start only; {file}"
                 )
+                notes[key] = f"note: {event} {what}: {value}, {why} names {other}"
         return notes

@@ -1,8 +1,10 @@
 """Merges the sources of a configuration: checks each value, and remembers the place that it came from."""
 
+import json
 import math
 import os
 import re
+import shlex
 from collections.abc import Mapping
 from pathlib import Path
 from types import NoneType
@@ -298,7 +300,11 @@ class _ProgramReader:
         if value is None or isinstance(value, dict):
             return None if value is None else self._read_map(value)
         if not _is_text(value) or not value:
-            return self._refuse((), f"must be a path, a map with run: and more, or null, not {describe_value(value)}")
+            why = f"must be a path, a map with run: and more, or null, not {describe_value(value)}"
+            if isinstance(value, list) and value[1:]:
+                line = json.dumps(shlex.join(map(str, value)), ensure_ascii=False)
+                why += f"; zraft adds arguments, so write a command as {{run: [/bin/sh, -c, {line}]}}"
+            return self._refuse((), why)
         path = endpoints.absolute(value, self._layer.base)
         return HookCheck((path,)) if self._kind is HookCheck else path
 
