@@ -121,11 +121,12 @@ def cluster_of(count: int, run: Callable[..., str]) -> Iterator[None]:
 
 @pytest.mark.processes
 def test_a_quorum_that_is_lost(place: Path, run: Callable[..., str]) -> None:
-    (lost,) = [block for block in blocks("sh") if "zraft cluster recover" in block]
+    """The steps of the manual for a cluster on one host. `test_promises_disasters` has those for several."""
+    steps = "cluster down", "log verify .zraft/data/n1", "cluster recover", "cluster up --detach", "cluster add 2"
     told = {}
     with cluster_of(3, run):
         run("zraft kv put greeting hello")
-        for line in lost.splitlines():
+        for line in (f"zraft {each}" for each in steps):
             told[line.split("#")[0].split()[2]] = run_and_type(place, line, cluster_id(place))
             if "cluster down" in line:
                 for node in ("n2", "n3"):

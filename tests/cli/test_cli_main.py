@@ -249,8 +249,8 @@ class TestNodeRun:
         done = run("node", "run", "--id", "n1", cwd=tmp_path)
         assert done.returncode == 2
         assert done.stderr == (
-            "zraft: no cluster here (neither .zraft/cluster.yaml nor config/cluster.yaml): start one with zraft cluster up,"
-            " or name one with --config FILE\n"
+            "zraft: no cluster here (neither .zraft/cluster.yaml nor config/cluster.yaml): name the run directory of yours"
+            " with --dir DIR, or its file with --config FILE; or start a new one with zraft cluster up\n"
         )
 
     def test_unwritable_log_is_refused(self, tmp_path):

@@ -23,7 +23,7 @@ KEYS = [
     "node", "endpoint", "role", "term", "leader", "voted_for", "commit_index", "last_applied", "last_index",
     "election_timer_ms", "election_timeout_ms", "healthy", "uptime_s", "pid",
     "version", "python", "feature_level", "http", "warnings", "store_bytes", "store_bytes_max", "secrets",
-    "machines", "host",
+    "machines", "host", "generation", "stays_out",
 ]  # fmt: skip
 
 
@@ -249,7 +249,9 @@ class TestFindConfig:
         assert find.find_config(None).path == str(here / "config/cluster.yaml")
 
     def test_missing_configuration_is_reported_with_advice(self):
-        with pytest.raises(zraft.errors.ConfigError, match=r"no cluster here .*: start one with zraft cluster up"):
+        with pytest.raises(
+            zraft.errors.ConfigError, match=r"no cluster here .* --dir DIR.* start a new one with zraft cluster up"
+        ):
             find.find_config(None)
 
     def test_run_directory_is_taken_from_variable(self, here, write, monkeypatch):

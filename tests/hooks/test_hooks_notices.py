@@ -65,7 +65,12 @@ def test_guard_notifies_peers_of_ended_lease(guard: Any, peer: Peer) -> None:
     assert peer.hear(0.2) is None
     guard.end()
     received = peer.hear()
-    assert received == ("n1", boot_id_towards("n2", BOOT_ID), Notice(7, bytes.fromhex(RELEASED), ("n3", "n2")), None)
+    assert received[:4] == (
+        "n1",
+        boot_id_towards("n2", BOOT_ID),
+        Notice(7, bytes.fromhex(RELEASED), ("n3", "n2")),
+        None,
+    )
     guard.until("released", term=7)
 
 

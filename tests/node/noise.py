@@ -27,6 +27,7 @@ from zraft.raft.messages import (
 from zraft.raft.types import Endpoints, Entry, EntryId, EntryKind, Membership, Snapshot
 from zraft.wire.codec import PEER_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import ANSWERS, Digests, Finding, Inquiry, Report
+from zraft.wire.generations import Generation, Presence, Side
 from zraft.wire.moves import AddressAnswer, AddressClaim
 from zraft.wire.requests import (
     CALLS_MAX,
@@ -143,6 +144,7 @@ def peer_messages(cluster_id: int, source: str) -> list[list[bytes]]:
         Report(1_000, 900, b"sums", {900: b"sum"}, Digests(900, {"kv": b"sum"}), (), {"kv": 900}, True),
         AddressClaim(1_000, Endpoints("tcp://127.0.0.1:1", "tcp://127.0.0.1:2", "tcp://127.0.0.1:3"), "disk"),
         AddressAnswer(1_000, 7, "refused"),
+        Presence(1_000, Side(Generation(1_000, 1), "n1", ("n1",), ("disk",)), "tcp://127.0.0.1:1"),
     ]
     assert {type(message) for message in messages} == set(PEER_KINDS.values())
     return [Codec(cluster_id, source, NODE_BOOT).encode(message) for message in messages]
