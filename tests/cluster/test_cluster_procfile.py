@@ -69,13 +69,14 @@ def test_honcho_says_each_thing_once_and_ends(clusters: Clusters):
     threading.Thread(target=clusters._read, daemon=True).start()
     eventually("one node leads and four follow", lambda: roles(clusters) == ["follower"] * 4 + ["leader"])
     assert "(5 nodes, " in clusters.printed("cluster ready: ")
-    clusters.printed("leader script succeeded")
+    clusters.printed("leader: n")
     eventually("all follower scripts have run", lambda: len({*re.findall(r"follower: n. ", str(clusters.lines))}) == 5)
     clusters.run("kv", "put", "greeting", "hello")
     lines = [line.split("| ", 1)[1] for line in list(clusters.lines) if " system " not in line]
     assert all(re.match(r"[0-9:]{8}  (n.|--)  ", line) for line in lines), "no log line of a node"
     texts = [line.split("  ", 1)[1] for line in lines]
     assert len({*texts}) == len(texts) < 25, lines
+    assert not [text for text in texts if "leader script" in text], "the user has given none"
     assert sum("cluster ready" in text for text in texts) == 1
     assert "started" in (clusters.place / ".data/log/n1.log").read_text()
     clusters.end(signal.SIGINT)

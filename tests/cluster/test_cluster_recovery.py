@@ -276,9 +276,8 @@ def test_recover_changes_nothing_if_node_list_is_fixed(
     stopped: Place, contents: Callable[[], dict[str, bytes]]
 ) -> None:
     stopped.begin("n2", log(9))
-    stopped.file.write_text(
-        stopped.file.read_text().replace("nodes:\n  - ", "nodes: [").replace("\n  - ", ", ").replace("}\nst", "}]\nst")
-    )
+    unusual = "  - id: n9\n    peer: ipc://p\n    client: ipc://c\n    events: ipc://e\n    ? join\n    : false\n"
+    stopped.file.write_text(stopped.file.read_text().replace("nodes:\n", f"nodes:\n{unusual}"))
     before = contents()
     with pytest.raises(ConfigError, match="cannot be changed automatically"):
         carried_out(stopped)
@@ -468,7 +467,7 @@ def test_recover_command_finishes_interrupted_last_step(
     command.recover(stopped.config, node=None, typed=None, dry_run=False, as_json=False)
     assert capsys.readouterr().out.splitlines() == [
         "the recovery of n2 was interrupted at its last step; without --dry-run this command finishes it",
-        "finished the recovery of n2, which was interrupted; start it with: zraft cluster up",
+        f"finished the recovery of n2, which was interrupted; start it with: zraft node run --config {stopped.file}",
     ]
     with survivors(stopped) as found:
         assert [each.last.index for each in found] == [1_000_009]

@@ -143,7 +143,7 @@ def test_mistake_in_the_file_stops_no_node(clusters: Clusters) -> None:
 
 def test_variable_beats_the_file_and_is_named(clusters: Clusters) -> None:
     (clusters.place / "env").write_text("ZRAFT_HOOKS_GRACE_MS=20000\n")
-    assert "for this start only" in up(clusters, "--env-file", "env")
+    assert "for this start only" in clusters.run("cluster", "up", "-d", "--nodes", "1", "--env-file", "env").stderr
     assert "warning" not in clusters.run("status").stdout
     assert "hooks.grace_ms: runs with 20000" in clusters.run("hooks", "check").stdout
     assert "ZRAFT_HOOKS_GRACE_MS, which the unit lacks" in clusters.run("service", "unit").stderr

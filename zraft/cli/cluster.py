@@ -107,6 +107,9 @@ def up(
     scripts = Scripts(leader_script, follower_script, leader_mode)
     options = launch.UpOptions(nodes, place, file, fresh, scripts, env_file, http, Choice.of(machine), log is None)
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
+    if env_file is not None and (given := config.read_env_file(env_file).keys() & prepared.settings.origins.values()):
+        why = "for this start only, and not for zraft service unit"
+        print(f"zraft: note: {', '.join(sorted(given))} of {env_file}: {why}", file=sys.stderr)
     began_ms = boot_ms() if fresh and not yes else process_start_ms()  # A question takes as long as a person takes.
     steps: tuple[str, ...] = ()
     if sys.stdout.isatty() and not logs:

@@ -382,12 +382,6 @@ def _notes(settings: Config, options: UpOptions, warnings: list[str]) -> tuple[s
         found += [
             f"--http leaves {each.http} of {each.id} as it is" for each in settings.nodes if has_own_gateway(each)
         ]
-    if options.env_file is not None and (
-        given := config.read_env_file(options.env_file).keys() & settings.origins.values()
-    ):
-        found.append(
-            f"{', '.join(sorted(given))} of {options.env_file}: for this start only, and not for zraft service unit"
-        )
     return (*(f"note: {each}" for each in found), *describe_unsupervised(settings))
 
 

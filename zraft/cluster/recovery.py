@@ -430,18 +430,26 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
             segment_bytes=config.storage.segment_bytes,
             generation=mark.encode(),
         )
-        old_file = keep_copy(Path(config.path)) if len(config.nodes) > 1 and "nodes" not in config.origins else None
-        _remove_others(config, chosen.node, environment)
+        old_file = _remove_others(config, chosen.node, environment)
     aside = {other.node: str(datadirectory.set_aside(other.directory)) for other in plan.others}
     aside[chosen.node] = str(datadirectory.set_aside(chosen.directory))
     datadirectory.rename_into_place(chosen.directory, RECOVERING)
     return Recovered(snapshot, aside, old_file)
 
 
-def _remove_others(config: Config, survivor: NodeId, environment: dict[str, str]) -> None:
-    """Remove all nodes but the survivor from the configuration, which then names it as a node that joins."""
-    for other in [node.id for node in config.nodes if node.id != survivor]:
-        config = nodelist.remove_node(config, other, environment)
+def _remove_others(config: Config, survivor: NodeId, environment: dict[str, str]) -> Path | None:
+    """Leave only the survivor in the configuration, as a node that joins; return a copy of the file, if it had others."""
+    others, file = [node.id for node in config.nodes if node.id != survivor], Path(config.path)
+    if not others:
+        return None
+    copy = keep_copy(file)
+    try:
+        for other in others:
+            config = nodelist.remove_node(config, other, environment)
+    finally:
+        if copy.read_bytes() == file.read_bytes():
+            copy.unlink()
+    return copy
 
 
 def interrupted(config: Config) -> list[NodeId]:

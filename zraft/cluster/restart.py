@@ -62,7 +62,7 @@ def _reload(control: ControlClient, node: NodeId | None, timeout_s: float) -> _R
     try:
         return msgspec.convert(control.ask("reload", node, timeout_s=timeout_s).result, _Reloaded)
     except InvalidRequest as error:
-        if str(error).startswith("reload: no such command"):
+        if str(error).startswith("reload: no such "):
             return _Reloaded(node, {}, [_OLD_SUPERVISOR])
         raise InvalidRequest(f"{error}; no node was restarted") from error
 
