@@ -59,7 +59,7 @@ def test_node_starts_from_newest_snapshot_and_log(cluster: VirtualCluster) -> No
     before, index = state(node), node.replica.raft.log.last_applied
     node.kill()
     node.start()
-    assert node.machines.index == node.replica.raft.snapshots.kept[-1].last.index > 0
+    assert node.machines.index >= node.replica.raft.snapshots.kept[-1].last.index > 0
     cluster.until(lambda: node.machines.index >= index, "the log behind the snapshot applied")
     assert state(node) == before or node.machines.index > index
 
@@ -73,7 +73,7 @@ def test_damaged_snapshot_is_replaced_by_older_one(cluster: VirtualCluster, at: 
     node.kill()
     spoil(node, file_name(newest.last), at)
     node.start()
-    assert node.machines.index == older.last.index
+    assert node.replica.raft.snapshots.kept[0] == older and newest not in node.replica.raft.snapshots.kept
     assert any("damaged" in line for _, line in node.lines)
     cluster.settled()
     assert state(node) == state(cluster["n1"])

@@ -15,6 +15,7 @@ from zraft.raft.types import EntryId
 from zraft.wire.codec import PEER_KINDS, REPLY_KINDS, REQUEST_KINDS, Codec
 from zraft.wire.comparison import Inquiry, Report
 from zraft.wire.counters import Counters, ProcessUse
+from zraft.wire.generations import ORIGINAL, Presence
 from zraft.wire.moves import AddressAnswer, AddressClaim
 from zraft.wire.requests import (
     BATCH_BYTES_MAX,
@@ -41,7 +42,7 @@ NAMES = st.text(min_size=1, max_size=64).filter(lambda name: len(name.encode()) 
 def test_message_survives_encoding(message: Any, batch: bytes, source: str, boot_id: int) -> None:
     third = batch if isinstance(message, Commands) else None
     received = CODEC.decode(Codec(CLUSTER_ID, source, boot_id).encode(message, third), KINDS)
-    assert received == (source, boot_id, message, third)
+    assert received == (source, boot_id, message, third, ORIGINAL)
     assert type(received.message) is type(message)
 
 
@@ -59,7 +60,15 @@ def test_short_header_names_no_other_cluster(junk: list[bytes]) -> None:
 
 
 def test_every_message_has_its_own_kind() -> None:
-    assert set(PEER_KINDS.values()) == {*Message.__args__, Notice, Inquiry, Report, AddressClaim, AddressAnswer}
+    assert set(PEER_KINDS.values()) == {
+        *Message.__args__,
+        Notice,
+        Inquiry,
+        Report,
+        AddressClaim,
+        AddressAnswer,
+        Presence,
+    }
     assert set(REQUEST_KINDS.values()) == set(Request.__args__)
     assert len(PEER_KINDS) + len(REQUEST_KINDS) + len(REPLY_KINDS) == len(set(KINDS.values()))
 
