@@ -443,7 +443,7 @@ class Transport:
             try:
                 received = self._codec.decode(found, kinds)
             except ProtocolError as error:
-                if socket is self.peers_in and codec.is_presence_of_stranger(found, self._codec.cluster_id):
+                if socket is self.peers_in and self._codec.is_presence_of_stranger(found):
                     continue  # A recovered cluster asks at a former address; that is no fault here.
                 self._rejected(name, str(error))
                 theirs = self._codec.of_sender(found)

@@ -132,11 +132,6 @@ def cluster_of(frames: Sequence[bytes]) -> int | None:
     return _PREFIX.unpack_from(frames[0])[3] if frames and len(frames[0]) >= _PREFIX.size else None
 
 
-def is_presence_of_stranger(frames: Sequence[bytes], cluster_id: int) -> bool:
-    """Return whether the header of a message names a `Presence` of another cluster, without checking the message."""
-    return cluster_of(frames) not in (None, cluster_id) and _PREFIX.unpack_from(frames[0])[2] == _CODES[Presence]
-
-
 class Codec:
     """Encodes and decodes messages for one sender in one cluster.
 
@@ -170,6 +165,16 @@ class Codec:
             version, tail = VERSION_WITH_GENERATION, _GENERATION.pack(*self.generation) + tail
         head = _PREFIX.pack(_MAGIC, version, code, cluster, boot_id)
         return head, tail, zlib.crc32(tail, zlib.crc32(head))
+
+    def is_presence_of_stranger(self, frames: Sequence[bytes]) -> bool:
+        """Return whether these frames are an intact `Presence` of another cluster."""
+        if cluster_of(frames) in (None, self.cluster_id) or _PREFIX.unpack_from(frames[0])[2] != _CODES[Presence]:
+            return False
+        try:
+            self.of_sender(frames).decode(frames, PEER_KINDS)
+        except ProtocolError:
+            return False
+        return True
 
     def of_sender(self, frames: Sequence[bytes]) -> "Codec":
         """Return a codec that decodes `frames` whichever cluster they belong to: this one, or that of the other cluster."""
