@@ -93,7 +93,7 @@ def test_map_in_variable_replaces_whole_program(load, tmp_path, monkeypatch):
         ("{run: l, timeout_ms: '9'}", "FILE:1: hooks.leader.timeout_ms: must be a whole number from 1 to 86400000 or null, not '9'; write it without quotes"),
         ("{run: l, user: 33}", "FILE:1: hooks.leader.user: must be text or null, not 33; put it in quotes"),
         ("{run: l, cwd: ''}", "FILE:1: hooks.leader.cwd: must be text or null, not ''"),
-        ("[l, x]", "FILE:1: hooks.leader: must be a path, a map with run: and more, or null, not a list"),
+        ("[l]", "FILE:1: hooks.leader: must be a path, a map with run: and more, or null, not a list"),
         ("l, stop: {run: s, mode: any}", "FILE:1: hooks.stop.mode: is only for hooks.leader; remove it"),
         ("l, follower: {run: s, on_failure: retry}", "FILE:1: hooks.follower.on_failure: is only for hooks.leader; remove it"),
         ("l, check: {run: c, mode: any}", "FILE:1: hooks.check.mode: no such key; correct or remove it"),

@@ -52,9 +52,13 @@ def where(settings: Config, directory: Path | None) -> str:
 
 def note_unsaved(settings: Config) -> None:
     """Name the variables whose values a later start will lack."""
-    found = differences(settings_of(settings), settings_of(load_file_alone(settings.path)))
-    if unsaved := sorted({given.origin for _, given, _ in found if given.beats_file}):
+    if unsaved := _unsaved(settings):
         print_note(f"{', '.join(unsaved)}: not saved; for later starts, put the same into {settings.path}")
+
+
+def _unsaved(settings: Config) -> list[str]:
+    found = differences(settings_of(settings), settings_of(load_file_alone(settings.path)))
+    return sorted({given.origin for _, given, _ in found if given.beats_file and given.origin in os.environ})
 
 
 def not_started(settings: Config, directory: Path | None) -> str:
@@ -74,4 +78,5 @@ def node_keys(settings: Config, *, started: bool) -> dict[str, object]:
         "endpoints": {"peer": own.peer, "client": own.client, "events": own.events},
         "directory": str(Path(settings.path).parent),
         "started": started,
+        **({"unsaved_variables": unsaved} if (unsaved := _unsaved(settings)) else {}),
     }

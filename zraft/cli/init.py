@@ -51,7 +51,6 @@ def init(
     scripts = Scripts(leader_script, follower_script, leader_mode)
     machine = Machine.of(directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines))
     settings, token = firstnode.create(machine, name)
-    options.note_unsaved(settings)
     where = options.where(settings, directory)
     try:
         state = options.not_started(settings, directory) if no_start else machine.start(timeout, process_start_ms())
@@ -65,5 +64,6 @@ def init(
     if as_json:
         print(json.dumps(options.node_keys(settings, started=not no_start) | token_keys(token), indent=2))
         return
+    options.note_unsaved(settings)
     again = machine.scripts.words
     print(f"created the cluster {name} in {machine.directory.path}", state, invitation(token, again), sep="\n")

@@ -64,13 +64,13 @@ def join(
     scripts = Scripts(leader_script, follower_script, leader_mode)
     machine = Machine.of(directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines))
     settings = joining.enter(machine, _token(words or ["-"]), timeout, print_note)
-    options.note_unsaved(settings)
     known = None if no_start else _take_part(machine, settings, timeout)
     if known is None:
         lines = [f"{settings.nodes[0].id} may join {settings.cluster.name}", options.not_started(settings, directory)]
     else:
         lines = [_joined(settings, known), resize.failures_allowed(known)]
     if not as_json:
+        options.note_unsaved(settings)
         print(*lines, sep="\n")
         return
     keys = options.node_keys(settings, started=not no_start)
