@@ -84,7 +84,7 @@ def test_the_command_that_follows_the_leader(place: Path, run: Callable[..., str
 
 
 def test_what_the_configuration_says_of_hooks_can_be_read(tmp_path: Path) -> None:
-    (shown,) = [block for block in blocks("yaml") if "hooks:" in block]
+    _, shown = [block for block in blocks("yaml") if "hooks:" in block]
     node = 'nodes:\n- {id: n1, peer: "tcp://127.0.0.1:1", client: "tcp://127.0.0.1:2", events: "tcp://127.0.0.1:3"}\n'
     examples = re.findall(r"^\| `[a-z-]+/`: .*?\| `(\{.*?\})`", TEXT, re.MULTILINE)
     assert len(examples) == 3

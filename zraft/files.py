@@ -147,7 +147,8 @@ def keep_owner(new: int | Path, old: Path) -> bool:
     except OSError as error:
         if error.errno not in (errno.EPERM, errno.EINVAL):  # The second is for an id outside the user namespace.
             raise
-        return False
+        # After ``chown -R USER`` the group is still root's. It matters only if it has rights of its own.
+        return wanted.st_uid == found.st_uid and wanted.st_mode >> 3 & 0o7 == wanted.st_mode & 0o7
     return True
 
 

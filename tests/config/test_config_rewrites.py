@@ -1,8 +1,10 @@
 """Files with comments and odd layouts, given to everything that rewrites one. PyYAML and plain dicts are the model."""
 
+import errno
 import json
 import os
 import re
+from contextlib import nullcontext
 from itertools import count
 from pathlib import Path
 from random import Random
@@ -15,7 +17,9 @@ from zraft.cluster.ownmachines import keep
 from zraft.cluster.scriptflags import Scripts
 from zraft.config import nodelist
 from zraft.config.clientfile import set_cluster_keys
+from zraft.config.edit import rewrite
 from zraft.config.machinelist import Choice
+from zraft.errors import ConfigError
 from zraft.keys import new_pair
 from zraft.raft.types import Endpoints
 
@@ -171,3 +175,19 @@ def test_comments_other_keys_line_ends_and_owner_stay(command, tmp_path: Path) -
         assert sorted(re.findall(r"# c\d[^\r\n]*", after)) == sorted(re.findall(r"# c\d[^\r\n]*", before)), before
         assert after.count("\r\n") == after.count("\n") * ("\r\n" in before)
         assert (info.st_uid, info.st_gid, info.st_mode & 0o777) == (*owner, 0o640)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a file of another user")
+@pytest.mark.parametrize(("uid", "mode", "text"), [(0, 0o600, "new"), (0, 0o640, "old"), (4321, 0o666, "old")])
+def test_file_whose_owner_cannot_be_kept_is_not_replaced(tmp_path: Path, monkeypatch, uid, mode, text) -> None:
+    def refuse(*arguments, **options) -> None:
+        raise PermissionError(errno.EPERM, "as for a user other than root")
+
+    file = tmp_path / "cluster.yaml"
+    file.write_text("old")
+    os.chown(file, uid, 4322)
+    file.chmod(mode)
+    monkeypatch.setattr(os, "chown", refuse)
+    with nullcontext() if text == "new" else pytest.raises(ConfigError, match="only its owner or root"):
+        rewrite(file, "new")
+    assert [each.read_text() for each in tmp_path.iterdir()] == [text]

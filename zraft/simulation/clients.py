@@ -251,11 +251,11 @@ class Client:
             reply: Reply = self.codec.decode(frames, REPLY_KINDS).message
         except ProtocolError:
             return  # The reply is damaged; the attempt will time out.
-        if (self.name, frames[1]) not in self.context.answered_at:
-            raise Violation("I22", f"{self.name.decode()} accepts a damaged message as {reply}")
         request = self._requests.get(reply.id)
         if request is None:
             raise Violation("I20", f"{self.name.decode()} receives {reply} without a request")
+        if (self.name, frames[1]) not in self.context.answered_at:
+            raise Violation("I22", f"{self.name.decode()} accepts a damaged message as {reply}")
         request.answered(reply, self.context.answered_at[self.name, frames[1]])
 
     def succeeded(self, request: "Request", result: Any, place: tuple[int, int]) -> None:
