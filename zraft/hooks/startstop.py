@@ -14,6 +14,10 @@ from zraft.hooks.programs import HookSettings
 from zraft.hooks.scheduler import waits_ms
 
 _FIX = "set mode: oneshot in hooks.leader (--leader-mode oneshot)"
+_INTERRUPTED = (
+    "the leader script was ended before it could exit as in its last run, so the next leader has not waited for the cleanup;"
+    f" if it starts a job, {_FIX}"
+)
 
 
 def describe_bound(settings: HookSettings) -> str:
@@ -22,7 +26,8 @@ def describe_bound(settings: HookSettings) -> str:
         return ""
     return (
         "after the leader script has exited by itself, the next leader waits for the follower or stop script, but at most"
-        f" {waits_ms(settings):,} ms ({waits_ms(settings) / 1_000:.1f} s); if that script can take longer, {_FIX}"
+        f" {waits_ms(settings):,} ms ({waits_ms(settings) / 1_000:.1f} s); if that script can take longer, or a handover"
+        f" can interrupt the leader script, {_FIX}"
     )
 
 
@@ -35,6 +40,10 @@ class StartStopWatch:
         self.advice = ""
         """`describe_bound`, once the leader script has exited by itself."""
         self._is_logged = False
+        self._has_succeeded = False
+        """Whether the last leader run has exited with code 0, as a start script does."""
+        self._was_interrupted = False
+        """Whether the run after such a run was ended by the guard."""
         self._needs_cleanup = False
         self._cleanup = "", inf
         """The event of the cleanup that runs, and its start."""
@@ -46,7 +55,7 @@ class StartStopWatch:
         for event in past:
             self._slow = "" if self._needs_cleanup else self._slow
             self.observe(event, inf, leads=False)
-        self._is_logged = False
+        self._is_logged = self._was_interrupted = False
 
     def observe(self, event: Mapping[str, Any], now_ms: float, *, leads: bool) -> str:
         """Take in the data of an event; return a warning for the log, or an empty text."""
@@ -54,6 +63,11 @@ class StartStopWatch:
         program = self._settings.programs.get(name)
         if not self._applies or program is None or event.get("hook") != program.argv[0]:
             return ""
+        if name == "leader" and state in OVER:
+            had_succeeded, self._has_succeeded = self._has_succeeded, (state, event.get("exit_code")) == ("ended", 0)
+            if had_succeeded and state == "killed" and not self._needs_cleanup:
+                self._was_interrupted = True
+                return _INTERRUPTED
         has_left_processes = leads and state == "output" and "duration_ms" in event
         if name == "leader" and (state == "ended" or has_left_processes):
             self._needs_cleanup, self.advice = True, describe_bound(self._settings)
@@ -69,10 +83,12 @@ class StartStopWatch:
         return ""
 
     def warning(self, now_ms: float) -> str:
-        """Return a warning if a cleanup has outlasted the bound, or does so now; otherwise an empty text."""
+        """Return a warning if a cleanup outlasts the bound, or a start script was interrupted; otherwise an empty text."""
         name, began_ms = self._cleanup
         slow = self._slow or (name if name and now_ms - began_ms > waits_ms(self._settings) else "")
-        return slow and (
+        if not slow:
+            return _INTERRUPTED if self._was_interrupted else ""
+        return (
             f"the {slow} script has taken longer than the {waits_ms(self._settings):,} ms that the next leader waits, so"
             f" the job may have run on two nodes at once; {_FIX}"
         )
