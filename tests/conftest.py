@@ -24,6 +24,8 @@ SOAKED = (
     "test_etcd_load.py",
     "test_etcd_pressure.py",
     "test_patterns_faults.py",
+    "test_simulation_disasters.py",
+    "test_config_rewrites.py",
 )
 """What scripts/soak runs besides all `thorough` tests."""
 

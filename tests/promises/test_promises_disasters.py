@@ -191,6 +191,19 @@ def test_clients_do_not_go_back_and_everything_tells_of_a_split_brain(here: Host
     assert fetched(f"{url}/readyz").startswith("503 SPLIT BRAIN")
 
 
+def test_node_that_was_removed_while_away_runs_no_script_and_cannot_recover(here: Host) -> None:
+    hosts = Hosts(here)
+    hosts.stop("c")
+    hosts["a"].zraft("member", "remove", "c", "--yes")
+    (hosts.path / "led").write_text("")
+    hosts.start("c")
+    wait_for("c is shown as removed", lambda: re.search(r"(?m)^c +removed", hosts["c"].zraft("status")))
+    assert hosts["c"].zraft("kv", "get", "greeting") == "hello"
+    hosts.stop("c")
+    assert "the quorum is not lost" in hosts["c"].zraft("cluster", "recover", "--yes-lose", hosts.id, code=2)
+    assert "c" not in (hosts.path / "led").read_text()
+
+
 def test_cluster_that_the_last_release_has_recovered_serves(here: Host) -> None:
     hosts = Hosts(here, "abc")
     hosts.recover_c()

@@ -11,6 +11,7 @@ from zraft.raft.types import Snapshot
 from zraft.replica.compaction import RETRY_MS
 from zraft.storage import snapshots
 from zraft.storage.snapshots import DIRECTORY, file_name
+from zraft.storage.wal import Storage
 from zraft.storage.writequeue import Draft, State, Unsaved
 
 pytestmark = pytest.mark.long
@@ -52,6 +53,13 @@ def test_snapshots_of_one_index_are_equal(cluster: VirtualCluster) -> None:
     assert len({each.sha256 for each in newest()}) == 1
 
 
+@pytest.fixture
+def no_stored_commit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node then starts with just the state of its snapshot, which shows the snapshot that it has chosen."""
+    monkeypatch.setattr(Storage, "note_commit", lambda self, committed: None)
+
+
+@pytest.mark.usefixtures("no_stored_commit")
 def test_node_starts_from_newest_snapshot_and_log(cluster: VirtualCluster) -> None:
     grow(cluster, 150)
     cluster.settled()
@@ -59,12 +67,13 @@ def test_node_starts_from_newest_snapshot_and_log(cluster: VirtualCluster) -> No
     before, index = state(node), node.replica.raft.log.last_applied
     node.kill()
     node.start()
-    assert node.machines.index >= node.replica.raft.snapshots.kept[-1].last.index > 0
+    assert node.machines.index == node.replica.raft.snapshots.kept[-1].last.index > 0
     cluster.until(lambda: node.machines.index >= index, "the log behind the snapshot applied")
     assert state(node) == before or node.machines.index > index
 
 
 @pytest.mark.parametrize("at", [20, 700, 3_000], ids=["head", "membership", "data"])
+@pytest.mark.usefixtures("no_stored_commit")
 def test_damaged_snapshot_is_replaced_by_older_one(cluster: VirtualCluster, at: int) -> None:
     grow(cluster, 150)
     cluster.settled()
@@ -73,7 +82,7 @@ def test_damaged_snapshot_is_replaced_by_older_one(cluster: VirtualCluster, at: 
     node.kill()
     spoil(node, file_name(newest.last), at)
     node.start()
-    assert node.replica.raft.snapshots.kept[0] == older and newest not in node.replica.raft.snapshots.kept
+    assert node.machines.index == older.last.index
     assert any("damaged" in line for _, line in node.lines)
     cluster.settled()
     assert state(node) == state(cluster["n1"])

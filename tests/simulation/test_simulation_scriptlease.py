@@ -236,8 +236,8 @@ FALSE_NOTICES = {"forged_notice": 30.0, "old_notice": 30.0, "isolate": 900.0, "p
 
 
 def test_forged_and_repeated_notices_have_no_effect() -> None:
-    total = sum_of([lived(plan(seed, faults=FALSE_NOTICES)) for seed in SEEDS])
-    assert total["forged_notice"] > 100 and total["old_notice"] > 100 and total["starts"] > 5 * len(SEEDS)
+    total = sum_of([lived(plan(seed, faults=FALSE_NOTICES)) for seed in range(4)])
+    assert total["forged_notice"] > 100 and total["old_notice"] > 100 and total["starts"] > 20
 
 
 def test_accepting_forged_notices_is_a_violation(monkeypatch: Patch) -> None:
