@@ -107,12 +107,13 @@ class LockWatch:
         return "" if (info.st_dev, info.st_ino) == self._file else "replaced"
 
 
-def replace_text(path: Path, text: str, mode: int, *, is_users: bool = False) -> None:
+def replace_text(path: Path, text: str, mode: int, *, is_user_file: bool = False) -> None:
     """Create or replace a file atomically: readers find either the old text or the new one, even after a power failure.
 
     The text is first written to a file next to it, with the suffix ``.draft``. A device or a pipe is refused.
 
-    A file keeps its owner; one that `is_users` is not replaced otherwise. A new file of zraft's own gets `inherit_owner`.
+    The file keeps its owner, if this user may set that. If not, `is_user_file` raises PermissionError. A new file that is
+    no user file gets its owner by `inherit_owner`.
     """
     if path.exists() and not (path.is_file() or path.is_dir()):
         raise OSError(errno.ESPIPE, "it is not a regular file", str(path))
@@ -122,10 +123,10 @@ def replace_text(path: Path, text: str, mode: int, *, is_users: bool = False) ->
             os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "w", encoding="utf-8"
         ) as file:
             file.write(text)
-            if not keep_owner(file.fileno(), path) and is_users:
+            if not keep_owner(file.fileno(), path) and is_user_file:
                 draft.unlink()
                 raise PermissionError(errno.EPERM, "only its owner or root can keep its owner and group")
-            if not (is_users or path.exists()):
+            if not (is_user_file or path.exists()):
                 inherit_owner(draft)
             os.fchmod(file.fileno(), mode)
             file.flush()

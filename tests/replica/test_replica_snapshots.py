@@ -55,7 +55,7 @@ def test_snapshots_of_one_index_are_equal(cluster: VirtualCluster) -> None:
 
 @pytest.fixture
 def no_stored_commit(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node then starts with just the state of its snapshot, which shows the snapshot that it has chosen."""
+    """Start nodes with only the state of a snapshot, which shows the snapshot that each has chosen."""
     monkeypatch.setattr(Storage, "note_commit", lambda self, committed: None)
 
 

@@ -14,6 +14,7 @@ import typer
 
 from zraft import config
 from zraft.cli import recover as recovery
+from zraft.cli.events import print_note
 from zraft.cli.hostoptions import LeaderMode
 from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
 from zraft.cli.requirements import check_file_limit, check_system
@@ -107,9 +108,8 @@ def up(
     scripts = Scripts(leader_script, follower_script, leader_mode)
     options = launch.UpOptions(nodes, place, file, fresh, scripts, env_file, http, Choice.of(machine), log is None)
     prepared = launch.prepare(options, dict(os.environ), lambda question: yes or _confirm(question))
-    if env_file is not None and (given := config.read_env_file(env_file).keys() & prepared.settings.origins.values()):
-        why = "for this start only, and not for zraft service unit"
-        print(f"zraft: note: {', '.join(sorted(given))} of {env_file}: {why}", file=sys.stderr)
+    if env_file is not None:
+        _note_env_file(env_file, prepared.settings)
     began_ms = boot_ms() if fresh and not yes else process_start_ms()  # A question takes as long as a person takes.
     steps: tuple[str, ...] = ()
     if sys.stdout.isatty() and not logs:
@@ -122,6 +122,12 @@ def up(
         print(line, flush=True)
     for line in (launch.detach(prepared, timeout_s=timeout, process_start_ms=began_ms), *steps):
         print(line)
+
+
+def _note_env_file(env_file: Path, settings: Config) -> None:
+    """Say that later starts lack the settings of ``--env-file``."""
+    if given := config.read_env_file(env_file).keys() & settings.origins.values():
+        print_note(f"{', '.join(sorted(given))} of {env_file}: for this start only, and not for zraft service unit")
 
 
 def _configuration(option: Path | None, *, wants_directory: bool) -> Path | None:

@@ -94,7 +94,7 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
 
 
 def _of_running_nodes(config: Config, settings: HookSettings) -> list[str]:
-    """Return where the nodes of this host differ from the file, and the bound of a start script, if it may be one."""
+    """Return where the nodes of this host differ from the file, and how long the next leader waits for a stop script."""
     answers = drift.running(config)
     differing = drift.by_text(drift.file_warnings(config, answers, shown="hooks"))
     reports = drift.reports(answers)
@@ -149,10 +149,10 @@ def _as_keys(config: Config, settings: HookSettings) -> dict[str, Any]:
     found = {event: _program_keys(config, event, program) for event, program in settings.programs.items()}
     check = config.hooks.check
     if check is not None:
-        numbers = {
+        options = {
             name: getattr(check, name) for name in ("interval_ms", "timeout_ms", "rise", "fall", "user", "env_file")
         }
-        found["check"] = {"run": list(check.run), **numbers, **_file(check.run[0])}
+        found["check"] = {"run": list(check.run), **options, **_file(check.run[0])}
     return found
 
 

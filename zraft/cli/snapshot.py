@@ -17,7 +17,7 @@ import typer
 from zraft import namedfiles
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile, Machines
-from zraft.cli.target import config_here, find_config, load_config, naming_stale, unanswered
+from zraft.cli.target import config_here, find_config, load_config, suggesting_stale, unanswered
 from zraft.client.backup import fetch_state
 from zraft.client.sides import main_side
 from zraft.client.status import ask_all, ask_statuses
@@ -79,7 +79,7 @@ def save(
         fetch_state, config, node=node or _sender(config, is_stale=stale), timeout_s=timeout, is_stale=stale
     )
     report = namedfiles.report_stream(path)
-    with failures.as_storage_error("write", namedfiles.output_name(path)), naming_stale("saves", is_stale=stale):
+    with failures.as_storage_error("write", namedfiles.output_name(path)), suggesting_stale("saves", is_stale=stale):
         if namedfiles.is_stream(path):
             last = _send(path, config.cluster_id, fetch)
         else:

@@ -180,11 +180,7 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     hosts = hosts_of(answers.values())
     rows = [_line(name, present(config.node(name).client), answer, hosts.get(name)) for name, answer in whole.items()]
     warned = {name: _warnings(answer, answers) for name, answer in answers.items() if answer is not None}
-    warnings = {
-        f"{' '.join(name for name in warned if warning in warned[name])}: {one_line(warning)}": None
-        for own in warned.values()
-        for warning in own
-    }
+    warnings = [f"{names}: {one_line(text)}" for text, names in drift.by_text(warned).items()]
     lease = _lease(answers)
     scripts = [] if lease is None else lease_lines(lease)
     left_out = (*(() if wide else _WIDE), *(("HOST",) if not hosts else () if wide else ("APPLIED",)))
@@ -201,7 +197,7 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
 
 
 def _warnings(status: Status, answers: Answers) -> list[str]:
-    """Return the warnings of a node. An old leader takes a node that 0.11 has recovered for one to replace: that would mix the sides."""
+    """Return the warnings of a node; in a split brain without the advice ``member replace``, which would mix the sides."""
     is_split = bool(status.lost_data and split_brain(answers))
     return [each for each in status.warnings if not (is_split and Hindrance.LOST_DATA in each)]
 

@@ -149,7 +149,7 @@ def unanswered(config: Config, node: str | None = None) -> Unavailable:
 
 
 @contextmanager
-def naming_stale(verb: str, *, is_stale: bool) -> Iterator[None]:
+def suggesting_stale(verb: str, *, is_stale: bool) -> Iterator[None]:
     """Add to the error for a missing majority that ``--stale`` needs none, unless that option is given."""
     try:
         yield

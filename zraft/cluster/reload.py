@@ -69,7 +69,7 @@ class Reload:
             raise ConfigError(".  ".join([*lines, *([f"Not applied either: {others}"] if others else [])]))
 
     def check(self, started: Config) -> list[str]:
-        """Make the checks of a start. Return its new warnings, and what stays as the supervisor has `started` with it."""
+        """Make the checks of a start. Return new warnings, and the edits since `started` that a restart cannot apply."""
         new, running = self.config, self._running
         node_keyring(new)
         in_use = {node.http for node in running.nodes}
@@ -83,21 +83,11 @@ class Reload:
         new, old = self.config, self._running
         if new.cluster_id != old.cluster_id:
             key = "cluster.id" if "cluster.id" in self.changes else "cluster.name"
-            yield (
-                key,
-                (
-                    f'the data belongs to the cluster {old.cluster_id:016x}; set cluster.id: "{old.cluster_id:016x}", or start'
-                    f" a new cluster: {_AGAIN} with another directory"
-                ),
-            )
+            fix = f'set cluster.id: "{old.cluster_id:016x}", or start a new cluster: {_AGAIN} with another directory'
+            yield key, f"the data belongs to the cluster {old.cluster_id:016x}; {fix}"
         if any(old.data_directory(each.id).exists() and not new.data_directory(each.id).exists() for each in old.nodes):
-            yield (
-                "storage.directory",
-                (
-                    f"the nodes would start without their data; run zraft cluster down, move {old.storage.directory} there,"
-                    " and run zraft cluster up"
-                ),
-            )
+            fix = f"run zraft cluster down, move {old.storage.directory} there, and run zraft cluster up"
+            yield "storage.directory", f"the nodes would start without their data; {fix}"
         if (new.security.secret_file is None) != (old.security.secret_file is None):
             yield "security.secret_file", f"nodes with and without a secret cannot reach each other; run {_AGAIN}"
         if new.security.key is not None and new.security.secret_file is None:

@@ -60,7 +60,7 @@ def rewrite(file: Path, text: str) -> None:
     """Replace the text of a configuration file, and keep its owner and mode; raise `ConfigError` if that is impossible."""
     target = Path(os.path.realpath(file))
     try:
-        replace_text(target, text, target.stat().st_mode & 0o777, is_users=True)
+        replace_text(target, text, target.stat().st_mode & 0o777, is_user_file=True)
     except OSError as error:
         raise ConfigError(f"{file}: cannot be changed: {why_unwritable(error)}") from error
 

@@ -44,7 +44,7 @@ class Setting(msgspec.Struct, frozen=True, array_like=True):
         return not self.is_from_file and self.origin not in (DEFAULT, DEFAULT_OF_UP)
 
     def equals(self, other: "Setting") -> bool:
-        """Return whether both have the same effect under the same command."""
+        """Return whether the values are equal. A default of ``zraft cluster up`` also equals no value."""
         own, others = ((None if each.origin == DEFAULT_OF_UP else each.value, each.checksum) for each in (self, other))
         return own == others or (self.value, self.checksum) == (other.value, other.checksum)
 
@@ -60,7 +60,7 @@ class Report(msgspec.Struct, frozen=True):
     settings: dict[str, Setting]
     is_supervised: bool = False
     advice: str = ""
-    """What ``zraft hooks check`` should say of the runs of its scripts."""
+    """How long the next leader waits for a stop script, once the leader script has exited; for ``zraft hooks check``."""
 
 
 def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting]:
@@ -74,7 +74,7 @@ def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting
 
 
 def differences(before: Mapping[str, Setting], after: Mapping[str, Setting]) -> Iterator[tuple[str, Setting, Setting]]:
-    """Yield each key whose values differ, with both. A script's further keys are left out where it has no program."""
+    """Yield each key whose values differ, with both. A key that only one side has counts unless it is a default."""
     for key in {**before, **after}:
         old, new = before.get(key, Setting()), after.get(key, Setting())
         if not old.equals(new) and (key in before and key in after or {old.origin, new.origin} != {DEFAULT}):

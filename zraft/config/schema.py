@@ -152,7 +152,7 @@ class HookProgram(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     user: str | None = None
     """User that it runs as; by default that of the node."""
     cwd: str | None = None
-    """Working directory, absolute; by default the directory of the configuration file."""
+    """Working directory, absolute; by default that of the configuration file, or / if `user` cannot enter that."""
     env: dict[str, str] = {}
     """Additional environment variables."""
     env_file: str | None = None
@@ -288,7 +288,8 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     origins: dict[str, str] = {}
     """The variable or flag that set each option, ``nodes`` or ``machines``; none for those set by file or default.
 
-    The key of a script stands for its ``run``; with ``.*`` after it, for all its fields.
+    The key of a script stands for its ``run``; with ``.*`` after it, for all its fields. The defaults of
+    ``zraft cluster up`` are listed too.
     """
     security: Security = Security()
     discovery: Discovery = Discovery()

@@ -134,7 +134,7 @@ def write_private(path: str | Path, text: str) -> None:
     file = Path(os.path.realpath(path))
     try:
         before = file.stat() if file.exists() else None
-        replace_text(file, text, 0o600 if before is None else stat.S_IMODE(before.st_mode), is_users=True)
+        replace_text(file, text, 0o600 if before is None else stat.S_IMODE(before.st_mode), is_user_file=True)
     except FileNotFoundError:
         raise ConfigError(f"{path}: there is no directory {file.parent}; make it") from None
     except OSError as error:

@@ -21,7 +21,7 @@ FLAGS = {"hooks.leader": "--leader-script", "hooks.follower": "--follower-script
 
 
 class Additions(NamedTuple):
-    """The additions of one start."""
+    """The defaults and flags of one ``zraft cluster up``."""
 
     flags: Mapping[str, str] = {}
     """Values by the keys of `FLAGS`. They beat variables."""

@@ -37,7 +37,7 @@ class CheckSettings(msgspec.Struct, frozen=True):
     """Number of failures in a row that make a fit node unfit."""
     user: Mapping[str, Any] | None = None
     env: Mapping[str, str] = {}
-    """These two come from `Surroundings`."""
+    """These two come from `ScriptEnvironment`."""
 
 
 class HealthCheck:

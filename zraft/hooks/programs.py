@@ -26,7 +26,7 @@ from zraft.errors import ConfigError
 from zraft.hooks import bundled
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.permissions import MAKE_EXECUTABLE, Flaw, describe, flaws_of
-from zraft.hooks.surroundings import Surroundings
+from zraft.hooks.scriptenv import ScriptEnvironment
 from zraft.raft.types import NodeId, Term
 
 HOOK_API = 1
@@ -115,8 +115,8 @@ class Program(msgspec.Struct, frozen=True):
     is_bundled: bool = False
     """Whether the script is an unchanged default script of zraft."""
     is_mode_given: bool = True
-    own_command: Mapping[str, str] = {}
-    """As in `Surroundings`."""
+    path_env: Mapping[str, str] = {}
+    """As in `ScriptEnvironment`."""
 
 
 class HookSettings(msgspec.Struct, frozen=True):
@@ -165,7 +165,7 @@ class HookSettings(msgspec.Struct, frozen=True):
 
     @property
     def cleaner(self) -> str | None:
-        """The event whose script undoes the effects of `leader`; None without lasting effects or without such a script.
+        """The event whose script the lease has time for, to undo a ``oneshot``; None in other modes, or without such a script.
 
         `follower` and `stop` never both run, so this is the one with the longer timeout.
         """
@@ -207,7 +207,7 @@ def _program(config: Config, event: str) -> Program | None:
     if found is None:
         return None
     try:
-        around = Surroundings.of(found, config.path)
+        script_env = ScriptEnvironment.of(found, config.path)
     except ValueError as error:
         option = f"hooks.{event}"
         raise ConfigError(f"{config.origins.get(option, option)}: {error} (in {config.path})") from error
@@ -216,10 +216,10 @@ def _program(config: Config, event: str) -> Program | None:
         timeout_ms=config.hooks.timeout_of(event),
         mode=Mode(found.mode or Mode.ANY),
         on_failure=OnFailure(found.on_failure),
-        user=around.user,
-        cwd=around.cwd,
-        env=around.env,
-        own_command=around.own_command,
+        user=script_env.user,
+        cwd=script_env.cwd,
+        env=script_env.env,
+        path_env=script_env.path_env,
         is_bundled=bundled.is_default(found.run),
         is_mode_given=found.mode is not None,
     )
@@ -292,7 +292,7 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
     passed = {name: text for name, text in settings.base_env.items() if _is_passed_on(name)}
     if settings.base_env.get(FINDING[0]):
         passed |= {name: settings.base_env[name] for name in FINDING if name in settings.base_env}
-    return passed | dict(program.env) | dict(program.own_command) | {name: str(value) for name, value in own.items()}
+    return passed | dict(program.env) | dict(program.path_env) | {name: str(value) for name, value in own.items()}
 
 
 def _is_passed_on(name: str) -> bool:
@@ -329,7 +329,7 @@ def check_hooks(config: Config) -> tuple[list[str], list[str]]:
         program = config.hooks.check if event == "check" else config.hooks.program(event)
         if program is not None:
             script = _Script(program.run[0], *_origin(config, f"hooks.{event}"), arguments=program.run[1:])
-            scripts.append(_check_surroundings(program, config.path, script, errors, warnings))
+            scripts.append(_check_environment(program, config.path, script, errors, warnings))
     script_errors, script_warnings = _check_scripts(scripts, checks_permissions=config.hooks.check_permissions)
     return errors + script_errors, script_warnings + warnings
 
@@ -340,14 +340,14 @@ def _origin(config: Config, option: str) -> tuple[str, str]:
     return (option, config.path) if origin is None else (origin, "")
 
 
-def _check_surroundings(
+def _check_environment(
     program: HookProgram | HookCheck, config_path: str, script: _Script, errors: list[str], warnings: list[str]
 ) -> _Script:
     """Add the errors and warnings for the user, directory and variables of a script; return it with that user trusted."""
     option, where = script.option, f" (in {script.config_path})" if script.config_path else ""
     account, cwd = None, program.cwd if isinstance(program, HookProgram) else None
     try:
-        account = Surroundings.of(program, config_path).account
+        account = ScriptEnvironment.of(program, config_path).account
     except ValueError as error:
         errors.append(f"{option}: {error}{where}")
     if cwd is not None and not os.path.isdir(cwd):

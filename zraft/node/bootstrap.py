@@ -20,7 +20,7 @@ from zraft.discovery.survey import Survey
 from zraft.errors import ConfigError, StorageError, Unavailable
 from zraft.hooks.healthcheck import CheckSettings, HealthCheck
 from zraft.hooks.programs import check_hooks
-from zraft.hooks.surroundings import Surroundings
+from zraft.hooks.scriptenv import ScriptEnvironment
 from zraft.keys import KeyPair
 from zraft.machines.machine import StateMachine
 from zraft.machines.state import Machines
@@ -99,8 +99,8 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
     check = config.hooks.check
     if check is None:
         return None
-    around = Surroundings.of(check, config.path)
-    cwd = around.cwd or os.path.dirname(config.path) or "/"
+    script_env = ScriptEnvironment.of(check, config.path)
+    cwd = script_env.cwd or os.path.dirname(config.path) or "/"
     limits = (check.interval_ms, check.timeout_ms, check.rise, check.fall)
     settings = CheckSettings(
         check.run,
@@ -109,8 +109,8 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
         dict(os.environ),
         cwd,
         *limits,
-        around.user,
-        around.env | around.own_command,
+        script_env.user,
+        script_env.env | script_env.path_env,
     )
     return HealthCheck(settings, config.data_directory(node_id) / "check.lock")
 

@@ -151,7 +151,8 @@ SETTLE_MS = 50.0
 """If no other batch follows within this time, the last batch's slot is written alone."""
 
 _SLOT_FIELDS = struct.Struct("<IIQQQQBB64sQQ")
-"""CRC, reserved, sequence, term, last entry's term and index, whether there is a vote, length of its name, name."""
+"""CRC, reserved, sequence, term, last entry's term and index, whether there is a vote, length of its name, name,
+and term and index of the last committed entry."""
 
 
 class Slot(msgspec.Struct, frozen=True):

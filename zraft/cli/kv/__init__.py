@@ -12,7 +12,7 @@ import typer
 from zraft.cli.kv import txn_text
 from zraft.cli.kv.formats import Format, field, shown
 from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile, Timeout
-from zraft.cli.target import client_config, naming_stale
+from zraft.cli.target import client_config, suggesting_stale
 from zraft.client.client import Client
 from zraft.client.transactions import Delete, end_of_prefix, milliseconds
 from zraft.errors import Compacted, ConfigError, InvalidRequest, NotFound, TooLarge
@@ -134,7 +134,7 @@ def get(
 
     The bytes are printed as they are; on a terminal, a newline follows them. Exit code 1: there is no such key.
     """
-    with _client(config_file, timeout, node) as client, naming_stale("reads", is_stale=stale):
+    with _client(config_file, timeout, node) as client, suggesting_stale("reads", is_stale=stale):
         entry = client.kv.entry(_raw(key), from_follower=from_follower, stale=stale)
     if entry is None:
         raise _missing(key)
@@ -197,7 +197,7 @@ def list_entries(
     with (
         _client(config_file, timeout, node) as client,
         _compacted_as_wrong_argument(),
-        naming_stale("reads", is_stale=stale),
+        suggesting_stale("reads", is_stale=stale),
     ):
         if revision is None:
             entries = client.kv.list(_raw(prefix), from_follower=from_follower, stale=stale)

@@ -13,7 +13,7 @@ from zraft.system.disk import has_acl
 
 ENV_FILE_BYTES_MAX = 1 << 16
 """Of the variables in an `env_file`. Each order to the guard carries them."""
-_OWN_COMMAND = os.path.join(os.path.dirname(os.path.abspath(__file__)), "bin")
+_SHIM_DIRECTORY = os.path.join(os.path.dirname(os.path.abspath(__file__)), "bin")
 """Has only ``zraft``. The directory of a virtual environment would also bring its ``python`` and ``pip``."""
 _SHELL_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where a shell searches without a PATH."""
@@ -70,18 +70,18 @@ def account_of(name: str | None) -> Account | None:
     return Account(name, found.pw_uid, found.pw_gid, groups, found.pw_dir)
 
 
-class Surroundings(NamedTuple):
+class ScriptEnvironment(NamedTuple):
     """What a script is started with."""
 
     account: Account | None
     cwd: str | None
     """None for the directory of the configuration."""
     env: dict[str, str]
-    own_command: dict[str, str]
+    path_env: dict[str, str]
     """The variables with which it finds ``zraft``; they beat `env`."""
 
     @classmethod
-    def of(cls, program: HookProgram | HookCheck, config_path: str) -> "Surroundings":
+    def of(cls, program: HookProgram | HookCheck, config_path: str) -> "ScriptEnvironment":
         """Look up the user, and read the `env_file`; raise ValueError, with the key and the fix, if that fails."""
         account = account_of(program.user)
         cwd, env = (program.cwd, program.env) if isinstance(program, HookProgram) else (None, {})
@@ -92,7 +92,7 @@ class Surroundings(NamedTuple):
         ):
             cwd = "/"  # As under systemd. A run directory is closed to other users.
         env = ({} if account is None else account.environment) | _read(program.env_file) | env
-        return cls(account, cwd, env, _own_command(env.get("PATH", os.environ.get("PATH")), account))
+        return cls(account, cwd, env, _path_env(env.get("PATH", os.environ.get("PATH")), account))
 
     @property
     def user(self) -> dict[str, Any] | None:
@@ -101,13 +101,13 @@ class Surroundings(NamedTuple):
         return None if account is None else {"uid": account.uid, "gid": account.gid, "groups": list(account.groups)}
 
 
-def _own_command(path: str | None, account: Account | None) -> dict[str, str]:
+def _path_env(path: str | None, account: Account | None) -> dict[str, str]:
     """Return the variables that put the zraft of this process at the end of a PATH; none if that has a zraft."""
     path = path or _SHELL_PATH
     for each in (os.path.join(directory, "zraft") for directory in path.split(os.pathsep) if os.path.isabs(directory)):
         if os.path.isfile(each) and os.access(each, os.X_OK) and not (account and account.obstacles(each)):
             return {}
-    return {"PATH": f"{path}{os.pathsep}{_OWN_COMMAND}", "_ZRAFT_PYTHON": sys.executable}
+    return {"PATH": f"{path}{os.pathsep}{_SHIM_DIRECTORY}", "_ZRAFT_PYTHON": sys.executable}
 
 
 def _read(env_file: str | None) -> dict[str, str]:
