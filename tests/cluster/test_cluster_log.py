@@ -35,14 +35,15 @@ def test_log_show_equals_entries_in_data_directory(shared: Clusters) -> None:
     assert [list(entry) for entry in live] == [KEYS] * len(live)
     assert [entry["index"] for entry in live] == list(range(1, len(live) + 1))
     assert live[0]["applied"] is True
-    (opening,) = [entry for entry in live if entry["kind"] == "noop" and entry["term"] == 1]
-    assert opening["text"].endswith(" leads term 1")
+    term = live[0]["term"]  # Above 1 if the first election had no winner.
+    (opening,) = [entry for entry in live if entry["kind"] == "noop" and entry["term"] == term]
+    assert opening["text"].endswith(f" leads term {term}")
     times = [entry["time_ms"] for entry in live]
     assert times == sorted(times)
     first, last = live[1]["index"], live[3]["index"]
     assert shown(shared, "n1", "--from", str(first), "--to", str(last)) == live[1:4]
     lines = shared.run("log", "show", "n1", "--to", "1").stdout.splitlines()
-    assert [line.split()[:3] for line in lines] == [["*", "1@1", live[0]["kind"]]]
+    assert [line.split()[:3] for line in lines] == [["*", f"1@{term}", live[0]["kind"]]]
     kept = shared.run("log", "show", str(directory(shared, "n1")), "--json")
     assert "is in use (pid " in kept.stderr
     expected = [{**entry, "applied": None} for entry in live]

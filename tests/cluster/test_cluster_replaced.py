@@ -88,7 +88,7 @@ def test_watch_outlives_a_restart_but_not_the_loss_of_all_data(clusters: Cluster
         shutil.rmtree(clusters.directory / "data")
         clusters.run("cluster", "up", "--detach")
         clusters.remember()
-        with pytest.raises(ClusterReplaced, match=r"has gone back from revision \d+ in term 2 to"):
+        with pytest.raises(ClusterReplaced, match=r"has gone back from revision \d+ in term \d+ to"):
             changes.take(PATIENCE_S)
         code, errors = leader.finish()
         assert code == 3 and "restarted without their data" in errors
