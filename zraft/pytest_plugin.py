@@ -3,6 +3,8 @@
 pytest loads this module in every project that has zraft installed. So it imports the rest of zraft only when a fixture is used.
 """
 
+from __future__ import annotations  # pytest 6 lacks the names of some types.
+
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -24,7 +26,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 @pytest.fixture(scope="session")
-def _zraft_node(request: pytest.FixtureRequest) -> Iterator["TestNode"]:
+def _zraft_node(request: pytest.FixtureRequest) -> Iterator[TestNode]:
     from zraft.testing.node import running_node  # noqa: PLC0415
 
     with running_node(request.config.getini("zraft_machines"), _TIMEOUT_S) as node:
@@ -32,7 +34,7 @@ def _zraft_node(request: pytest.FixtureRequest) -> Iterator["TestNode"]:
 
 
 @pytest.fixture
-def zraft_config(_zraft_node: "TestNode", monkeypatch: pytest.MonkeyPatch) -> Path:
+def zraft_config(_zraft_node: TestNode, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Give the configuration file of a node without keys or leases, and with fresh classes. ZRAFT_CONFIG names it too."""
     for name in [each for each in os.environ if each.startswith(_OF_ANOTHER_CLUSTER)]:
         monkeypatch.delenv(name)
@@ -42,7 +44,7 @@ def zraft_config(_zraft_node: "TestNode", monkeypatch: pytest.MonkeyPatch) -> Pa
 
 
 @pytest.fixture
-def zraft_client(zraft_config: Path, _zraft_node: "TestNode") -> Iterator["Client"]:
+def zraft_client(zraft_config: Path, _zraft_node: TestNode) -> Iterator[Client]:
     """Give a client of that node."""
     with _zraft_node.new_client() as client:
         yield client

@@ -5,14 +5,16 @@ from random import Random
 import msgspec
 import pytest
 
+from zraft.client.pages import Pages
 from zraft.errors import AccessDenied, InvalidRequest, StoreFull, TooLarge
-from zraft.machines.featurelevel import DEADLINES
+from zraft.machines.featurelevel import DEADLINES, EXACT_DEADLINES
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import (
     CompareAndSet,
     Delete,
     Expire,
     Expiring,
+    Field,
     Get,
     Grant,
     Increment,
@@ -27,6 +29,7 @@ from zraft.machines.kv.commands import (
 )
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied
+from zraft.machines.work import finish
 
 
 class Store:
@@ -176,3 +179,41 @@ def test_prefix_confines_the_new_commands_and_the_records_of_once(key, is_allowe
             assert not is_allowed
         else:
             assert is_allowed
+
+
+def ask(store, query):
+    return finish(store.inner.answering(commands.encode(query), None, store.now))
+
+
+@pytest.mark.parametrize("order", [Field.KEY, Field.CREATED])
+@pytest.mark.parametrize("limit", [0, 7])
+def test_reads_hide_expired_keys_on_all_pages_while_the_leader_removes_them(order, limit):
+    store, keys = Store(), [b"%02d" % number for number in range(30)]
+    for number, key in enumerate(keys):
+        store.send(Expiring([0, 10, 11][number % 3], Put(key, bytes(300_000))))
+    store.now, live = 10, [key for number, key in enumerate(keys) if number % 3 != 1]
+    assert [key for key in keys if commands.decode_entry(ask(store, Get(key)))] == live
+    assert [each.key for each in commands.decode_page(ask(store, List(b"", b"", 3))).entries] == live[:3]
+    assert commands.decode_found(ask(store, Range(b"01", revision=store.inner.revision))).count == 1
+    pages, entries = Pages(Range(b"0", b"", limit=limit, order=order)), []
+    while pages.next is not None:
+        entries += pages.add(commands.decode_found(ask(store, pages.next)))
+        store.lead()
+    found = pages.found(entries)
+    assert [each.key for each in found.entries] == live[: limit or None] and found.count == 20
+
+
+@pytest.mark.parametrize("level", [DEADLINES, EXACT_DEADLINES])
+def test_commands_see_an_expired_key_only_at_the_old_level(level):
+    store = Store(level)
+    for key in (b"a", b"b", b"c", b"d1", b"e"):
+        store.send(Expiring(10, Put(key, b"1")))
+    store.now, reading = 10, Transaction([], [Transaction([], [Range(b"d", b"e")], [])], [])
+    result = commands.decode_transaction(commands.encode(store.send(reading)))
+    seen = [
+        result.results[0].results[0].found.count == 1,
+        store.send(CompareAndSet(b"a", None, b"2")) is None,
+        store.send(CompareAndSet(b"b", b"1", b"2")) is not None,
+        store.send(Delete(b"c"))[0],
+    ]
+    assert seen == [level == DEADLINES] * 4

@@ -1,15 +1,18 @@
 """The users of a gateway in the store: their prefixes, and the leases that record them."""
 
+from contextlib import nullcontext
 from itertools import product
 
 import pytest
 
 from zraft.errors import AccessDenied, InvalidRequest
 from zraft.machines.featurelevel import USERS
+from zraft.machines.keys.commands import Key
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Grant, ListLeases, Put, Range, Remove, Revoke, Transaction, User, Write
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import Applied
+from zraft.machines.work import finish
 
 ANN, BOB, ROOT = User("ann", (b"a/", b"c/")), User("bob", (b"b/",)), User("root")
 AT = Applied(1, 1, 0, 1, "n1", None, USERS)
@@ -68,3 +71,10 @@ def test_user_with_prefixes_has_only_its_own_leases(store, is_restored):
 def test_cluster_with_older_nodes_refuses_a_user_as_they_do(store):
     with pytest.raises(InvalidRequest, match=commands.UNKNOWN_COMMAND):
         store.apply(sent(ANN, Put(b"a/", b"")), Applied(1, 1, 0, 1, "n1", None, USERS - 1))
+
+
+@pytest.mark.parametrize(("name", "is_within_both"), [(b"a/x", True), (b"c/x", False), (b"ab", False)])
+def test_user_gets_no_more_than_the_key_of_its_gateway(store, name, is_within_both):
+    gateway = Key(name="gateway", public="p", role="write", prefix=b"a", created_ms=0)
+    with nullcontext() if is_within_both else pytest.raises(AccessDenied):
+        finish(store.answering(sent(ANN, Range(name)), gateway))

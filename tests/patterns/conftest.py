@@ -1,8 +1,13 @@
-"""A cluster that tests may break. The other tests use the fixtures of the plugin."""
+"""A cluster that tests may break, and programs. The other tests use the fixtures of the plugin."""
+
+import os
+import signal
+from contextlib import suppress
 
 import pytest
 
 from tests.cluster.cluster_rig import lent
+from tests.patterns.programs import Programs
 
 
 @pytest.fixture(scope="module")
@@ -13,3 +18,12 @@ def three():
         made.config = made.directory / "cluster.yaml"
         yield made
         made.run("cluster", "down")
+
+
+@pytest.fixture
+def programs(zraft_config, tmp_path):
+    yield (made := Programs(tmp_path))
+    for each in made.started:
+        with suppress(ProcessLookupError):
+            os.killpg(each.pid, signal.SIGKILL)
+        each.wait()

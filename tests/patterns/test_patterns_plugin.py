@@ -71,6 +71,8 @@ def test_shell_lists_a_class_and_calls_it_with_json():
         item = {"price": "1.10", "due": "2030-01-01T09:00:00+02:00"}
         assert machine("call", "shop", "add", f"item={json.dumps(item)}", "times=2") == "2\n"
         assert json.loads(machine("call", "shop", "take")) == item
+        machine("call", "shop", "add", 'item={"price": 12.3456789012345678910}')
+        assert "12.3456789012345678910" in machine("call", "shop", "all")
         for words, said in {
             ("add", 'item={"price": 1, "dew": null}'): "has no field 'dew'",
             ("add", "item=apple"): "double quotes",
@@ -78,7 +80,7 @@ def test_shell_lists_a_class_and_calls_it_with_json():
             ("ad",): "the class has add, take, all",
         }.items():
             assert said in machine("call", "shop", *words, code=2)
-        assert json.loads(machine("call", "shop", "all")) == [item]
+        assert json.loads(machine("call", "shop", "all"))[:-1] == [item]
         (shop,) = json.loads(machine("list", "--json"))
         assert [each["kind"] for each in shop["methods"]] == ["command", "command", "query"]
         assert "times: int = 1) -> int" in machine("list")

@@ -4,65 +4,21 @@ import os
 import re
 import signal
 import sqlite3
-import subprocess
 import sys
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from datetime import datetime
 from itertools import pairwise
 from pathlib import Path
-from urllib.error import HTTPError
-from urllib.request import urlopen
 
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.manual import ROOT
+from tests.patterns.programs import RECIPES, get, works_in_one_process_and_moves
 from tests.ports import free_port
 
-RECIPES = ROOT / "scripts/examples/recipes"
 processes = pytest.mark.processes
-
-
-class Programs:
-    def __init__(self, place):
-        self.place, self.started = place, []
-
-    def start(self, *words, **variables):
-        paths = {"PYTHONPATH": f"{RECIPES}:{self.place}:{ROOT}", "HOME": str(self.place)}
-        with (self.place / "output").open("ab") as output:
-            options = {"stdout": output, "stderr": output, "start_new_session": True}
-            self.started.append(subprocess.Popen(words, cwd=self.place, env=os.environ | paths | variables, **options))
-        return self.started[-1]
-
-    def gunicorn(self, *words):
-        self.start(sys.executable, "-m", "gunicorn", "--workers=3", f"--bind=127.0.0.1:{(port := free_port())}", *words)
-        self.found("Booting worker", 3)
-        return f"http://127.0.0.1:{port}/"
-
-    @property
-    def output(self):
-        return (self.place / "output").read_text()
-
-    def found(self, pattern, count):
-        return eventually(lambda: self.output, lambda: len(got := re.findall(pattern, self.output)) >= count and got)
-
-
-@pytest.fixture
-def programs(zraft_config, tmp_path):
-    yield (made := Programs(tmp_path))
-    for each in made.started:
-        with suppress(ProcessLookupError):
-            os.killpg(each.pid, signal.SIGKILL)
-        each.wait()
-
-
-def get(url):
-    try:
-        with urlopen(url, timeout=PATIENCE_S) as answer:
-            return answer.status, answer.read().decode(), answer.headers
-    except HTTPError as error:
-        return error.code, "", error.headers
 
 
 def test_page_shows_the_programs():
@@ -70,23 +26,13 @@ def test_page_shows_the_programs():
     for each in filter(Path.is_file, RECIPES.iterdir()):
         programs += each.read_text()
     shown = re.findall(r"^```\w+\n(.*?)\n```$", page, re.DOTALL | re.MULTILINE)
-    assert len(shown) == 7 and not [each for each in shown if each not in programs]
-
-
-def works_in_one_process_and_moves(programs, client, word):
-    eventually(lambda: programs.output, lambda: len(client.locks()) >= 2)
-    (first,) = {*programs.found(rf"{word} by (\d+)", 2)}
-    os.kill(int(first), signal.SIGTERM)
-    programs.found(rf"{word} by (?!{first})(\d+)", 2)
-    pids = programs.found(rf"{word} by (\d+)", 1)
-    assert sum(a != b for a, b in pairwise(pids)) == 1 and "Traceback" not in programs.output
+    assert len(shown) == 7 and not [part for each in shown for part in each.split("\n\n") if part not in programs]
 
 
 @processes
-@pytest.mark.parametrize("more", [(), ("--preload",)])
-def test_apscheduler_under_gunicorn(programs, zraft_client, more):
-    for _ in range(1 + len(more)):
-        programs.gunicorn("scheduler:app", *more)
+def test_apscheduler_in_the_master_of_gunicorn(programs, zraft_client):
+    for _ in range(2):
+        programs.gunicorn("scheduler:app", "--preload")
     works_in_one_process_and_moves(programs, zraft_client, "report")
 
 

@@ -166,3 +166,63 @@ def test_ttl_and_increment_from_the_shell_and_through_an_export(zraft_client, tm
     assert json.loads(zraft("kv", "import", str(tmp_path / "all"), "--json"))["left_out"] == 1
     zraft("kv", "put", "a", "1", "--ttl", "0.1")
     eventually("it has expired", lambda: zraft_client.kv.get("a") is None)
+
+
+@pytest.mark.parametrize(("code", "is_success"), [(0, True), (None, True), (1, False), ("", False)])
+def test_exit_inside_once_counts_as_its_exit_code(zraft_client, code, is_success):
+    with pytest.raises(SystemExit), zraft_client.once("a"):
+        sys.exit(code)
+    assert is_first(zraft_client, "a") != is_success
+
+
+@pytest.mark.parametrize("arguments", ["*_", "number, frame"])
+def test_exit_of_a_signal_handler_records_no_success(zraft_client, arguments):
+    program = f"""
+import signal, sys, zraft
+signal.signal(signal.SIGTERM, lambda {arguments}: sys.exit(0))
+with zraft.Client().once("a"):
+    signal.raise_signal(signal.SIGTERM)
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=PATIENCE_S)
+    assert is_first(zraft_client, "a")
+
+
+def test_shell_waits_for_the_work_of_another_or_gives_up(zraft_client):
+    with ThreadPoolExecutor(1) as pool:
+        with zraft_client.once("a"):
+            waiting = pool.submit(zraft, "once", "a", "--", "echo", "again")
+            assert zraft("once", "-n", "a", "--", "echo", "again") == ""
+            assert "not free in time" in zraft("once", "a", "--wait", "0.1", "--", "true", code=124)
+            in_line(zraft_client, "a", 2)
+        assert waiting.result() == ""
+
+
+@pytest.mark.parametrize(("end", "code"), [("done", 0), ("signal", 143), ("lost", 124)])
+def test_shell_records_only_after_the_background_work(zraft_client, end, code):
+    script = "exec 3<&0; (while kill -0 $$ 2>/dev/null; do sleep 0.01; done; echo alone; read x <&3; echo done) &"
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with subprocess.Popen([sys.executable, "-m", "zraft", "once", "a", "--", "sh", "-c", script], **pipes) as child:
+        assert child.stdout.readline() == b"alone\n"
+        lease = in_line(zraft_client, "a", 1)[0].lease
+        {"done": child.stdin.close, "signal": child.terminate, "lost": lambda: zraft_client.leases.end(lease)}[end]()
+        assert child.wait(PATIENCE_S) == code and child.stdout.read() == b"done\n" * (not code)
+        assert (b"ended" in child.stderr.read()) == bool(code) == is_first(zraft_client, "a")
+
+
+@pytest.mark.parametrize("slots", [1, 5, 100])
+def test_callers_at_once_get_all_free_slots_without_blocking(zraft_client, slots):
+    shared, together = zraft_client.semaphore("s", slots), threading.Barrier(12, timeout=PATIENCE_S)
+
+    def attempt(_):
+        together.wait()
+        return shared.slot if shared.acquire(blocking=False) else None
+
+    with ThreadPoolExecutor(12) as pool:
+        assert sorted(each for each in pool.map(attempt, range(12)) if each is not None) == [*range(min(slots, 12))]
+
+
+def test_attempt_without_time_does_not_wait_for_a_dead_program_to_expire(zraft_client):
+    with zraft_client.lease(600) as lease:
+        note = {"host": "gone", "pid": 1, "kind": "semaphore", "slots": 2}
+        zraft_client.kv.put(f"s/{lease.number:x}", json.dumps(note), lease=lease)
+        assert not zraft_client.semaphore("s", 2).acquire(blocking=False)

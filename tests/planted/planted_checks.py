@@ -145,6 +145,12 @@ CHECKS = {
     "patterns": Check(
         _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("turns", "singleton", "cache"))), _failed_test
     ),
+    "programs": Check(_pytest("tests/patterns/test_patterns_programs.py"), _failed_test),
+    "schedulers": Check(_pytest("tests/patterns/test_patterns_schedulers.py"), _failed_test),
+    "callers": Check(
+        _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("lifecycle", "model"))), _failed_test
+    ),
+    "prefixes": Check(_pytest("tests/machines/test_machines_kv_users.py"), _failed_test),
     "display": Check(
         _pytest(
             *(f"tests/cli/test_cli_monitor_{each}.py" for each in ("timeline", "past", "app")),

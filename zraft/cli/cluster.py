@@ -18,7 +18,7 @@ from zraft.cli.events import print_note
 from zraft.cli.hostoptions import LeaderMode
 from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
 from zraft.cli.requirements import check_file_limit, check_system
-from zraft.cli.target import find_path, run_directory
+from zraft.cli.target import find_path
 from zraft.cluster import faults, launch, output, resize
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.restart import restart as restart_nodes
@@ -27,6 +27,7 @@ from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
 from zraft.config.loading import refuse_discovery
 from zraft.config.machinelist import Choice
+from zraft.config.places import run_directory
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.namedfiles import standard_input
 from zraft.system.clock import boot_ms, process_start_ms

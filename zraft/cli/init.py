@@ -9,13 +9,13 @@ from zraft.cli import hostoptions as options
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
-from zraft.cli.target import run_directory
 from zraft.cli.token import invitation, token_keys
 from zraft.cluster import firstnode
 from zraft.cluster.host import Machine
 from zraft.cluster.scriptflags import Scripts
 from zraft.config.endpoints import is_private
 from zraft.config.machinelist import Choice
+from zraft.config.places import run_directory
 from zraft.errors import ZraftError
 from zraft.system.clock import process_start_ms
 

@@ -13,13 +13,13 @@ from zraft.cli import hostoptions as options
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
-from zraft.cli.target import run_directory
 from zraft.client.tokens import Token, looks_like_token, read_token
 from zraft.cluster import joining, resize
 from zraft.cluster.host import Machine
 from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
 from zraft.config.machinelist import Choice
+from zraft.config.places import run_directory
 from zraft.errors import ConfigError, ZraftError
 from zraft.namedfiles import standard_input
 from zraft.system.clock import process_start_ms

@@ -25,7 +25,7 @@ from zraft.client.locktimes import LockTimes, checked_times
 from zraft.config import Config
 from zraft.errors import ClusterReplaced, ConfigError, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
 from zraft.hooks.guard.children import kill_all_descendants
-from zraft.hooks.runner import Result, Runner
+from zraft.hooks.runner import Leftovers, Result, Runner
 from zraft.machines.kv.commands import printable
 from zraft.system import family
 from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE
@@ -39,6 +39,9 @@ FORWARDED = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signa
 Ttl = Annotated[
     float, typer.Option("--ttl", min=1, metavar="SECONDS", help="When others get the lock if this host vanishes.")
 ]
+Wait = Annotated[
+    float | None, typer.Option("--wait", min=0, metavar="SECONDS", help="Give up after waiting this long.")
+]
 Grace = Annotated[float, typer.Option("--grace", min=0, metavar="SECONDS", help="Time between SIGTERM and SIGKILL.")]
 
 
@@ -51,9 +54,7 @@ def lock(
     *,
     ttl: Ttl = 10.0,
     grace: Grace = 3.0,
-    wait: Annotated[
-        float | None, typer.Option("--wait", min=0, metavar="SECONDS", help="Give up after waiting this long.")
-    ] = None,
+    wait: Wait = None,
     nonblock: flock.Nonblock = False,
     timeout: flock.Timeout = None,
     conflict_code: flock.ConflictCode = None,
@@ -91,12 +92,17 @@ def lock(
         began = time.monotonic()
         if not guard.wait(held, min(waits, default=None)):
             if conflict_code is None or verbose:
-                say(f"not free in time: key {printable(held.behind)} comes first; --wait gives it longer")
+                say_not_free(held)
             raise typer.Exit(LOST if conflict_code is None else conflict_code)
         if verbose:
             say(f"getting the lock took {time.monotonic() - began:.3f} s")
-        code = guard.run(held, spares=spares)
+        code = guard.run(held, "spare" if spares else "end")
     raise typer.Exit(code)
+
+
+def say_not_free(lock: Lock) -> None:
+    """Name the key for which a lock has waited in vain."""
+    say(f"not free in time: key {printable(lock.behind)} comes first; --wait gives it longer")
 
 
 class Guard(NamedTuple):
@@ -112,9 +118,9 @@ class Guard(NamedTuple):
         """Return whether the lock came in time."""
         return _wait(lock, wait_s, self.signals)
 
-    def run(self, lock: Lock, *, spares: bool = False) -> int:
+    def run(self, lock: Lock, leftovers: Leftovers) -> int:
         """Run the command while the lock is held; return the exit code."""
-        return _exit_code(self.program, _run(self.runner, lock, self.times, self.signals, spares=spares))
+        return _exit_code(self.program, _run(self.runner, lock, self.times, self.signals, leftovers))
 
 
 @contextmanager
@@ -188,7 +194,7 @@ def released(lock: Lock) -> Iterator[Lock]:
             say(f"the lock will expire, since it could not be released: {error}")
 
 
-def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue, *, spares: bool) -> Result:
+def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue, leftovers: Leftovers) -> Result:
     """Run the command for as long as the lease is certain."""
     assert lock.turn is not None, "the lock is held"
     lease = lock.turn.lease
@@ -202,13 +208,17 @@ def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue, *, 
     # In the group of this process, the command gets the signals of the terminal by itself, and is found as a descendant.
     has_own_group = family.knows_only_groups() or not signals.knows_origins
     until_ms = times.until_ms(lease.confirmed_ms, lease.ttl_s)
-    runner.begin_locked(lock.token, until_ms, has_own_group=has_own_group, spares=spares)
+    runner.begin_locked(lock.token, until_ms, has_own_group=has_own_group, leftovers=leftovers)
     lease.on_renewal = extend
     extend()
-    return runner.supervise(signals, times.margin_ms)
+    return runner.supervise(
+        signals, times.margin_ms, lambda: say("the command has exited; waiting for its background processes")
+    )
 
 
 def _exit_code(program: str, result: Result) -> int:
+    if result.has_waited and result.how == "signal":
+        say(f"the background processes of {program} were ended, so nothing is recorded")
     if result.how == "lost":
         say(f"the lock was lost, so {program} was ended")
         return LOST

@@ -1,11 +1,12 @@
 """``zraft once``: runs a command until it has succeeded once for a name."""
 
 import os
+from math import isnan
 from typing import Annotated
 
 import typer
 
-from zraft.cli.lock import LOST, Grace, Ttl, guarded, released
+from zraft.cli.lock import LOST, Grace, Ttl, Wait, guarded, released, say_not_free
 from zraft.cli.options import ConfigFile
 from zraft.cli.streams import say
 from zraft.cli.target import client_config
@@ -26,27 +27,37 @@ def once(
     ] = None,
     ttl: Ttl = 10.0,
     grace: Grace = 3.0,
+    nonblock: Annotated[
+        bool, typer.Option("--nonblock", "-n", help="Exit with 0 while another host runs CMD.")
+    ] = False,
+    wait: Wait = None,
     config_file: ConfigFile = None,
 ) -> None:
     """Run CMD unless it has succeeded for NAME before.
 
     One host runs CMD, under the guard of zraft lock, and the others wait. If CMD exits with 0, that is recorded and the others
     exit. Otherwise the next one runs CMD. A host that dies between CMD and the record has the work repeated.
+    The record waits for the background processes of CMD; their exit codes do not count.
 
-    Exit codes: 0 it was done before; else as for zraft lock.
+    Exit codes: 0 it was done before, or with -n another host is at it; else as for zraft lock.
     """
     if not name:
         raise ConfigError("NAME: is empty; name what is to be done once")
     milliseconds(keep, "--keep")
+    if wait is not None and isnan(wait):
+        raise ConfigError("--wait takes seconds, not nan")
     with guarded(command, client_config(config_file), ttl, grace) as guard:
         work = guard.client.once(os.fsencode(name), keep, ttl_s=ttl)
         if work.is_done():
             return
         with released(work.lock) as held:
-            guard.wait(held, None)
-            if work.is_done():
+            has_turn = guard.wait(held, 0.0 if nonblock else wait)
+            if work.is_done() or (nonblock and not has_turn):
                 return
-            if code := guard.run(held):
+            if not has_turn:
+                say_not_free(held)
+                raise typer.Exit(LOST)
+            if code := guard.run(held, "wait"):
                 raise typer.Exit(code)
             assert held.turn is not None, "the lock is held"
             try:

@@ -9,7 +9,7 @@ import typer
 from typer.core import TyperOption
 
 from zraft import text as times
-from zraft.cli.target import FILE
+from zraft.config.places import FILE
 from zraft.errors import ConfigError
 
 NUMBER_MAX = (1 << 63) - 1

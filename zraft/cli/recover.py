@@ -11,7 +11,6 @@ from pathlib import Path
 
 import typer
 
-from zraft.cli.target import run_directory
 from zraft.cluster import recovery
 from zraft.cluster.control import listens
 from zraft.cluster.othersides import refuse_if_served
@@ -19,6 +18,7 @@ from zraft.cluster.recovery import Plan, Recovered, Survivor
 from zraft.cluster.rundirectory import lock_files
 from zraft.config import Config
 from zraft.config.endpoints import is_private
+from zraft.config.places import run_directory
 from zraft.errors import ConfigError
 from zraft.namedfiles import standard_input
 from zraft.raft.types import NodeId

@@ -16,20 +16,13 @@ from zraft.client.status import refreshed, survey
 from zraft.config import Config
 from zraft.config.environment import read_text
 from zraft.config.members import with_members
+from zraft.config.places import FILE, run_directory
 from zraft.errors import ConfigError, Unavailable
 from zraft.namedfiles import STANDARD
 from zraft.wire.requests import Hello
 
-_RUN_DIRECTORY = ".zraft"
-FILE = "cluster.yaml"
-"""Name of the configuration in a run directory."""
 _CHECKOUT = Path("config") / FILE
 _PROBE_S = 0.4
-
-
-def run_directory() -> Path:
-    """Return where ``zraft cluster up`` keeps a cluster of its own: ZRAFT_DIR, or ``.zraft`` here."""
-    return Path(os.environ.get("ZRAFT_DIR") or _RUN_DIRECTORY)
 
 
 def places(option: str | Path | None) -> tuple[Path, ...]:

@@ -15,7 +15,7 @@ from types import TracebackType
 from typing import Any, Self, cast
 
 from zraft.client.arguments import checked
-from zraft.client.awaiting import awaited, call, perform
+from zraft.client.awaiting import awaited, call, perform, real_timeout
 from zraft.client.client import Client, Machine
 from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end
@@ -23,6 +23,7 @@ from zraft.client.locks import Election, Lock, Turn
 from zraft.client.mailbox import Mailbox
 from zraft.client.operations import Result
 from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton
+from zraft.client.patterns.runs import Callbacks
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
 from zraft.client.querywatch import Following
 from zraft.client.watches import Backlog, Revisions, Watch
@@ -139,20 +140,23 @@ class AsyncClient:
         on_start: Callable[[], object] | None = None,
         on_stop: Callable[[], object] | None = None,
         *,
+        run: Callable[[], object] | None = None,
         ttl_s: float = 10.0,
         grace_s: float = 3.0,
     ) -> AsyncSingleton:
         """Run `on_start` as a task in one process at a time; use it in an ``async with`` statement. See `Client.singleton`.
 
         The task is cancelled when the work must stop. `on_stop` follows its end. Both may be plain functions too.
+        The task of `run` ends the turn when it returns. A plain function as `run` gets a thread, and `on_stop` must end it.
         """
-        return AsyncSingleton(
-            self._part._caller, name, ttl_s, self._part._lock_times(ttl_s, grace_s), on_start=on_start, on_stop=on_stop
-        )
+        callbacks = Callbacks(on_start, on_stop, run, takes_coroutines=True)
+        return AsyncSingleton(self._part._caller, name, ttl_s, self._part._lock_times(ttl_s, grace_s), callbacks)
 
-    def once(self, name: str | bytes, keep_s: float | None = None, *, ttl_s: float = 10.0) -> AsyncOnce:
+    def once(
+        self, name: str | bytes, keep_s: float | None = None, *, ttl_s: float = 10.0, blocking: bool = True
+    ) -> AsyncOnce:
         """Return a block for ``async with`` whose work succeeds once; see `Client.once`."""
-        return AsyncOnce(self._part.once(name, keep_s, ttl_s=ttl_s))
+        return AsyncOnce(self._part.once(name, keep_s, ttl_s=ttl_s, blocking=blocking))
 
     def semaphore(self, name: str | bytes, slots: int, ttl_s: float = 10.0) -> AsyncSemaphore:
         """Return a lock that `slots` holders have at a time, for ``async with``; see `Client.semaphore`."""
@@ -284,7 +288,7 @@ class AsyncWatch:
         """Wait until there is a change to take, or the watch has ended; return False if the time is over first."""
         watch = await self._begun()
         with suppress(TimeoutError):
-            async with nullcontext() if timeout_s is None else asyncio.timeout(timeout_s):
+            async with nullcontext() if timeout_s is None else real_timeout(timeout_s):
                 self._news.clear()
                 while not watch.has_news:
                     await self._news.wait()

@@ -2,12 +2,16 @@
 
 import asyncio
 import functools
-from collections.abc import Callable, Coroutine
-from contextlib import suppress
+import threading
+import time
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from types import BuiltinFunctionType
 from typing import Any, Concatenate, cast
 
 from zraft.client import onbehalf
 from zraft.client.caller import Caller
+from zraft.client.future import Wakeup
 from zraft.client.mailbox import Mailbox
 from zraft.client.operations import Parameters, Result, Wait, Work, described
 from zraft.client.session import Call
@@ -19,13 +23,34 @@ def _submitted(caller: Caller, call: Call[Result]) -> "asyncio.Future[Result]":
     return Mailbox.here().awaitable(caller.submit(call))
 
 
+def real_timeout(seconds: float | None) -> AbstractAsyncContextManager[object]:
+    """Return an `asyncio.timeout` that also ends while a test has frozen the event loop's clock."""
+    is_frozen = type(time.monotonic) is not BuiltinFunctionType
+    return _timeout_by_thread(seconds) if is_frozen and seconds is not None else asyncio.timeout(seconds)
+
+
+@asynccontextmanager
+async def _timeout_by_thread(seconds: float) -> AsyncIterator[None]:
+    expired, loop, is_inside = Wakeup(), asyncio.get_running_loop(), True
+    timer = threading.Timer(min(seconds, threading.TIMEOUT_MAX), expired.ring)
+    timer.name, timer.daemon = "zraft-timeout", True
+    async with asyncio.timeout(None) as limit:
+        asyncio.wrap_future(expired).add_done_callback(lambda _: limit.reschedule(loop.time()) if is_inside else None)
+        timer.start()
+        try:
+            yield
+        finally:
+            is_inside = False
+            timer.cancel()
+
+
 async def perform(caller: Caller, work: Work[Result] | Wait) -> Any:
     """Do what `Caller.perform` does, in a task. A call that is cancelled before it is sent is not sent."""
     if isinstance(work, Call):
         return await _submitted(caller, work)
     if isinstance(work, Wait):
         with suppress(TimeoutError):
-            async with asyncio.timeout(work.seconds):
+            async with real_timeout(work.seconds):
                 return await asyncio.wrap_future(work.future)
         return None
     go_on: Any = work.send

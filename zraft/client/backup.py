@@ -2,7 +2,6 @@
 
 import hashlib
 import secrets
-import time
 from collections.abc import Callable, Iterator
 
 import msgspec
@@ -12,6 +11,7 @@ from zraft.client.topology import Topology
 from zraft.config import Config
 from zraft.errors import InvalidRequest, Unavailable
 from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
 from zraft.wire.requests import BackupPiece, BackupRequest, From, Outcome
 
 ATTEMPTS_MAX = 5
@@ -95,7 +95,7 @@ def _pieces(client: LeaderClient, first: BackupRequest, timeout_s: float) -> Ite
 
 
 def _fetch_piece(client: LeaderClient, first: BackupRequest, offset: int, timeout_s: float) -> BackupPiece:
-    began, limit_s = time.monotonic(), max(PIECE_S_MAX, timeout_s)
+    began, limit_s = monotonic(), max(PIECE_S_MAX, timeout_s)
     heard_at: float | None = None
 
     def make_request(id: int) -> BackupRequest:
@@ -103,7 +103,7 @@ def _fetch_piece(client: LeaderClient, first: BackupRequest, offset: int, timeou
 
     def on_progress() -> float:
         nonlocal heard_at
-        heard_at = time.monotonic()
+        heard_at = monotonic()
         return heard_at + timeout_s if heard_at < began + limit_s else heard_at
 
     try:

@@ -17,6 +17,7 @@ from typing import Any, cast
 from zraft.client.connection import Connection, closed_error
 from zraft.client.keepalive import LeaseKeeper
 from zraft.client.operations import Result, Wait, Work
+from zraft.client.servers import warn_of_uwsgi
 from zraft.client.session import Call
 from zraft.client.topology import Topology
 from zraft.client.watcher import Watcher
@@ -30,6 +31,7 @@ class _Connected:
     """What one process has of a client."""
 
     def __init__(self, connection: Connection) -> None:
+        warn_of_uwsgi()
         connection.start()
         self.connection, self.keeper, self.watcher = connection, LeaseKeeper(connection), Watcher(connection)
         self.closing_first: list[Callable[[], None]] = []
@@ -169,7 +171,8 @@ class Caller:
         topology = self._newest.connection.topology or self._given
         return topology, self._seeds, self.patience_s, self.timeout_s, self._keyring
 
-    def __del__(self) -> None:
-        if self._is_open and not sys.is_finalizing() and (own := self._by_process.get(this_process())) is not None:
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        # At the exit, the globals of this module may be gone.
+        if self._is_open and not is_finalizing() and (own := self._by_process.get(this_process())) is not None:
             own.abandon()
             warnings.warn("unclosed zraft client; call close(), or use a with block", ResourceWarning, stacklevel=2)

@@ -3,7 +3,6 @@
 import errno
 import functools
 import os
-import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from pathlib import Path
@@ -28,9 +27,11 @@ from zraft.client.status import ask, read_status
 from zraft.client.topology import Topology
 from zraft.client.watcher import Watcher
 from zraft.config import Config, Limits
+from zraft.config.places import FILE, run_directory
 from zraft.config.secret import keyring_of_variable
 from zraft.errors import ConfigError, InvalidRequest
 from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
 from zraft.wire import requests
 from zraft.wire.requests import From, HooksPause, Outcome
 
@@ -69,7 +70,7 @@ class Client:
     ----------
     config
         A configuration, or the path of a configuration file. None: the file in ZRAFT_CONFIG, or with ZRAFT_DISCOVERY_DNS
-        only the variables.
+        only the variables, or else ``.zraft/cluster.yaml``.
     endpoints
         Instead of `config`: client endpoints of one or more nodes. The client learns the other nodes from them. For an
         encrypted cluster, ZRAFT_SECURITY_SECRET_FILE must be set.
@@ -99,7 +100,9 @@ class Client:
         elif isinstance(config, str) and config.startswith(("tcp://", "ipc://")) and endpoints is None:
             endpoints, config = [config], None
         if (config is None) == (endpoints is None):
-            raise ConfigError("a client needs either config= or endpoints=; without both, set ZRAFT_CONFIG")
+            raise ConfigError(
+                f"a client needs either config= or endpoints=; without both, set ZRAFT_CONFIG, or have {run_directory() / FILE}"
+            )
         if node is not None and config is None:
             raise ConfigError("node= names a node of config=, which is not given")
         if timeout_s <= 0:
@@ -187,6 +190,7 @@ class Client:
         on_start: Callable[[], object] | None = None,
         on_stop: Callable[[], object] | None = None,
         *,
+        run: Callable[[], object] | None = None,
         ttl_s: float = 10.0,
         grace_s: float = 3.0,
     ) -> "Singleton":
@@ -195,11 +199,13 @@ class Client:
         Parameters
         ----------
         on_start
-            Called in a thread when this process has its turn. It may return at once, or run until `on_stop`. If it raises,
-            another process gets its turn.
+            Called in a thread when this process has its turn. It starts the work, and returns. If it raises, another
+            process gets its turn.
         on_stop
             Called `grace_s` before another process could start, and at `close` or a clean exit. If `on_start` is still running
             then, it is called again after that.
+        run
+            In place of `on_start`, for work that blocks until `on_stop`. If it returns by itself, the turn ends.
         ttl_s
             When another process starts if this one vanishes.
 
@@ -207,22 +213,27 @@ class Client:
         ------
         ConfigError
             `ttl_s` is too short for `grace_s`.
+        InvalidRequest
+            The name is empty, or too long. A refusal by the cluster comes later, in `Singleton.error`.
         """
         from zraft.client.patterns import runs, singleton  # noqa: PLC0415
 
-        singleton.check_callbacks(takes_coroutines=False, on_start=on_start, on_stop=on_stop)
-        new_run = functools.partial(runs.ThreadRun, on_start, on_stop)
+        callbacks = runs.Callbacks(on_start, on_stop, run, takes_coroutines=False)
+        new_run = functools.partial(runs.ThreadRun, callbacks)
         return singleton.Singleton(self._caller, name, ttl_s, self._lock_times(ttl_s, grace_s), new_run).start()
 
-    def once(self, name: str | bytes, keep_s: float | None = None, *, ttl_s: float = 10.0) -> "Once":
+    def once(
+        self, name: str | bytes, keep_s: float | None = None, *, ttl_s: float = 10.0, blocking: bool = True
+    ) -> "Once":
         """Return a ``with`` block that gives True to the one program that is to do some work, and False once that has succeeded.
 
         The others wait meanwhile. If the block raises, or its program dies, the next gets True. A success is forgotten after
-        `keep_s`; by default never. The block ends with `LockLost` if its lock was lost.
+        `keep_s`; by default never. The block ends with `LockLost` if its lock was lost. With ``blocking=False``, the
+        others get False at once. ``sys.exit(0)`` in the block is a success, unless a signal handler calls it.
         """
         from zraft.client.patterns.once import Once  # noqa: PLC0415
 
-        return Once(self._caller, name, keep_s, ttl_s)
+        return Once(self._caller, name, keep_s, ttl_s, blocking=blocking)
 
     def semaphore(self, name: str | bytes, slots: int, ttl_s: float = 10.0) -> "Semaphore":
         """Return a lock that `slots` holders have at a time, in the order in which they have asked; use it as `lock`."""
@@ -350,7 +361,7 @@ class Client:
 
     def _set_paused(self, paused: bool) -> None:
         """Have the leader replicate whether hooks are paused; return once that is in effect."""
-        until = time.monotonic() + self.timeout_s
+        until = monotonic() + self.timeout_s
         leader = LeaderClient(self.topology(), self._caller.patience_s)
         try:
             request = functools.partial(HooksPause, paused=paused)
@@ -373,7 +384,17 @@ class Client:
 
 
 def _of_variables() -> Config | None:
-    """Return the configuration that the environment names, as a command takes it."""
+    """Return the configuration that the environment names, or that of the run directory, as a command takes it."""
     if path := os.environ.get("ZRAFT_CONFIG"):
         return configuration.load(path)
-    return configuration.load(None) if os.environ.get("ZRAFT_DISCOVERY_DNS") else None
+    if os.environ.get("ZRAFT_DISCOVERY_DNS"):
+        return configuration.load(None)
+    try:
+        (path_here := run_directory() / FILE).stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except OSError as error:
+        raise ConfigError(
+            f"{path_here}: {error.strerror}; name a file that this user may read in ZRAFT_CONFIG"
+        ) from error
+    return configuration.load(path_here)

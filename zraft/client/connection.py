@@ -11,7 +11,6 @@ if it sleeps. If no thread runs the loop, they wake the I/O thread.
 
 import os
 import threading
-import time
 from collections import deque
 from collections.abc import Iterable
 from concurrent.futures import Future
@@ -24,6 +23,7 @@ from zraft.client.session import Call, ClientSession, Result
 from zraft.client.topology import Topology
 from zraft.errors import TooLarge, Unavailable, ZraftError
 from zraft.keys import Keyring
+from zraft.system.clock import monotonic
 from zraft.system.host import halt_unless, may_run_handlers, this_process, wait_hearing_signals
 from zraft.wire import names, requests
 
@@ -131,7 +131,7 @@ class Connection:
         if len(call.payload) > requests.BATCH_BYTES_MAX - _BATCH_OVERHEAD_BYTES:
             raise TooLarge(f"the request has {len(call.payload):,} bytes; the limit is {requests.BATCH_BYTES_MAX:,}")
         call.page_s = self.timeout_s + call.extra_s
-        call.deadline, call.process = time.monotonic() + call.page_s, self.process
+        call.deadline, call.process = monotonic() + call.page_s, self.process
         return self._session.writes if call.source is None else self._session.queue_of(call.machine, call.source)
 
     def check_open(self) -> None:
@@ -248,15 +248,15 @@ class Connection:
         if self._is_broken:
             self._restart()
         self._session.fail_calls()
-        until = time.monotonic() + min(self.timeout_s, LAST_CALLS_S)
+        until = monotonic() + min(self.timeout_s, LAST_CALLS_S)
         self._session.writes.extend(self._last_calls)
         self._run_until_idle(until)
         self._session.close()
-        self._run_until_idle(time.monotonic() + CLOSE_S)
+        self._run_until_idle(monotonic() + CLOSE_S)
 
     def _run_until_idle(self, until: float) -> None:
         assert self._loop is not None, "the I/O thread runs without a loop"
-        while self._session.is_busy and time.monotonic() < until:
+        while self._session.is_busy and monotonic() < until:
             self._loop.run_once(until)
 
     def _restart(self) -> None:

@@ -1,9 +1,11 @@
 """`DistDict`: a dict whose items are stored in the cluster."""
 
+import random
 import time
 import weakref
 from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, MappingView, MutableMapping, ValuesView
 from concurrent.futures import Future
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -11,11 +13,13 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self
 
 from zraft.client.client import Client
 from zraft.client.encodings import ENCODINGS
+from zraft.client.kv import checked_amount
 from zraft.client.patterns.mirror import Mirror
-from zraft.client.transactions import Delete, raw
+from zraft.client.transactions import Compare, Delete, Put, raw
 from zraft.config import Config
-from zraft.errors import ConfigError, Unavailable, ZraftError
-from zraft.machines.kv.commands import KEY_BYTES_HIGHEST, KeyValue, Range, Removed
+from zraft.errors import ConfigError, InvalidRequest, TooLarge, Unavailable, ZraftError
+from zraft.machines.kv.commands import COUNTS, KEY_BYTES_HIGHEST, KeyValue, Range, Removed
+from zraft.system.clock import monotonic
 
 if TYPE_CHECKING:
     from zraft.client.asynchronous import AsyncClient
@@ -32,6 +36,8 @@ class _Missing:
         return "MISSING"  # A copy is the same object.
 
 
+_BACKOFF_S = 0.002
+_jitter = random.SystemRandom()
 MISSING: Final = _Missing()
 """Stands for the absence of a value, because None is a value."""
 
@@ -62,7 +68,7 @@ class DistDict(MutableMapping[str, Any]):
         The timeout of the client, if one is created.
     encoding
         How values are stored; all users of a prefix must agree. "json" is text that the shell and other languages read and
-        write too. "msgpack" also holds bytes, but takes the text ``8`` for the number 56.
+        write too. "msgpack" also holds bytes, but takes the text ``8`` for the number 56, with a warning.
     cached
         Read all items now, follow their changes, and answer reads from memory, also during an outage. Reads see the writes of
         this dict at once, and those of others a moment later. The atomic methods still ask the cluster.
@@ -132,7 +138,7 @@ class DistDict(MutableMapping[str, Any]):
         return iter(self.keys())
 
     def __len__(self) -> int:
-        return len(self.keys())
+        return len(self.keys()) if self._mirror is None else self._mirror.count()
 
     def __repr__(self) -> str:
         return f"DistDict(prefix={self._prefix!r})"
@@ -209,6 +215,42 @@ class DistDict(MutableMapping[str, Any]):
             if self._swap(name, entry.mod_revision, becomes):
                 return True
         return False
+
+    def increment(self, key: str, by: int = 1) -> int:
+        """Add `by` to the whole number at `key`, and return the sum; atomic.
+
+        A missing key counts as 0. A key keeps its TTL and its lease. The numbers have 64 bits with a sign.
+        """
+        name = self._full_key(key)
+        if self._encoding is not ENCODINGS["json"]:
+            return self._increment_msgpack(name, checked_amount(by))
+        total = self._kv.increment(name, by)
+        if self._mirror is not None:
+            with suppress(Unavailable):  # The sum is stored, and the cache's watch brings it after the outage.
+                self._entry(key)
+        return total
+
+    def _increment_msgpack(self, name: str, by: int) -> int:
+        for conflicts, _ in enumerate(self._attempts()):
+            entry = self._kv.entry(name)
+            value = 0 if entry is None else self._encoding.value_of(entry)
+            if type(value) is not int:
+                raise InvalidRequest(f"the value of {name} is a {type(value).__name__}, not a whole number")
+            if (total := value + by) not in COUNTS:
+                raise TooLarge("the sum does not fit into 64 bits with a sign")
+            if revision := self._replace_value(name, entry, data := self._encoding.encode(total)):
+                self._note(name, data, revision)
+                break
+            time.sleep(_jitter.uniform(0, _BACKOFF_S * min(conflicts + 1, 10)))
+        return total
+
+    def _replace_value(self, name: str, entry: KeyValue | None, data: bytes) -> int | None:
+        """Write a value with the lease or TTL of `entry`; return the revision, or None if the entry has changed."""
+        if entry is None:
+            return self._kv.compare_and_set(name, None, data)
+        unchanged = Compare(name, "mod_revision", "=", entry.mod_revision)
+        done = self._kv.transaction(when=[unchanged], then=[Put(name, data, keep_lease=True)])
+        return done.revision if done.succeeded else None
 
     def update(self, other: Any = (), /, **more: Any) -> None:
         """Set many keys concurrently; none if a key or a value is invalid.
@@ -331,8 +373,8 @@ class DistDict(MutableMapping[str, Any]):
 
     def _attempts(self) -> Iterator[None]:
         """Yield for each attempt at a conditional change, until the time is up; then raise `Unavailable`."""
-        until = time.monotonic() + self._client.timeout_s
-        while time.monotonic() < until:
+        until = monotonic() + self._client.timeout_s
+        while monotonic() < until:
             yield
         raise Unavailable("other clients changed the key between each read and write; nothing happened; try again")
 

@@ -1,6 +1,7 @@
 """How a `DistDict` turns values into bytes, and back."""
 
 import json
+import logging
 import math
 from collections.abc import Callable
 from types import NoneType
@@ -10,6 +11,11 @@ import msgspec
 
 from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import KeyValue, printable
+
+_WARNINGS_MAX = 1_000
+_warned_keys: set[bytes] = set()
+_log = logging.getLogger("zraft.distdict")
+"""This logger has no `NullHandler`, so its warnings reach standard error without a setup of `logging`."""
 
 
 class Encoding(NamedTuple):
@@ -51,10 +57,30 @@ class Encoding(NamedTuple):
 
     def value_of(self, entry: KeyValue) -> Any:
         """Return the value of an entry; raise `InvalidRequest`, with its key, if that is not of this format."""
+        if len(entry.value) == 1 and entry.value.isdigit() and self.dump is _dump_msgpack:
+            _warn_of_digit(entry)
         try:
             return self.decode(entry.value)
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             raise InvalidRequest(f"the value of {printable(entry.key)} is not {self.name}{self.advice}") from error
+
+
+def _dump_msgpack(value: Any) -> bytes:
+    """Write 48 to 57 as ``uint 8``. Their shortest form is the same byte as the texts 0 to 9."""
+    data = msgspec.msgpack.encode(value)
+    return b"\xcc" + data if data.isdigit() else data
+
+
+def _warn_of_digit(entry: KeyValue) -> None:
+    if entry.key not in _warned_keys and len(_warned_keys) < _WARNINGS_MAX:
+        _warned_keys.add(entry.key)
+        _log.warning(
+            'zraft: %s reads as the msgpack number %d, but may be the text %s; for text and counters use encoding="json",'
+            " otherwise assign the number again",
+            printable(entry.key),
+            entry.value[0],
+            entry.value.decode(),
+        )
 
 
 def _dump_json(value: Any) -> bytes:
@@ -77,7 +103,7 @@ _SCALARS = (NoneType, bool, int, float, str)
 ENCODINGS = {
     "msgpack": Encoding(
         "msgpack",
-        msgspec.msgpack.Encoder().encode,
+        _dump_msgpack,
         msgspec.msgpack.Decoder().decode,
         (*_SCALARS, bytes, bytearray, memoryview),
         (object,),

@@ -7,7 +7,6 @@ a node are in order. An event that a node could not write to its file is shown a
 
 import heapq
 import math
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from itertools import product
@@ -20,6 +19,7 @@ from zraft.config import Config
 from zraft.errors import ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
 from zraft.wire import events, names
 from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.events import Event
@@ -113,9 +113,9 @@ def read_past(
         channels = [reader.channel for reader in readers]
         while waiting := [reader for reader in readers if not reader.is_done]:
             sockets = [socket for reader in waiting for socket in (reader.channel.socket, reader.channel.monitor)]
-            readable(sockets, min(RENEW_S, min(reader.deadline for reader in waiting) - time.monotonic()))
+            readable(sockets, min(RENEW_S, min(reader.deadline for reader in waiting) - monotonic()))
             for reader in waiting:
-                reader.advance(time.monotonic())
+                reader.advance(monotonic())
         check_cluster(channels, waits=True)
     return Past(
         [stream for reader in readers for stream in reader.streams if stream],
@@ -167,18 +167,16 @@ def follow(
         files.setdefault(reading.node, []).append(FollowedFile(reading))
     with closing(Subscriptions(config, files, ("status", *events.RECORDED))) as subscriptions:
         while True:
-            due = (
-                min((file.deadline for file in _subscribed(files, subscriptions)), default=math.inf) - time.monotonic()
-            )
+            due = min((file.deadline for file in _subscribed(files, subscriptions)), default=math.inf) - monotonic()
             for heard in subscriptions.read(subscriptions.wait(min(due, names.AGAIN_S) * 1_000)):
                 if heard.node not in files:
                     files[heard.node] = [FollowedFile(reading) for reading in of_joined(heard.node)]
                 for file in files[heard.node]:
-                    if found := file.take(heard, time.monotonic()):
+                    if found := file.take(heard, monotonic()):
                         show(found)
             subscriptions.check_cluster()
             for file in _subscribed(files, subscriptions):
-                if file.is_due(now := time.monotonic()):
+                if file.is_due(now := monotonic()):
                     # Without a connection the question is dropped. The next connection or REPEAT_S causes another one.
                     file.asked(subscriptions.nodes[file.reading.node].questions.send(file.reading.question()), now)
 
@@ -333,7 +331,7 @@ class _PastReader:
             self._ask(self._timeout_s)
 
     def _ask(self, within_s: float) -> None:
-        self._id, self.deadline = self.channel.send(self.readings[self._at].question()), time.monotonic() + within_s
+        self._id, self.deadline = self.channel.send(self.readings[self._at].question()), monotonic() + within_s
         self.is_silent = self._id is None  # The name of its host cannot be looked up.
 
 

@@ -1,6 +1,5 @@
 """The sockets of a client, and the event loop that serves them for its `ClientSession`."""
 
-import time
 from collections.abc import Callable, Container
 from typing import TYPE_CHECKING
 
@@ -12,6 +11,7 @@ from zraft.client.topology import Topology, read_endpoints, read_moved, read_top
 from zraft.errors import ClusterReplaced, KeyRefused, ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
 from zraft.system.descriptors import Bell
 from zraft.wire import names, requests
 from zraft.wire.handshakes import RENEW_S
@@ -87,11 +87,11 @@ class EventLoop:
         self._patience_s = patience_s
         self._hello_at: dict[str, float] = {}
         """While the cluster is not known: when the next hello is due at each endpoint that has got one."""
-        self._try_others_at = time.monotonic() + FIRST_ANSWER_MAX_S
+        self._try_others_at = monotonic() + FIRST_ANSWER_MAX_S
         """And when to try other addresses of their names: the one in use may be that of a paused node."""
         self._topology: Topology | None = None
         """None until the cluster is known."""
-        self._learn_at = time.monotonic() + LEARN_EVERY_S
+        self._learn_at = monotonic() + LEARN_EVERY_S
         """When to ask for the list of nodes next. An answer that names an unknown leader triggers it earlier."""
         self._asked_for_nodes: dict[str, int] = {}
         """Links with an unanswered question for the list of nodes, and its id."""
@@ -140,7 +140,7 @@ class EventLoop:
         Interrupted
             A signal handler raised an exception while the loop slept. The next call continues normally.
         """
-        now = time.monotonic()
+        now = monotonic()
         if self._surveys is not None:
             self._follow_surveys(self._surveys, now)
         refused = self._send_hellos(now) if self._topology is None else self._send_due(now)
@@ -153,7 +153,7 @@ class EventLoop:
         ready = self._sleep(self._sleep_s(now, until))
         if ready.pop(self._alarm.fileno(), None):
             self._alarm.clear()
-        now = time.monotonic()
+        now = monotonic()
         if ready:
             self._process(ready, now)
         if has_missed:

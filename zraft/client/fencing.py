@@ -4,10 +4,10 @@ The highest token of NAME is the value of the key ``fence/NAME``, in decimal dig
 So if two tokens are shown at the same time, the lower one is refused, no matter which nodes are asked.
 """
 
-import time
 from typing import TYPE_CHECKING
 
 from zraft.errors import InvalidRequest, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
+from zraft.system.clock import monotonic
 from zraft.text import one_line
 
 if TYPE_CHECKING:
@@ -41,8 +41,8 @@ def show_token(client: "Client", name: str, token: int) -> None:
         The store could not be read or changed in time.
     """
     key = PREFIX + name
-    until = time.monotonic() + client.timeout_s
-    while time.monotonic() < until:
+    until = monotonic() + client.timeout_s
+    while monotonic() < until:
         entry = client.kv.entry(key)
         highest = None if entry is None else _parse_token(key, entry.value)
         if highest is not None and highest > token:

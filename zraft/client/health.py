@@ -11,6 +11,7 @@ from zraft.config.endpoints import on_this_machine
 from zraft.config.secret import keyring_of
 from zraft.errors import AccessDenied, ConfigError, Unavailable
 from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
 from zraft.wire import names, sockets
 from zraft.wire.requests import From, Hello, Outcome, Queries, Reply, Request, Status, StatusRequest
 from zraft.wire.splitbrain import SPLIT_BRAIN
@@ -65,12 +66,12 @@ def check(config: Config, node: NodeId | None, *, ready: bool, timeout_s: float)
     Unavailable
         The time is over; the text has the last reason.
     """
-    probe = _Probe(config, node, time.monotonic() + timeout_s)
+    probe = _Probe(config, node, monotonic() + timeout_s)
     while True:
         try:
             return probe.reads() if ready else probe.works()
         except Unavailable:
-            if time.monotonic() + 2 * AGAIN_S > probe.until:
+            if monotonic() + 2 * AGAIN_S > probe.until:
                 raise
         time.sleep(AGAIN_S)
 
@@ -115,7 +116,7 @@ class _Probe:
         return f"{self._node or 'the node of this host'} does not answer at {self._endpoint}; start it, or see its log"
 
     def _ask(self, request: Callable[[int], Request], silence: str) -> Reply:
-        within_s = min(max(self.until - time.monotonic(), TIMEOUT_S), ATTEMPT_MAX_S)
+        within_s = min(max(self.until - monotonic(), TIMEOUT_S), ATTEMPT_MAX_S)
         (reply,) = ask(
             self._cluster_id, {self._node: self._endpoint}, request, within_s, keyring=self._keyring
         ).values()

@@ -3,7 +3,6 @@
 On a busy host, the handshake of an encrypted connection can take longer than a status may.
 """
 
-import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -12,6 +11,7 @@ from math import inf
 
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
 from zraft.wire.link import Channel, Connector
 
 PATIENCE_S = 2.0
@@ -34,7 +34,7 @@ class Channels:
 
     def to(self, node: NodeId, endpoint: str) -> tuple[Channel, float]:
         """Return a connection that is about to be asked, and for how long at least to wait for its answer."""
-        key, now = (node, endpoint), time.monotonic()
+        key, now = (node, endpoint), monotonic()
         if (channel := self._open.get(key)) is not None:
             channel.read_reports()
             if [*channel.replies()]:  # It was only late.
@@ -57,7 +57,7 @@ class Channels:
 
     def close_unused(self) -> None:
         """Close the connections that nobody has asked for long."""
-        for key in [key for key, at in self._asked_at.items() if time.monotonic() > at + UNUSED_S]:
+        for key in [key for key, at in self._asked_at.items() if monotonic() > at + UNUSED_S]:
             del self._asked_at[key]
             self._silent_since.pop(key, None)
             self._open[key].read_reports()

@@ -20,6 +20,7 @@ from zraft.client.transactions import (
     milliseconds,
     number,
     raw,
+    stored,
 )
 from zraft.client.watches import Backlog, Watch, revision_call
 from zraft.errors import EmptyKey, InvalidRequest, TooLarge
@@ -37,7 +38,7 @@ _encode = commands.encode
 class KeyValueClient:
     """The key-value store; use it as `Client.kv`.
 
-    Keys are text, stored as UTF-8, or bytes. Values are bytes. Each method has a variant that starts with ``submit_``
+    Keys and values are bytes, or text as UTF-8; reads give bytes. Each method has a variant that starts with ``submit_``
     and returns a future at once; thousands of calls may be under way. The commands of one client are applied in the
     order in which they were submitted. Apart from that, calls under way at the same time may be carried out in any
     order.
@@ -58,7 +59,7 @@ class KeyValueClient:
 
     @operation
     def put(
-        self, key: str | bytes, value: bytes, *, lease: Numbered | int | None = None, ttl_s: float | None = None
+        self, key: str | bytes, value: str | bytes, *, lease: Numbered | int | None = None, ttl_s: float | None = None
     ) -> Call[int]:
         """Set `key` to `value`; return the store's revision, which rises by one with each change.
 
@@ -69,7 +70,7 @@ class KeyValueClient:
             if ttl_s is not None:
                 raise InvalidRequest("lease= and ttl_s= each say when the key goes; give one of them")
             return Call(_MACHINE, encoded((), [Put(key, value, lease)], ()), _read_revision)
-        _check_value(value)
+        value = stored(value)
         write = _encode(commands.Put(self._checked_key(key, value), value))
         return Call(
             _MACHINE, write if ttl_s is None else expiring(milliseconds(ttl_s), write), commands.decode_revision
@@ -77,7 +78,7 @@ class KeyValueClient:
 
     submit_put = submitting(put)
 
-    def submit_puts(self, entries: Iterable[tuple[str | bytes, bytes]]) -> "list[Future[int]]":
+    def submit_puts(self, entries: Iterable[tuple[str | bytes, str | bytes]]) -> "list[Future[int]]":
         """Submit many puts, in order; none of them if one is invalid."""
         puts = [described(self.put)(key, value) for key, value in entries]
         return [self._caller.submit(put) for put in puts]
@@ -88,9 +89,7 @@ class KeyValueClient:
 
         A missing key counts as 0, and gets `ttl_s`. A key that exists keeps its TTL and its lease.
         """
-        if isinstance(by, bool) or not isinstance(by, int) or int(by) not in commands.COUNTS:
-            raise InvalidRequest(f"by must be a whole number of 64 bits with a sign, not {by!r}")
-        command = commands.Increment(self._checked_key(key, b""), int(by), milliseconds(ttl_s))
+        command = commands.Increment(self._checked_key(key, b""), checked_amount(by), milliseconds(ttl_s))
         return Call(_MACHINE, _encode(command), commands.decode_revision)
 
     submit_increment = submitting(increment)
@@ -134,14 +133,19 @@ class KeyValueClient:
 
     @operation
     def compare_and_set(
-        self, key: str | bytes, expected: bytes | int | None, value: bytes | None, *, ttl_s: float | None = None
+        self,
+        key: str | bytes,
+        expected: str | bytes | int | None,
+        value: str | bytes | None,
+        *,
+        ttl_s: float | None = None,
     ) -> Call[int | None]:
         """Set `key` to `value` if it is as expected, atomically.
 
         Parameters
         ----------
         expected
-            Bytes: the value that the key must have. A number: the `mod_revision` that the entry must have, which also
+            Text or bytes: the value that the key must have. A number: the `mod_revision` that the entry must have, which also
             detects a change that was reverted. None: the key must not exist.
         value
             The new value; None removes the key.
@@ -161,9 +165,9 @@ class KeyValueClient:
         if isinstance(expected, int):
             number(expected, "expected")
         elif expected is not None:
-            _check_value(expected)
+            expected = stored(expected)
         if value is not None:
-            _check_value(value)
+            value = stored(value)
         command = commands.CompareAndSet(raw(key) if value is None else self._checked_key(key, value), expected, value)
         write = _encode(command)
         return Call(_MACHINE, write if ttl_s is None else expiring(milliseconds(ttl_s), write), commands.decode_swapped)
@@ -311,9 +315,11 @@ def _watched(key: str | bytes | None, prefix: str | bytes | None, end: str | byt
     return start, raw(end)
 
 
-def _check_value(value: object) -> None:
-    if not isinstance(value, bytes):
-        raise InvalidRequest(f"a value is bytes, not {type(value).__name__}; encode it, or use DistDict")
+def checked_amount(by: int) -> int:
+    """Return what an increment adds; raise `InvalidRequest` if no counter can hold it."""
+    if isinstance(by, bool) or not isinstance(by, int) or int(by) not in commands.COUNTS:
+        raise InvalidRequest(f"by must be a whole number of 64 bits with a sign, not {by!r}")
+    return int(by)
 
 
 def _read_value(result: bytes) -> bytes | None:
@@ -327,7 +333,7 @@ def _read_revision(result: bytes) -> int:
 
 def _read_seconds(result: bytes) -> float | None:
     left_ms = commands.decode_swapped(result)
-    return None if left_ms is None else left_ms / 1_000
+    return left_ms / 1_000 if left_ms else None  # At 0, the key is past its deadline.
 
 
 def _read_existed(result: bytes) -> bool:
@@ -369,7 +375,7 @@ class _Listing:
             return self.next_page()
         start = page.entries[-1].key + b"\0"
         query = Range(start, end_of_prefix(self._prefix), page.revision, self._missing, uncounted=True)
-        self._read_rest = _all_pages(query)
+        self._read_rest = _all_pages(query, page.expired_ms)
         return NextQuery(_encode(query), self._refused)
 
     def _refused(self, reason: str) -> NextQuery | None:
@@ -382,9 +388,9 @@ class _Listing:
         return self.next_page() if self._attempts <= LISTINGS_MAX else None
 
 
-def _all_pages(query: Range) -> Callable[[bytes], Found | NextQuery]:
+def _all_pages(query: Range, expired_ms: int = 0) -> Callable[[bytes], Found | NextQuery]:
     """Return a function that collects the pages of one range."""
-    pages = Pages(query)
+    pages = Pages(query, expired_ms)
     entries: Entries = []
 
     def read(result: bytes) -> Found | NextQuery:

@@ -16,6 +16,7 @@ from zraft.client.subscriptions import Subscriptions
 from zraft.config import Config
 from zraft.errors import ClusterReplaced, ConfigError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
 from zraft.wire.handshakes import RENEW_S
 from zraft.wire.names import present
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
@@ -55,14 +56,14 @@ def find_leader(config: Config, within_s: float = ELECTION_S, *, newer_than: int
     Unavailable
         No node answers.
     """
-    until = time.monotonic() + within_s
+    until = monotonic() + within_s
     while True:
         config, answers = _ask_all(config)
         statuses = {name: status for name, status in answers.items() if status is not None}
         found = elected(statuses, len(config.nodes))
         if found is not None and found.term > newer_than:
             return Leader(found.leader, found.term, endpoint_of(config, found.leader))
-        if time.monotonic() >= until:
+        if monotonic() >= until:
             return None
         time.sleep(_PAUSE_S)
 
@@ -79,7 +80,7 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
     ZraftError
         The leader refused because `target` does not answer or lacks entries, or another node leads afterwards.
     """
-    until = time.monotonic() + within_s
+    until = monotonic() + within_s
     config, _ = ask_all(config)  # It also finds nodes that have swapped their addresses.
     known = [node.id for node in config.nodes]
     if target not in known:
@@ -92,12 +93,12 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
     if before.node == target:
         return before
     request = functools.partial(TransferRequest, target=target)
-    reply = survey(config, request, nodes=[before.node], timeout_s=max(0.0, until - time.monotonic()))[before.node]
+    reply = survey(config, request, nodes=[before.node], timeout_s=max(0.0, until - monotonic()))[before.node]
     if reply is None:
         raise Unavailable(f"the leader {before.node} did not answer in time; check with zraft leader")
     if reply.outcome != Outcome.DONE:
         raise ZraftError(f"{before.node} refused to transfer leadership: {reply.message}; see zraft member list")
-    after = find_leader(config, max(0.0, until - time.monotonic()), newer_than=before.term)
+    after = find_leader(config, max(0.0, until - monotonic()), newer_than=before.term)
     if after is None:
         raise ZraftError(f"{before.node} did not transfer leadership to {target} in time; check with zraft leader")
     if after.node != target:

@@ -5,7 +5,6 @@ leader is found even if no node has named it yet.
 """
 
 import logging
-import time
 from collections.abc import Callable, Mapping
 from typing import TypeVar
 
@@ -15,6 +14,7 @@ from zraft.client.route import NO_MAJORITY_ADVICE
 from zraft.client.topology import Topology, read_endpoints, read_moved
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
 from zraft.wire import requests
 from zraft.wire.link import Channel, Connector, check_cluster
 from zraft.wire.requests import Outcome, Reply
@@ -119,7 +119,7 @@ class LeaderClient:
         for link in self._links.values():
             link.due_at = 0.0
             link.unresolved.clear()  # Ignore answers to earlier requests.
-        while (now := time.monotonic()) < until:
+        while (now := monotonic()) < until:
             for link in self._links.values():
                 if link.due_at <= now:
                     self._send(link, make_request, now)
@@ -185,9 +185,9 @@ class LeaderClient:
             link.unresolved.remove(reply.id)
         link.reason = reply.message or "refused"
         if reply.outcome == Outcome.REFUSED and reply.result == requests.IN_PROGRESS:
-            link.due_at = time.monotonic() + IN_PROGRESS_PAUSE_S
+            link.due_at = monotonic() + IN_PROGRESS_PAUSE_S
             return reply
-        link.due_at = time.monotonic() + PAUSE_S
+        link.due_at = monotonic() + PAUSE_S
         leads = self._links.get(reply.leader or "")
         if reply.leader is not None and leads is not link and (leads is None or leads.reason != "silent"):
             self._hello_ids.add(link.send(requests.Hello(0)))

@@ -100,7 +100,7 @@ class Note(msgspec.Struct, omit_defaults=True):
 def own_note(kind: str = "", *, slots: int = 0, slot: int | None = None, token: int = 0) -> bytes:
     """Return the note of this process."""
     host = os.fsencode(os.uname().nodename).decode("utf-8", "replace")
-    since_ms = time.time_ns() // 1_000_000 if kind else None
+    since_ms = time.clock_gettime_ns(time.CLOCK_REALTIME) // 1_000_000 if kind else None  # freezegun leaves this clock.
     return msgspec.json.encode(Note(host, os.getpid(), kind, since_ms, slots, slot, token))
 
 

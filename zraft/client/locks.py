@@ -13,7 +13,6 @@ the lock protects, and refuse lower ones there: then a program that has lost its
 import logging
 import re
 import threading
-import time
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -24,6 +23,7 @@ from types import TracebackType
 from typing import Self
 
 from zraft.client.caller import Caller
+from zraft.client.deadlocks import check_endless_wait
 from zraft.client.future import Wakeup
 from zraft.client.kv import KeyValueClient
 from zraft.client.leaseclient import LeaseClient
@@ -34,7 +34,7 @@ from zraft.client.transactions import Compare, Get, Nested, Put, end_of_prefix, 
 from zraft.client.watches import Watch
 from zraft.errors import AccessDenied, ClusterReplaced, Compacted, InvalidRequest, Unavailable
 from zraft.machines.kv.commands import Field, Found, KeyValue, Range, Read, TransactionResult, printable
-from zraft.system.clock import boot_ms
+from zraft.system.clock import boot_ms, monotonic
 from zraft.system.host import this_process
 
 LOOK_S = 0.5
@@ -248,11 +248,11 @@ def waiting_time(timeout_s: float | None, timeout: float | None, blocking: bool)
     return next(iter(given), None) if blocking else 0.0
 
 
-class _Attempt:
+class Attempt:
     """One call that wants a turn, until `until` on the monotonic clock, or until `given_up` is set."""
 
     def __init__(self, timeout_s: float | None, given_up: threading.Event, in_block: bool) -> None:
-        self.until = inf if timeout_s is None else time.monotonic() + timeout_s
+        self.until = inf if timeout_s is None else monotonic() + timeout_s
         self.given_up = given_up
         self.in_block = in_block
         """Whether it is that of a ``with`` block, which will end its turn."""
@@ -261,11 +261,11 @@ class _Attempt:
     def prepare_sleep(self) -> bool:
         """Hear every `woken` from now on; return False if it may not wait any longer."""
         self.woken = Wakeup()
-        return time.monotonic() < self.until and not self.given_up.is_set()
+        return monotonic() < self.until and not self.given_up.is_set()
 
     def sleep(self, at_most_s: float = inf) -> Wait:
         """Return the step that sleeps until it is woken, or its time is over."""
-        seconds = min(at_most_s, self.until - time.monotonic())
+        seconds = min(at_most_s, self.until - monotonic())
         return Wait(self.woken, None if seconds == inf else max(0.0, seconds))
 
 
@@ -279,7 +279,7 @@ class Turn(Place):
         """The last key that it has warned of."""
         self.log = _log
 
-    def wait(self, attempt: _Attempt) -> Program[bool]:
+    def wait(self, attempt: Attempt) -> Program[bool]:
         """Wait until all who came before have gone; return False if the attempt ends first.
 
         Raises
@@ -291,15 +291,33 @@ class Turn(Place):
             if not re.fullmatch(rb"[0-9a-f]+", self.behind.removeprefix(self.line)) and self.behind != self._stranger:
                 self._stranger = self.behind
                 self.log.warning(_STRANGER, printable(self.line[:-1]), printable(self.behind), printable(self.line))
-            if not attempt.prepare_sleep():
+            yield from self._before_waiting(attempt)
+            may_wait = attempt.prepare_sleep()
+            overtime_s = 0.0 if may_wait else (yield from self._overtime_s())
+            if not (may_wait or overtime_s):
                 return False
             with self.watch_before(attempt.woken.ring):
-                yield attempt.sleep()
+                yield attempt.sleep() if may_wait else Wait(attempt.woken, overtime_s)
             if attempt.given_up.is_set():
                 return False
             self._caller.connection.check_open()
             self.check_lease(boot_ms())
         return True
+
+    def _before_waiting(self, attempt: Attempt) -> Program[None]:
+        if attempt.until == inf:
+            check_endless_wait(self._caller, self.line[:-1])
+        yield from ()
+
+    def _overtime_s(self) -> Program[float]:
+        """Return how long to wait for the next look although the attempt's time is over; 0 to give up."""
+        yield from ()
+        return 0.0
+
+    def _front(self, count: int) -> Program[list[KeyValue]]:
+        """Return the first entries of the queue."""
+        query = Range(self.line, end_of_prefix(self.line), limit=count, order=Field.CREATED)
+        return (yield from steps(self._kv.read)(query)).entries
 
     def note(self, kind: str, *, holds: bool) -> bytes:
         """Return the value of its key, for a lock of a kind."""
@@ -343,7 +361,7 @@ class _Candidate:
         self._caller, self._name, self._ttl_s = caller, name, ttl_s
         self._kind = kind
         self._kv = KeyValueClient(caller)
-        self._by_process: dict[int, tuple[deque[_Attempt], dict[Turn, _Attempt]]] = {}
+        self._by_process: dict[int, tuple[deque[Attempt], dict[Turn, Attempt]]] = {}
         """A forked process has neither the turn of its parent, nor the calls that wait there."""
         self.token = 0
         self.lost = Loss()
@@ -353,12 +371,12 @@ class _Candidate:
         """The key that was still before the own one when the time to wait was over."""
 
     @property
-    def _attempts(self) -> deque[_Attempt]:
+    def _attempts(self) -> deque[Attempt]:
         """In order. The first one has the place of this object, until its turn has ended."""
         return self._by_process.setdefault(this_process(), (deque(), {}))[0]
 
     @property
-    def _turns(self) -> dict[Turn, _Attempt]:
+    def _turns(self) -> dict[Turn, Attempt]:
         """The present turn, if any. Of several threads that end it, one takes it from here."""
         return self._by_process.setdefault(this_process(), (deque(), {}))[1]
 
@@ -372,7 +390,7 @@ class _Candidate:
         self, value: bytes, timeout_s: float | None, given_up: threading.Event, *, in_block: bool = False
     ) -> Program[Turn | None]:
         """Wait for a turn; return None, and leave the line, if it does not come in time, or after `give_up`."""
-        attempt, turn = _Attempt(timeout_s, given_up, in_block), None
+        attempt, turn = Attempt(timeout_s, given_up, in_block), None
         try:
             self._attempts.append(attempt)
             if (yield from self._wait_for_place(attempt)):
@@ -411,7 +429,7 @@ class _Candidate:
         finally:
             self._give_place(attempt)
 
-    def _wait_for_place(self, attempt: _Attempt) -> Program[bool]:
+    def _wait_for_place(self, attempt: Attempt) -> Program[bool]:
         """Wait until no other call has the place of this object; return False if the attempt ends first."""
         while True:
             may_wait, first = attempt.prepare_sleep(), self._attempts[0]
@@ -424,12 +442,12 @@ class _Candidate:
                 return False
             yield attempt.sleep(LOOK_S)
 
-    def _give_place(self, attempt: _Attempt) -> None:
+    def _give_place(self, attempt: Attempt) -> None:
         self._attempts.remove(attempt)
         with suppress(IndexError):
             self._attempts[0].woken.ring()
 
-    def _wait_in_line(self, value: bytes, attempt: _Attempt) -> Program[Turn | None]:
+    def _wait_in_line(self, value: bytes, attempt: Attempt) -> Program[Turn | None]:
         if self.lost.is_set():
             self.lost = Loss()
         turn = self._new_turn((yield from steps(LeaseClient(self._caller).grant)(self._ttl_s)))

@@ -1,7 +1,6 @@
 """The membership of the cluster: lists, adds, promotes and removes nodes."""
 
 import os
-import time
 from pathlib import Path
 
 import msgspec
@@ -11,6 +10,7 @@ from zraft.client.leaderrequest import LeaderClient, read_result
 from zraft.config import endpoints as parsing
 from zraft.errors import InvalidRequest
 from zraft.raft.types import Endpoints, NodeId
+from zraft.system.clock import monotonic
 from zraft.wire.requests import Joining, Members, MembershipChange, MembersRequest, Outcome
 
 
@@ -80,7 +80,7 @@ class MembersClient:
 
     def _ask(self, request: MembersRequest | MembershipChange) -> Members:
         client = self._client
-        until = time.monotonic() + client.timeout_s
+        until = monotonic() + client.timeout_s
         topology = client.topology()
         known = msgspec.structs.replace(topology, endpoints=self._known | topology.endpoints)
         leader = LeaderClient(known, client.patience_s)

@@ -17,7 +17,11 @@ class Pages:
         Whether `found` needs all entries, to sort them. Otherwise `add` returns them as the result has them.
     """
 
-    def __init__(self, query: Range) -> None:
+    def __init__(self, query: Range, expired_ms: int = 0) -> None:
+        self._expired_ms = expired_ms
+        """That of the first page; see `Found`."""
+        self._total: int | None = None
+        """The `count` of the first page."""
         self._wanted = self._query = query
         self.next: Range | None = query
         self.is_unsorted = False
@@ -35,7 +39,7 @@ class Pages:
 
     def add(self, page: Found) -> list[KeyValue]:
         """Take the answer to `next`; return those of its entries that count."""
-        query = self._query
+        query, page = self._query, self._as_of_first(page)
         if query.order != Field.KEY and page.more and not 0 < query.limit <= len(page.entries):
             changes = {"order": Field.KEY, "descending": False, "limit": 0, "keys_only": False}
             self.next = self._query = msgspec.structs.replace(
@@ -54,6 +58,15 @@ class Pages:
             is_last = page.next is None or (0 < query.limit <= self._count and not has_bounds)
         self.next = None if is_last else self._from(page.next, query.revision or first.revision)
         return entries
+
+    def _as_of_first(self, page: Found) -> Found:
+        """Hide the keys that were past their deadline at the first page."""
+        if self._total is None:
+            self._total, self._expired_ms = page.count, self._expired_ms or page.expired_ms
+        if not self._expired_ms:
+            return page
+        live = [each for each in page.entries if not 0 < each.deadline_ms <= self._expired_ms]
+        return msgspec.structs.replace(page, entries=live, count=self._total)
 
     def _from(self, place: bytes | None, revision: int) -> Range:
         query = self._query

@@ -4,7 +4,6 @@ A watch takes turns: it asks the query, and then waits at the leader until the a
 It does so only while the program waits for it, in that thread or task. So there is nothing to close.
 """
 
-import time
 from collections.abc import Callable, Iterator
 from math import inf
 from typing import Any, Generic
@@ -16,6 +15,7 @@ from zraft.client.future import Wakeup
 from zraft.client.operations import Program, Result, Wait, operation
 from zraft.client.session import BACKOFF_UPPER_S, Call
 from zraft.errors import ClusterReplaced, InvalidRequest, OutcomeUnknown, Unavailable, WrongArgument
+from zraft.system.clock import monotonic
 from zraft.wire.querywatch import Watched, answer_digest
 from zraft.wire.requests import QUERY_WATCHES, From
 
@@ -54,7 +54,7 @@ class Following(Generic[Result]):
     def _until(self, predicate: Callable[[Result], object], timeout_s: float | None) -> Program[Result]:
         if not callable(predicate):
             raise WrongArgument(f"until needs a function of the answer, such as bool, not {type(predicate).__name__}")
-        until = inf if timeout_s is None else time.monotonic() + timeout_s
+        until = inf if timeout_s is None else monotonic() + timeout_s
         answer = yield self._ask()
         while not predicate(result := self._read(answer)):
             if (answer := (yield from self._other_than(answer, until))) is None:
@@ -64,7 +64,7 @@ class Following(Generic[Result]):
     def _other_than(self, answer: bytes, until: float) -> Program[bytes | None]:
         """Return the next answer that is not this one, however long no leader is found; None if that takes too long."""
         watched = _encode(Watched(self._machine, self._query, answer_digest(answer)))
-        while time.monotonic() < until:
+        while monotonic() < until:
             try:
                 yield from self._await_change(watched, until)
                 found: bytes | None = yield from self._within(self._ask(self._repeated), until)
@@ -89,14 +89,14 @@ class Following(Generic[Result]):
                 raise InvalidRequest(why) from None
             raise
         except Unavailable:
-            if time.monotonic() < call.deadline:  # Otherwise `ASK_AGAIN_S` is over.
+            if monotonic() < call.deadline:  # Otherwise `ASK_AGAIN_S` is over.
                 raise
         finally:
             call.is_wanted = False
 
     def _within(self, call: Call[Any], until: float) -> Program[Any]:
         """Return the result of a call; None if it has none in time."""
-        if (left_s := until - time.monotonic()) <= 0:
+        if (left_s := until - monotonic()) <= 0:
             return None
         return (yield Wait(self._caller.submit(call), None if left_s == inf else left_s))
 

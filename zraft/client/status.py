@@ -4,7 +4,6 @@
 """
 
 import functools
-import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
@@ -19,6 +18,7 @@ from zraft.config.secret import keyring_of
 from zraft.errors import ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import Endpoints, NodeId, Role
+from zraft.system.clock import monotonic
 from zraft.text import one_line, size_text
 from zraft.wire import names, requests
 from zraft.wire.addressing import Misdirected, OtherCluster
@@ -287,7 +287,7 @@ def _answers(
 ) -> dict[NodeId, _Answer]:
     """Return the answers that arrive in time, and then those of connections that are not silent."""
     names.wait_for_most(endpoints.values())
-    began = time.monotonic()
+    began = monotonic()
     answers: dict[NodeId, _Answer] = dict.fromkeys(endpoints)
     with channels_for(cluster_id, keyring) as opened:
         channels, deadlines = {}, {}
@@ -296,7 +296,7 @@ def _answers(
             deadlines[name] = began + max(timeout_s, patience_s)
         ids = {name: channel.send(request(0)) for name, channel in channels.items()}
         waiting = dict(channels)
-        while waiting and (now := time.monotonic()) < began + timeout_s + FIRST_ANSWER_MAX_S:
+        while waiting and (now := monotonic()) < began + timeout_s + FIRST_ANSWER_MAX_S:
             deadline = max(map(deadlines.__getitem__, waiting))
             left_s = deadline - now if now < deadline else max(each.until_silent_s() for each in waiting.values())
             if not left_s and not may_be_refused(channels.values()):

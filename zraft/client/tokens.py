@@ -23,6 +23,7 @@ from zraft.config.validation import is_name
 from zraft.errors import AccessDenied, ConfigError, InvalidRequest, KeyRefused, Unavailable
 from zraft.keys import KEY_BYTES, KeyPair, Keyring, as_bytes, as_text, fingerprint, pair_of
 from zraft.raft.types import Endpoints, NodeId
+from zraft.system.clock import monotonic
 from zraft.text import iso
 from zraft.wire.requests import JoinRequest, Outcome, Welcome
 
@@ -133,7 +134,7 @@ def ask_to_join(token: Token, names: tuple[NodeId, ...], endpoints: Endpoints, t
     request = partial(JoinRequest, names=names, endpoints=endpoints)
     with closing(LeaderClient(topology, _PATIENCE_S)) as leader:
         try:
-            reply = leader.ask(request, time.monotonic() + timeout_s, changes=False)
+            reply = leader.ask(request, monotonic() + timeout_s, changes=False)
         except AccessDenied as error:
             raise KeyRefused(_why_refused(token)) from error
         except Unavailable as error:

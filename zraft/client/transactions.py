@@ -45,8 +45,8 @@ class Compare(NamedTuple):
     """``value``, ``version``, ``create_revision``, ``mod_revision`` or ``lease``."""
     relation: str
     """``=``, ``!=``, ``<`` or ``>``."""
-    operand: bytes | int
-    """Bytes for a value, a number for all others."""
+    operand: str | bytes | int
+    """Text or bytes for a value, a number for all others."""
     prefix: bool = False
     """All keys that begin with this one must compare so."""
     end: str | bytes | None = None
@@ -57,7 +57,7 @@ class Put(NamedTuple):
     """Sets a key."""
 
     key: str | bytes
-    value: bytes = b""
+    value: str | bytes = b""
     lease: Numbered | int | None = None
     """The key goes with this lease."""
     previous: bool = False
@@ -109,6 +109,18 @@ def raw(key: str | bytes) -> bytes:
         return key.encode("utf-8", "surrogateescape")
     except UnicodeEncodeError as error:
         raise InvalidRequest(f"a key that UTF-8 cannot hold: {error}; client.kv takes it as bytes") from error
+
+
+def stored(value: str | bytes) -> bytes:
+    """Return a value as bytes, text as UTF-8; raise `InvalidRequest` for anything else."""
+    if isinstance(value, bytes):
+        return value
+    if not isinstance(value, str):
+        raise InvalidRequest(f"a value is bytes or str, not {type(value).__name__}; encode it, or use DistDict")
+    try:
+        return value.encode()
+    except UnicodeEncodeError as error:
+        raise InvalidRequest(f"a value that UTF-8 cannot hold: {error}; pass it as bytes") from error
 
 
 def number(value: int, name: str) -> int:
@@ -187,12 +199,13 @@ def _condition(each: Compare) -> Condition:
     if each.field not in FIELDS or each.relation not in RELATIONS:
         raise InvalidRequest(f"{each}: compare {', '.join(FIELDS)} with {' '.join(RELATIONS)}")
     kind = bytes if each.field == "value" else int
-    if type(each.operand) is not kind:
+    operand = stored(each.operand) if isinstance(each.operand, str) else each.operand
+    if type(operand) is not kind:
         raise InvalidRequest(f"{each}: {each.field} is compared with {kind.__name__}, not {each.operand!r}")
     if isinstance(each.operand, int):
         number(each.operand, each.field)
     key, end = span(each.key, each.end, prefix=each.prefix)
-    return Condition(key, FIELDS[each.field], RELATIONS[each.relation], each.operand, end)
+    return Condition(key, FIELDS[each.field], RELATIONS[each.relation], operand, end)
 
 
 def span(key: str | bytes, end: str | bytes | None, *, prefix: bool) -> tuple[bytes, bytes | None]:
@@ -212,9 +225,9 @@ def _operation(step: Step, depth: int) -> Operation:
             f"a transaction needs lists of Put, Delete, Get, Range or Nested, not of {type(step).__name__}"
         )
     if isinstance(step, Put):
-        if not isinstance(step.value, bytes):
-            raise InvalidRequest(f"a value is bytes, not {type(step.value).__name__}")
-        return Write(raw(step.key), step.value, number_of(step.lease), step.previous, step.keep_value, step.keep_lease)
+        return Write(
+            raw(step.key), stored(step.value), number_of(step.lease), step.previous, step.keep_value, step.keep_lease
+        )
     if isinstance(step, Delete):
         return Remove(*span(step.key, step.end, prefix=step.prefix), step.previous)
     return Range(*span(step.key, None, prefix=step.prefix), limit=number(step.limit, "limit"))

@@ -1,7 +1,5 @@
 """Has the nodes compare their whole states, for ``zraft verify``."""
 
-import time
-
 import msgspec
 
 from zraft.client.leader import find_leader
@@ -11,6 +9,7 @@ from zraft.client.status import ask_all
 from zraft.client.topology import Topology
 from zraft.config import Config
 from zraft.errors import InvalidRequest, StorageError, Unavailable
+from zraft.system.clock import monotonic
 from zraft.wire import splitbrain
 from zraft.wire.comparison import Verification
 from zraft.wire.requests import Outcome, VerifyRequest
@@ -31,7 +30,7 @@ def verify(config: Config, timeout_s: float) -> Verification:
     StorageError
         Two generations of the cluster serve.
     """
-    until = time.monotonic() + timeout_s
+    until = monotonic() + timeout_s
     leader = find_leader(config, min(timeout_s, ELECTION_S))
     if leader is None:
         raise Unavailable("cannot compare: there is no leader; is a majority of the nodes up? zraft status")
@@ -45,7 +44,7 @@ def verify(config: Config, timeout_s: float) -> Verification:
     after = max((status.commit_index for status in known), default=0)
 
     def request(id: int) -> VerifyRequest:
-        return VerifyRequest(id, after, max(0, int((until - time.monotonic()) * _LEADER_SHARE * 1_000)))
+        return VerifyRequest(id, after, max(0, int((until - monotonic()) * _LEADER_SHARE * 1_000)))
 
     able = {node.id: node.client for node in config.nodes if node.id not in older}
     topology = msgspec.structs.replace(Topology.of(config), endpoints=able)

@@ -6,7 +6,6 @@ answer if the cluster has begun anew with the same id. The read also teaches the
 its key is still let in.
 """
 
-import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
@@ -15,6 +14,7 @@ from functools import partial
 from zraft.client.connection import Connection
 from zraft.client.session import Call
 from zraft.errors import AccessDenied, ClusterReplaced, Unavailable
+from zraft.system.clock import monotonic
 from zraft.wire.requests import From, Header, Reply
 
 AGAIN_S = 0.2
@@ -63,9 +63,9 @@ class ClusterCheck:
 
     def advance(self) -> None:
         """Begin a read if one is needed, and return at once."""
-        if not self.is_needed or time.monotonic() < self._again_at or not (self._call is None or self._call.done()):
+        if not self.is_needed or monotonic() < self._again_at or not (self._call is None or self._call.done()):
             return
-        self.is_needed, self._again_at = False, time.monotonic() + AGAIN_S
+        self.is_needed, self._again_at = False, monotonic() + AGAIN_S
         call, seen = self._read(), self._seen
         call.source = From.ANY  # A client may be bound to a follower.
         with suppress(Unavailable):  # The client is being closed.

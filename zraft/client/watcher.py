@@ -2,7 +2,6 @@
 
 import logging
 import threading
-import time
 import weakref
 from collections import deque
 from collections.abc import Callable
@@ -18,6 +17,7 @@ from zraft.client.watches import SILENCE_S, Watch, WatchQueries, revision_call
 from zraft.client.watchlanes import Lanes
 from zraft.client.watchlink import WatchLink, hear
 from zraft.errors import AccessDenied, ClusterReplaced, ProtocolError, Unavailable
+from zraft.system.clock import monotonic
 from zraft.system.descriptors import Bell
 from zraft.system.host import halt_unless
 from zraft.text import one_line
@@ -113,10 +113,10 @@ class Watcher:
 
     def catch_up(self, watch: Watch) -> Program[int]:
         """Ask for progress until a watch has come to the store's present revision; see `Watch.progress`."""
-        until = time.monotonic() + self._connection.timeout_s
+        until = monotonic() + self._connection.timeout_s
         revision: int = yield revision_call()
         while watch.next <= revision and not (watch.is_closed or watch.is_full):
-            if time.monotonic() >= until:
+            if monotonic() >= until:
                 raise Unavailable(
                     f"the watch has not come to revision {revision} in time; is a node behind? zraft status"
                 )
@@ -228,7 +228,7 @@ class Watcher:
         return rest
 
     def _receive(self, own: _Asker, link: WatchLink) -> Reply | None:
-        now, queries = time.monotonic(), own.queries
+        now, queries = monotonic(), own.queries
         own.answer_by = min(own.answer_by, now + ANSWER_S) if queries.awaits_replaced else inf
         may_ask_again = own is self._behind and queries.may_be_replaced and not queries.awaits_replaced
         if may_ask_again and not (len(queries) and link.stirs(self._progress_s)):

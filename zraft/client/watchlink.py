@@ -1,8 +1,7 @@
 """The connection on which the watches of a client ask one node: sends queries, and waits for replies."""
 
-import time
-
 from zraft.errors import Unavailable
+from zraft.system.clock import monotonic
 from zraft.system.descriptors import Bell
 from zraft.wire import sockets
 from zraft.wire.handshakes import RENEW_S
@@ -24,8 +23,8 @@ class WatchLink(Channel):
 
     def ask(self, request: Queries) -> None:
         """Send a query once there is a connection; raise `Unavailable` if the node stays silent instead."""
-        began = time.monotonic()
-        while not sockets.is_connected(self.socket) and self._may_connect(time.monotonic() - began):
+        began = monotonic()
+        while not sockets.is_connected(self.socket) and self._may_connect(monotonic() - began):
             wait([(self.socket, OUT)], RENEW_S)
             self.renew()
         if self.send(request) is None:
@@ -36,8 +35,8 @@ class WatchLink(Channel):
 
     def stirs(self, within_s: float) -> bool:
         """Return whether a reply arrives in time, or is on its way."""
-        until = time.monotonic() + within_s
-        while ready := readable((self.socket, self.monitor), max(0.0, until - time.monotonic())):
+        until = monotonic() + within_s
+        while ready := readable((self.socket, self.monitor), max(0.0, until - monotonic())):
             if self.socket in ready:
                 return True
             if self.take_reports():
@@ -68,6 +67,6 @@ class WatchLink(Channel):
 
 def hear(bell: Bell) -> None:
     """Read the bell until it is silent for a moment."""
-    until = time.monotonic() + SETTLE_MAX_S
-    while time.monotonic() < until and readable([bell.fileno()], SETTLE_S):
+    until = monotonic() + SETTLE_MAX_S
+    while monotonic() < until and readable([bell.fileno()], SETTLE_S):
         bell.clear()

@@ -3,29 +3,51 @@
 A singleton chooses the beat that sends. It stores the time of each run before it sends the task, on the condition that nobody else has
 stored one meanwhile. So no run is sent twice, and a beat that dies between the two steps skips one.
 
+A beat that cannot reach its broker gives up its turn. It connects before it stores a run, so the next beat sends that run. A send
+that fails later may have reached the broker, so that run is skipped.
+
 The settings ``zraft_config`` and ``zraft_beat_name`` of the app replace ZRAFT_CONFIG and the name ``celery-beat.APP``.
 """
 
+import copy
 import logging
 import threading
+import time
+import traceback
+from contextlib import suppress
 from datetime import datetime
 from typing import Any
 
 import msgspec
 from celery import beat
+from kombu.common import ignore_errors
+from kombu.exceptions import ChannelError, EncodeError, OperationalError
 
 from zraft.client.client import Client
 from zraft.client.patterns.singleton import Singleton
+from zraft.contrib.keynames import key_for
 from zraft.errors import Unavailable, ZraftError
 
 LOOK_S = 1.0
 """How long a tick of a standby waits for its turn, and how long after an error the next one comes."""
+_COMPARE_EVERY = 3
+"""After how many ticks a standby compares its schedule with that of the active beat."""
+_BUILT_IN = "celery.backend_cleanup"
+_SUFFIX_BYTES = 40
+"""What the keys add to the beat's name at least: a lease, or ``.runs/`` and a hash."""
+_OF_THE_BROKER = (OperationalError, ChannelError, OSError)
+_OF_THE_ENTRY = (TypeError, ValueError, LookupError, EncodeError)
+"""Errors that an entry's arguments or options cause on each beat."""
 _log = logging.getLogger("celery.beat")
 
 
 class _LastRun(msgspec.Struct):
     at: datetime
     count: int
+
+
+class _CannotSend(Exception):
+    """The beat cannot reach its broker."""
 
 
 class Scheduler(beat.Scheduler):  # type: ignore[misc]
@@ -42,7 +64,12 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         self._loaded_for = 0
         """The token of the turn in which the run times were read."""
         self._revisions: dict[str, int | None] = {}
-        self._job = self._client.singleton(self._name, self._started.set, self._started.clear)
+        self._lock_name = key_for(self._client, "", self._name, spare_bytes=_SUFFIX_BYTES).decode()
+        self._standby_ticks = self._mismatches = 0
+        self._queue()
+
+    def _queue(self) -> None:
+        self._job = self._client.singleton(self._lock_name, self._started.set, self._started.clear)
 
     @property
     def _name(self) -> str:
@@ -57,14 +84,24 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         """Send a task that is due, unless this is a standby; return how long to sleep."""
         assert self._job is not None, "the schedule is set up"
         if not self._started.wait(LOOK_S):
+            self._compare_schedules()
             return 0
         if not self._job.is_active:
             return LOOK_S
         try:
-            if self._loaded_for != (token := self._job.token) or self.schedule.keys() - self._revisions.keys():
+            if self._loaded_for != (token := self._job.token) or self.schedule.keys() != self._revisions.keys():
                 self._load()
                 self._loaded_for = token
-            return float(super().tick(*arguments, **options))
+            if (pause_s := float(super().tick(*arguments, **options))) > 0:
+                self._disconnect()  # Only a new connection shows whether the broker is still there.
+            return pause_s
+        except _CannotSend as error:
+            _log.error("beat: gives up its turn, since it cannot send: %s", error)
+            self._job.close()
+            self._disconnect()
+            time.sleep(LOOK_S)
+            self._queue()
+            return 0
         except ZraftError as error:
             _log.warning("beat: sends nothing until zraft has stored the run time: %s", error)
             self._loaded_for = 0
@@ -72,10 +109,56 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
 
     def reserve(self, entry: Any) -> Any:
         """Store the time of a run that is about to be sent."""
+        self._connect()
         following = next(entry)
         self._store(following)
         self.schedule[entry.name] = following
         return following
+
+    def apply_entry(self, entry: Any, producer: Any = None) -> None:
+        """Send a task that `reserve` has stored."""
+        _log.info("Scheduler: Sending due task %s (%s)", entry.name, entry.task)
+        single = copy.copy(entry)
+        single.options = {"retry": False, **entry.options}  # A retry may send the task twice.
+        try:
+            self.apply_async(single, producer=producer, advance=False)
+        except Exception as error:
+            causes = _causes(error)
+            if isinstance(causes[-1], _OF_THE_ENTRY) and not any(isinstance(each, _OF_THE_BROKER) for each in causes):
+                _log.exception("Message Error: %s", error)
+                return
+            if _is_unsent(causes) and not (single.options["retry"] or self.app.conf.task_send_sent_event):
+                self._store(entry)
+                raise _CannotSend(f"{error}; the next beat sends this run") from error
+            raise _CannotSend(f"{error}; the broker may have this run, so no beat repeats it") from error
+
+    def _connect(self) -> None:
+        try:
+            others = max(0, len(self.connection.alt) - 1)
+            self.connection.ensure_connection(max_retries=others, interval_start=0, interval_step=0)
+        except Exception as error:
+            raise _CannotSend(f"{self.connection.as_uri()}: {error}") from error
+
+    def _disconnect(self) -> None:
+        self.__dict__.pop("producer", None)
+        if (connection := self.__dict__.pop("connection", None)) is not None:
+            ignore_errors(connection, connection.release)
+
+    def _compare_schedules(self) -> None:
+        """Warn once if the active beat has none of this beat's entries; it may need one round to store them."""
+        self._standby_ticks += 1
+        if self._standby_ticks % _COMPARE_EVERY or self._job is None or not self._job.was_standby:
+            return
+        own = {self._key(name) for name in self.schedule if name != _BUILT_IN}
+        with suppress(ZraftError):  # The singleton reports an outage.
+            is_foreign = own and own.isdisjoint(each.key for each in self._client.kv.list(self._key("")))
+            if is_foreign and self._mismatches == 1:
+                _log.warning(
+                    "beat: sends nothing, as the standby of %s, whose schedule has no entry in common with this one;"
+                    " if that is another project, set zraft_beat_name",
+                    self._name,
+                )
+            self._mismatches = self._mismatches + 1 if is_foreign else 0
 
     def close(self) -> None:
         """Hand over to a standby."""
@@ -86,17 +169,24 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 self._client.close()
 
     def _load(self) -> None:
-        """Take the stored run times. A new entry counts from now on, for all beats."""
+        """Take the stored run times, and forget those of removed entries. A new entry counts from now on, for all beats."""
         stored = {each.key: each for each in self._client.kv.list(self._key(""))}
+        self._revisions = {}
         for name, entry in self.schedule.items():
-            found = stored.get(self._key(name))
+            found = stored.pop(self._key(name), None)
             self._revisions[name] = None if found is None else found.mod_revision
             if found is None:
+                if entry.total_run_count or not self.app.conf.beat_schedule.get(name, {}).get("last_run_at"):
+                    entry.last_run_at = (
+                        entry.default_now()
+                    )  # Another release may have sent it, and a third forgotten it.
                 self._store(entry)
             else:
                 last = msgspec.json.decode(found.value, type=_LastRun)
                 zone = last.at.tzinfo and entry.default_now().tzinfo  # A crontab reads the hour of the last run.
                 entry.last_run_at, entry.total_run_count = last.at.astimezone(zone) if zone else last.at, last.count
+        for removed in stored.values():
+            self._client.kv.compare_and_set(removed.key, removed.mod_revision, None)
         self._heap = None
         _log.info("beat: active as %s", self._name)
 
@@ -108,4 +198,20 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         self._revisions[entry.name] = revision
 
     def _key(self, entry: str) -> bytes:
-        return f"{self._name}.runs/{entry}".encode()
+        return key_for(self._client, f"{self._lock_name}.runs/", entry)
+
+
+def _causes(error: BaseException | None) -> list[BaseException]:
+    """Return an exception and those that have led to it."""
+    found: list[BaseException] = []
+    while error is not None and error not in found:
+        found.append(error)
+        error = error.__cause__ or error.__context__
+    return found
+
+
+def _is_unsent(causes: list[BaseException]) -> bool:
+    """Return whether the broker certainly lacks a task: the transport could not open its file or socket."""
+    frames = traceback.walk_tb(causes[-1].__traceback__)
+    is_of_transport = any(each.f_globals["__name__"].startswith("kombu.transport.") for each, _ in frames)
+    return is_of_transport and isinstance(causes[-1], FileNotFoundError | NotADirectoryError)

@@ -19,6 +19,7 @@ from zraft.discovery.survey import Sighting, Survey, is_node_id
 from zraft.errors import KeyRefused
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
 from zraft.system.host import halt_unless, this_process
 from zraft.wire import names
 from zraft.wire.handshakes import RENEW_S
@@ -65,9 +66,9 @@ class Surveyor:
 
     def look(self) -> Survey | None:
         """Return the newest survey at once, and have more made for some seconds."""
-        self._wanted_until, process = time.monotonic() + IDLE_S, this_process()
+        self._wanted_until, process = monotonic() + IDLE_S, this_process()
         if process not in self._threads:
-            thread = threading.Thread(target=self._run, args=(process,), name=f"survey-{self.name}", daemon=True)
+            thread = threading.Thread(target=self._run, args=(process,), name=f"zraft-survey-{self.name}", daemon=True)
             if self._threads.setdefault(process, thread) is thread and (failure := _start(thread)):
                 del self._threads[process]
                 if not self.is_recent:  # A listener may look again at once.
@@ -76,10 +77,10 @@ class Surveyor:
 
     def wait(self, after: Survey | None, timeout_s: float) -> Survey | None:
         """Wait for a newer survey than `after`; return the newest one, also if the time is over first."""
-        until, made = time.monotonic() + timeout_s, threading.Event()
+        until, made = monotonic() + timeout_s, threading.Event()
         self.add_listener(made.set)
         try:
-            while self.look() is after and (left_s := until - time.monotonic()) > 0:
+            while self.look() is after and (left_s := until - monotonic()) > 0:
                 made.wait(min(left_s, HURRIED_EVERY_S))
                 made.clear()
         finally:
@@ -97,7 +98,7 @@ class Surveyor:
     @property
     def is_recent(self) -> bool:
         """Whether the newest survey describes the present."""
-        return time.monotonic() < self._made_at + RECENT_S
+        return monotonic() < self._made_at + RECENT_S
 
     def recent(self) -> Survey:
         """Return a survey of the present. The first one waits some seconds for a slow name server."""
@@ -124,8 +125,8 @@ class Surveyor:
             del self._threads[process]
 
     def _survey_while_wanted(self, questions: "_Questions", process: int) -> None:
-        changed_at = time.monotonic()
-        while (began := time.monotonic()) < self._wanted_until:
+        changed_at = monotonic()
+        while (began := monotonic()) < self._wanted_until:
             before = self.newest
             failure = self._look_ups.renew()
             halt_unless(process)
@@ -134,7 +135,7 @@ class Surveyor:
             if before is None or _outline(before) != _outline(survey):
                 changed_at = began
             until = began + (EVERY_S if _is_complete(survey) or began > changed_at + HURRY_S else HURRIED_EVERY_S)
-            while (left_s := min(until, self._wanted_until) - time.monotonic()) > 0:
+            while (left_s := min(until, self._wanted_until) - monotonic()) > 0:
                 questions.listen(left_s)
 
     def _publish(
@@ -143,7 +144,7 @@ class Surveyor:
         self._place(answers)
         number = self.newest.number + 1 if self.newest else 1
         survey = self.newest = Survey(number, answers, failure, obstacle, refusal, self._look_ups.answers.are_partial)
-        self._made_at = time.monotonic()
+        self._made_at = monotonic()
         for listener, process in self._listeners.copy().items():
             if process == this_process():
                 listener()
@@ -232,15 +233,15 @@ class _LookUps:
 
     def renew(self) -> str:
         """Look the name up, and return why that has failed. A late answer serves the next call, if that comes soon."""
-        is_outdated = time.monotonic() > self._asked_at + IDLE_S
+        is_outdated = monotonic() > self._asked_at + IDLE_S
         if self._running is None or self._running[0] != this_process() or (self._running[2] and is_outdated):
             outcome: list[_Outcome] = []
-            thread = threading.Thread(target=self._run, args=(outcome,), name=f"lookup-{self._name}", daemon=True)
+            thread = threading.Thread(target=self._run, args=(outcome,), name=f"zraft-lookup-{self._name}", daemon=True)
             if failure := _start(thread):
                 return failure
             self._running = this_process(), thread, outcome
             thread.join(ROUND_TRIP_MAX_S if self.addresses else names.SLOW_ANSWER_S)
-        self._asked_at, outcome = time.monotonic(), self._running[2]
+        self._asked_at, outcome = monotonic(), self._running[2]
         if not outcome:
             return NO_ANSWER
         self._running = None
@@ -254,11 +255,11 @@ class _LookUps:
         return ""
 
     def _run(self, outcome: list[_Outcome]) -> None:
-        until = time.monotonic() + REPEATS_S
+        until = monotonic() + REPEATS_S
         try:
             answers = [names.look_up(self._name)]
             is_doubtful = not self.answers.are_partial and is_exchange(self.answers.newest, answers[0])
-            while is_doubtful and len(answers) <= REPEATS and time.monotonic() < until:
+            while is_doubtful and len(answers) <= REPEATS and monotonic() < until:
                 answers.append(names.look_up(self._name))
         except OSError as error:
             outcome.append(error.strerror or str(error))
@@ -315,18 +316,18 @@ class _Questions:
 
     def ask(self, addresses: Collection[str], question: Hello, *, is_first: bool) -> dict[str, Sighting | None]:
         """Return who answers at each address. An answer that was too late for the last call counts, if no newer one comes."""
-        began = time.monotonic()
+        began = monotonic()
         self._connect(addresses, began)
         contacts = self._contacts.values()
         for contact in contacts:
             contact.question, contact.is_due, contact.silent_since = question, True, contact.silent_since or began
         until = began + ROUND_TRIP_MAX_S
-        while any(each.silent_since for each in contacts) and (left_s := until - time.monotonic()) > 0:
+        while any(each.silent_since for each in contacts) and (left_s := until - monotonic()) > 0:
             self.listen(left_s)
             if is_first and _has_majority(each.answer for each in contacts):
-                until = min(until, time.monotonic() + LAST_ANSWERS_S)
-            elif is_first and until <= time.monotonic() < began + FIRST_ANSWER_MAX_S:
-                until = time.monotonic() + self._patience_s()
+                until = min(until, monotonic() + LAST_ANSWERS_S)
+            elif is_first and until <= monotonic() < began + FIRST_ANSWER_MAX_S:
+                until = monotonic() + self._patience_s()
         answers = {address: self._contacts[address].answer for address in addresses}
         for contact in contacts:
             contact.answer = None

@@ -1,15 +1,16 @@
 """Runs the ``-- CMD`` of ``zraft lock``, ``zraft leader --watch`` and ``zraft kv watch`` under a guard: `guard/command.py`."""
 
 import os
+import selectors
 import signal
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
-from zraft.hooks.guard.command import READY
+from zraft.hooks.guard.command import READY, WAITING
 from zraft.signals import name_of
 from zraft.system import family
 from zraft.system.clock import boot_ms
@@ -20,6 +21,11 @@ from zraft.system.terminal import take_foreground
 GUARD = Path(__file__).parent / "guard" / "command.py"
 GRACE_MS = 5_000
 """Time between SIGTERM and SIGKILL for a command that runs when its watch ends."""
+Leftovers = Literal["end", "spare", "wait"]
+"""What the guard does with the processes that a command leaves behind."""
+_STOPPING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+_LOOK_MS = 100
+"""How often to look for `WAITING` after one of those signals."""
 _EXIT_S = 1.0
 """How long `Runner.close` waits after SIGKILL. The guard goes on alone with a process that it may not kill."""
 
@@ -32,6 +38,8 @@ class Result(NamedTuple):
     number: int = 0
     """The exit code, or the signal."""
     reason: str = ""
+    has_waited: bool = False
+    """Whether the command had succeeded, and the guard waited for its background processes."""
 
     @property
     def failure(self) -> str:
@@ -94,10 +102,10 @@ class Runner:
         orders = [f"variable {(name.encode() + b'=' + os.fsencode(text)).hex()}" for name, text in variables.items()]
         self._begin(*orders, *([] if data is None else [f"input {data.hex()}"]), "begin - inf spare again")
 
-    def begin_locked(self, token: int, until_ms: float, *, has_own_group: bool, spares: bool) -> None:
-        """Start it with a deadline, a time of `boot_ms`. Nothing of it is left by then; nor after its exit, unless `spares`."""
+    def begin_locked(self, token: int, until_ms: float, *, has_own_group: bool, leftovers: Leftovers) -> None:
+        """Start it with a deadline, a time of `boot_ms`. Nothing of it is left by then."""
         self._has_own_group, self._until_ms = has_own_group, until_ms
-        self._begin(f"begin {token} {until_ms}{' group' * has_own_group}{' spare' * spares}")
+        self._begin(f"begin {token} {until_ms}{' group' * has_own_group} {leftovers}")
         os.set_blocking(self._orders.fileno(), False)  # The guard reads at once; if not, the lock must not wait for it.
 
     def _begin(self, *orders: str) -> None:
@@ -129,18 +137,35 @@ class Runner:
         self._report += data
         return not data or self._report.endswith(READY.encode())
 
-    def supervise(self, signals: SignalQueue, margin_ms: float) -> Result:
-        """Pass signals on until the run has ended. Kill a guard that is late by half of the margin: it is stopped, or hangs."""
+    def supervise(self, signals: SignalQueue, margin_ms: float, on_long_wait: Callable[[], None]) -> Result:
+        """Pass signals on until the run has ended. Kill a guard that is late by half of the margin: it is stopped, or hangs.
+
+        A signal to stop also ends the wait for background processes. If that wait lasts, `on_long_wait` is called once.
+        """
+        stop, has_told = 0, False
         while self._guard.poll() is None:
             left_ms = self._until_ms + margin_ms / 2 - boot_ms()
             if left_ms <= 0:
                 self._guard.kill()
                 break
-            got = signals.take(left_ms / 1_000)
+            got = signals.take((min(left_ms, _LOOK_MS) if stop else left_ms) / 1_000)
             if got is not None and got.number != signal.SIGCHLD and (self._has_own_group or not got.is_from_terminal):
                 self._has_passed_on = True
                 self._order(f"signal {got.number}")
-        return self.wait()
+            stop = got.number if got is not None and got.number in _STOPPING else stop
+            if stop and self._is_waiting():
+                self.end()
+            elif got is None and not has_told and (has_told := self._is_waiting()):
+                on_long_wait()
+        result = self.wait()
+        return result._replace(how="signal", number=stop) if stop and result.how and result.has_waited else result
+
+    def _is_waiting(self) -> bool:
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._reports, selectors.EVENT_READ)
+            if selector.select(0):
+                self.receive()
+        return WAITING.encode() in self._report
 
     def wait(self) -> Result:
         """Wait for the end of the run. Take the terminal back from a command that had a process group of its own."""
@@ -150,7 +175,7 @@ class Runner:
         if not report.endswith(READY):
             self._guard.wait()
         self._is_running = False
-        *groups, last = report.removesuffix(READY).split("\n")
+        *groups, last = report.removesuffix(READY).replace(WAITING, "").split("\n")
         for group in (int(line.removeprefix("group ")) for line in groups):
             if not last:
                 family.follow(-group)
@@ -158,7 +183,7 @@ class Runner:
                 os.killpg(0, signal.SIGINT)  # Ctrl-C was meant for the script that has called this program, too.
         how, _, rest = last.partition(" ")
         number, _, reason = rest.partition(" ")
-        return Result(how, int(number or 0), reason)
+        return Result(how, int(number or 0), reason, WAITING in report)
 
     def close(self) -> None:
         """End what still runs, and wait for that. An exception, as from a second Ctrl-C, cuts the grace period short."""

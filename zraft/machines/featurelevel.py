@@ -20,9 +20,10 @@ level  version  data format  what begins with it
 4      0.8.0    5            keys of clients and tokens; owners of sessions and leases
 5      0.9.0    6            users' machines come into force; their failures have a code; str and None as results
 6      0.11.0   7            exact codec and `handover` of classes; moves; users of leases; TTLs; increment
+7      0.12.0   8            commands treat a key past its deadline as missing
 =====  =======  ===========  ===========================================================================
 
-Data format 8, of version 0.12.0, adds the commit index and the generation file (`zraft.storage`). They need no level.
+Data format 8 also adds the commit index and the generation file (`zraft.storage`). They need no level.
 
 A log is replayed at the levels at which it was written. So the rules of each level stay, with the texts of their refusals.
 
@@ -46,6 +47,7 @@ QUOTA = DEFERRING = CODES = 3
 KEYS = 4
 OWN_MACHINES = 5
 MOVES = USERS = DEADLINES = 6
+EXACT_DEADLINES = 7
 """The level at which each of these begins."""
 MACHINES_FROM = {"zraft/keys": KEYS}
 """The level at which a newer machine begins. Below it, the machine is in no entry, snapshot or comparison of states."""

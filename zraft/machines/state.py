@@ -514,7 +514,9 @@ class Machines:
         try:
             try:
                 answer = _DONE + (
-                    self._query_watched(machine, query) if store is None else (yield from store.answering(query, key))
+                    self._query_watched(machine, query)
+                    if store is None
+                    else (yield from store.answering(query, key, self.time_ms))
                 )
             except (InvalidRequest, AccessDenied) as refusal:
                 answer = failures.refusal_answer(refusal)

@@ -20,6 +20,13 @@ def _choose() -> int:
 
 
 CLOCK = _choose()
+_MONOTONIC: int = getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC)
+"""The clock of `time.monotonic`; only macOS has the first name."""
+
+
+def monotonic() -> float:
+    """Return what `time.monotonic` returns, also while a test has replaced that function, as freezegun does."""
+    return time.clock_gettime(_MONOTONIC)
 
 
 def boot_ms() -> float:

@@ -4,9 +4,10 @@ import _signal  # type: ignore[import-not-found]
 import os
 import signal
 import threading
-import time
 from collections.abc import Callable
 from math import inf
+
+from zraft.system.clock import monotonic
 
 _SIGNALS = [int(number) for number in signal.valid_signals()]
 HEARS_WITHIN_S = 0.5
@@ -49,9 +50,9 @@ def wait_hearing_signals(wait: Callable[[float], object], timeout_s: float | Non
     A signal that comes just before a sleep, or that another thread gets, does not wake the main thread. Python would run its
     handler only after the sleep, so that a program which waits for a lock could ignore Ctrl-C for ever.
     """
-    until = inf if timeout_s is None else time.monotonic() + timeout_s
+    until = inf if timeout_s is None else monotonic() + timeout_s
     longest_s = HEARS_WITHIN_S if threading.get_ident() == threading.main_thread().ident else threading.TIMEOUT_MAX
-    while not wait(max(0.0, min(until - time.monotonic(), longest_s))):
-        if time.monotonic() >= until:
+    while not wait(max(0.0, min(until - monotonic(), longest_s))):
+        if monotonic() >= until:
             return False
     return True

@@ -6,7 +6,6 @@ header. A node refuses what is meant for another (`replica.addressee`). A client
 one that it has asked, since nodes of older versions answer in any case. Either way, the connection is then made again.
 """
 
-import time
 import zlib
 from weakref import WeakKeyDictionary
 
@@ -14,6 +13,7 @@ import zmq
 
 from zraft.errors import ProtocolError
 from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
 from zraft.wire import codec, names, sockets
 from zraft.wire.sockets import Socket
 
@@ -60,7 +60,7 @@ def was_sent_back(socket: Socket) -> bool:
     count = 0
     while count < sockets.MESSAGES_MAX and sockets.waits(socket):
         cluster_id = codec.cluster_of(sockets.receive(socket))
-        _sent_back[socket] = cluster_id, socket.get_string(zmq.LAST_ENDPOINT), time.monotonic()
+        _sent_back[socket] = cluster_id, socket.get_string(zmq.LAST_ENDPOINT), monotonic()
         count += 1
     return count > 0
 
@@ -70,7 +70,7 @@ def sent_back_by(socket: Socket) -> int | None:
     if socket not in _sent_back:
         return None
     cluster_id, endpoint, at = _sent_back[socket]
-    is_present = time.monotonic() < at + SENT_BACK_S and endpoint == socket.get_string(zmq.LAST_ENDPOINT)
+    is_present = monotonic() < at + SENT_BACK_S and endpoint == socket.get_string(zmq.LAST_ENDPOINT)
     return cluster_id if is_present else None
 
 

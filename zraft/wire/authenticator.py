@@ -5,7 +5,6 @@ in its event loop. So no thread can end and leave the ports open, and while the 
 """
 
 import itertools
-import time
 from collections.abc import Callable
 from typing import Protocol
 
@@ -13,6 +12,7 @@ import zmq
 
 from zraft.errors import ConfigError
 from zraft.keys import Keyring, as_text, fingerprint, new_pair
+from zraft.system.clock import monotonic
 from zraft.wire import sockets
 from zraft.wire.handshakes import ACCEPTED, UNDECIDED, UNKNOWN
 from zraft.wire.sockets import Socket, SocketFactory
@@ -89,8 +89,8 @@ class Authenticator:
             )
 
     def _answer_until(self, outcomes: Socket) -> int | None:
-        until = time.monotonic() + SELF_TEST_S
-        while not sockets.waits(outcomes) and readable([self.socket, outcomes], max(0.0, until - time.monotonic())):
+        until = monotonic() + SELF_TEST_S
+        while not sockets.waits(outcomes) and readable([self.socket, outcomes], max(0.0, until - monotonic())):
             self.answer()
         return next((event for event, _ in sockets.reports(outcomes)), None)
 

@@ -4,12 +4,12 @@ After a refusal libzmq never connects again by itself. With a wrong key of the c
 reports only that the connection was closed, as it does behind a proxy whose server is down.
 """
 
-import time
 from math import inf
 
 import zmq
 
 from zraft.keys import Keyring, as_bytes
+from zraft.system.clock import monotonic
 from zraft.wire import names, sockets
 from zraft.wire.sockets import Socket
 
@@ -70,7 +70,7 @@ class Handshakes:
     @property
     def is_failing(self) -> bool:
         """Whether a handshake has failed lately, so that a `refusal` or a connection may follow."""
-        return time.monotonic() < self._failed_at + FORGOTTEN_S
+        return monotonic() < self._failed_at + FORGOTTEN_S
 
     @property
     def trouble(self) -> str:
@@ -92,7 +92,7 @@ class Handshakes:
         """Note one of the `FAILURES`."""
         if not self.is_failing:
             self._forget()
-        now = self._failed_at = time.monotonic()
+        now = self._failed_at = monotonic()
         if event == _CLOSED and self.keyring is None:
             self._confirmed_at = now  # An encrypted port often closes so, before it is seen to be encrypted.
             return  # libzmq tries again.
@@ -106,7 +106,7 @@ class Handshakes:
 
     def renew(self) -> bool:
         """Connect again if that is due, with the next key of the cluster if need be; return whether it was."""
-        if time.monotonic() < self._due_at:
+        if monotonic() < self._due_at:
             return False
         self._due_at, self._attempts = inf, min(self._attempts + 1, 10)
         if self.keyring is not None:

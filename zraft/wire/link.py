@@ -17,6 +17,7 @@ import zmq
 from zraft.errors import ClusterReplaced, KeyRefused, ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
+from zraft.system.clock import monotonic
 from zraft.wire import handshakes, names, sockets
 from zraft.wire.addressing import Misdirected, OlderGeneration, OtherCluster, misled
 from zraft.wire.codec import REPLY_BYTES_MAX, REPLY_KINDS, Codec, new_boot_id
@@ -64,7 +65,7 @@ class ConnectionWatch:
         """Why handshakes fail."""
         self.handshakes = 0
         """How many connections have been made."""
-        self.absent_since: float | None = time.monotonic()
+        self.absent_since: float | None = monotonic()
         """Since when it is known that there is no connection; None if there is one."""
         self._has_broken = False
         self._descriptor: int | None = None
@@ -109,7 +110,7 @@ class ConnectionWatch:
 
     def _broken(self) -> None:
         if self.absent_since is None:  # A failed handshake loses nothing.
-            self._has_broken, self.absent_since = True, time.monotonic()
+            self._has_broken, self.absent_since = True, monotonic()
 
     def until_silent_s(self) -> float:
         """Return in how many seconds the connection counts as silent if nothing more arrives; 0 if it does now."""
@@ -305,7 +306,7 @@ class Channel(ConnectionWatch):
         self.read_reports()  # Those of earlier connections must not clear the mistake later.
         self.mistake = mistake
         if self._unanswered <= 0 and names.connect_again(self.socket):
-            self._is_moving, self._unanswered, self.absent_since = True, 0, time.monotonic()
+            self._is_moving, self._unanswered, self.absent_since = True, 0, monotonic()
         return Reply(reply.id, Outcome.REFUSED, message=str(mistake)) if reply.outcome == Outcome.REFUSED else None
 
     def replies(self) -> Iterator[Reply]:
@@ -348,8 +349,8 @@ def may_be_refused(watches: Collection[ConnectionWatch]) -> bool:
 
 
 def _wait_for_handshakes(watches: Collection[ConnectionWatch]) -> None:
-    until = time.monotonic() + FIRST_ANSWER_MAX_S
-    while may_be_refused(watches) and time.monotonic() < until and not any(each.failures.refusal for each in watches):
+    until = monotonic() + FIRST_ANSWER_MAX_S
+    while may_be_refused(watches) and monotonic() < until and not any(each.failures.refusal for each in watches):
         readable([each.monitor for each in watches], handshakes.RENEW_S)
         for each in watches:
             each.renew()
@@ -372,7 +373,7 @@ def check_cluster(channels: Collection[Channel], *, waits: bool = False) -> None
     absences = [each.absent_since for each in channels if not each.is_foreign]
     if not foreign or None in absences:
         return
-    left_s = max(filter(None, absences), default=-ABSENT_S) + ABSENT_S - time.monotonic()
+    left_s = max(filter(None, absences), default=-ABSENT_S) + ABSENT_S - monotonic()
     if left_s <= 0:
         raise ClusterReplaced(
             f"the nodes at {', '.join(foreign)} belong to another cluster now: it was restored or replaced; open a new"

@@ -14,7 +14,6 @@ process listens there.
 import os
 import re
 import threading
-import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import ExitStack, suppress
 from typing import Protocol
@@ -22,6 +21,7 @@ from weakref import WeakKeyDictionary
 
 import zmq
 
+from zraft.system.clock import monotonic
 from zraft.wire.waiting import OUT, Source, wait
 
 UNRESOLVED = "cannot be looked up"
@@ -77,11 +77,11 @@ class _Host:
 
     def look_up(self, port: str, wait_s: float = 0.0) -> None:
         """Start a look-up, unless one runs or has just ended; wait for its end until `wait_s` after its start."""
-        now, claim = time.monotonic(), object()
+        now, claim = monotonic(), object()
         if now >= self._again_at and _running.setdefault(self, claim) is claim:
             self._began_at = now
             try:
-                threading.Thread(target=self._run, args=(port,), name=f"lookup-{self.name}", daemon=True).start()
+                threading.Thread(target=self._run, args=(port,), name=f"zraft-lookup-{self.name}", daemon=True).start()
             except RuntimeError:
                 self.failure = "the limit of processes and threads is reached"
                 self._ended()
@@ -99,7 +99,7 @@ class _Host:
             self._ended()
 
     def _ended(self) -> None:
-        self._again_at, self.is_new = time.monotonic() + AGAIN_S, False
+        self._again_at, self.is_new = monotonic() + AGAIN_S, False
         _running.pop(self, None)
         for ended in _waiting.copy():
             ended.set()
@@ -133,10 +133,10 @@ def _host(name: str) -> _Host:
 
 def _wait_for(is_true: Callable[[], bool], within_s: float) -> None:
     """Wait until the end of a look-up makes something true."""
-    until, ended = time.monotonic() + within_s, threading.Event()
+    until, ended = monotonic() + within_s, threading.Event()
     _waiting.add(ended)
     try:
-        while not is_true() and ended.wait(until - time.monotonic()):
+        while not is_true() and ended.wait(until - monotonic()):
             ended.clear()
     finally:
         _waiting.discard(ended)
@@ -314,7 +314,7 @@ def connect(socket: "zmq.Socket[bytes]", endpoint: str, wait_s: float = FIRST_WA
             socket.set(zmq.IPV6, int("[" in shortcut))
             socket.connect(shortcut)
             return
-        _awaiting_shortcut[socket] = shortcut, time.monotonic() + _SHORTCUT_AGAIN_S
+        _awaiting_shortcut[socket] = shortcut, monotonic() + _SHORTCUT_AGAIN_S
     name = host_name(endpoint)
     if name is None:
         socket.connect(endpoint)
@@ -341,9 +341,9 @@ def _is_listening(endpoint: str) -> bool:
 
 def _try_shortcut(socket: "zmq.Socket[bytes]") -> None:
     shortcut, due_at = _awaiting_shortcut[socket]
-    if time.monotonic() < due_at:
+    if monotonic() < due_at:
         return
-    _awaiting_shortcut[socket] = shortcut, time.monotonic() + _SHORTCUT_AGAIN_S
+    _awaiting_shortcut[socket] = shortcut, monotonic() + _SHORTCUT_AGAIN_S
     if _is_listening(shortcut):
         del _awaiting_shortcut[socket]
         _move(socket, shortcut)
@@ -364,7 +364,7 @@ def connect_again(socket: "zmq.Socket[bytes]") -> bool:
         ]
         host.addresses = _preferring({*host.addresses} - {*wrong}, host.addresses)
         host.look_up(connection.port)
-    _mistaken.setdefault(socket, time.monotonic() + MISTAKEN_S)
+    _mistaken.setdefault(socket, monotonic() + MISTAKEN_S)
     renew(socket)  # The time of an earlier call may be over.
     return socket not in _mistaken
 
@@ -382,15 +382,15 @@ def renew(socket: "zmq.Socket[bytes]") -> None:
     if shortcuts and socket in _awaiting_shortcut:
         _try_shortcut(socket)
     connection = _connections.get(socket)
-    if socket in _mistaken and time.monotonic() >= _mistaken[socket]:
+    if socket in _mistaken and monotonic() >= _mistaken[socket]:
         del _mistaken[socket]
         _move(socket, socket.get_string(zmq.LAST_ENDPOINT) if connection is None else _first_endpoint(connection))
     if connection is None:
         return
     host, before = connection.host, connection.endpoint
-    if before and host.addresses == connection.addresses and time.monotonic() < connection.renew_at:
+    if before and host.addresses == connection.addresses and monotonic() < connection.renew_at:
         return
-    connection.renew_at, connection.addresses = time.monotonic() + AGAIN_S, host.addresses
+    connection.renew_at, connection.addresses = monotonic() + AGAIN_S, host.addresses
     is_connected = before is not None and int(socket.get(zmq.EVENTS)) & int(zmq.POLLOUT)
     if not is_connected:
         host.look_up(connection.port)

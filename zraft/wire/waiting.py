@@ -13,6 +13,7 @@ from types import BuiltinFunctionType
 
 import zmq
 
+from zraft.system.clock import monotonic
 from zraft.system.host import halt_unless, this_process
 
 IN, OUT = int(zmq.POLLIN), int(zmq.POLLOUT)
@@ -24,8 +25,11 @@ Source = zmq.Socket[bytes] | int
 def wait(sources: list[tuple[Source, int]], timeout_s: float | None) -> dict[Source, int]:
     """Wait until a source has one of its flags, and return those that have."""
     if type(select.select) is not BuiltinFunctionType:  # Asked each time: gunicorn patches after the import.
-        return _wait_as_greenlet(sources, math.inf if timeout_s is None else time.monotonic() + timeout_s)
-    return dict(zmq.zmq_poll(sources, -1 if timeout_s is None else max(0, math.ceil(timeout_s * 1_000))))
+        return _wait_in_selector(sources, timeout_s)
+    try:
+        return dict(zmq.zmq_poll(sources, -1 if timeout_s is None else max(0, math.ceil(timeout_s * 1_000))))
+    except OverflowError:  # pyzmq keeps `time.monotonic` in 32 bits, and freezegun may set that beyond the year 2038.
+        return _wait_in_selector(sources, timeout_s)
 
 
 def readable(sources: Iterable[Source], timeout_s: float | None) -> dict[Source, int]:
@@ -33,17 +37,33 @@ def readable(sources: Iterable[Source], timeout_s: float | None) -> dict[Source,
     return wait([(source, IN) for source in sources], timeout_s)
 
 
-def _wait_as_greenlet(sources: list[tuple[Source, int]], until: float) -> dict[Source, int]:
-    process = this_process()
+def _wait_in_selector(sources: list[tuple[Source, int]], timeout_s: float | None) -> dict[Source, int]:
+    process, until = this_process(), math.inf if timeout_s is None else monotonic() + timeout_s
     time.sleep(0)  # A loop that always has work must let the others run too.
     while True:
         halt_unless(process)
         # The descriptor of a socket only says that its state may have changed since it was last asked.
-        ready: dict[Source, int] = dict(zmq.zmq_poll(sources, 0))
-        if ready or (left_s := until - time.monotonic()) <= 0:
+        ready = _ready_now(sources)
+        if ready or (left_s := until - monotonic()) <= 0:
             return ready
-        with selectors.DefaultSelector() as selector:
-            for source, flags in sources:
-                writes = isinstance(source, int) and flags == OUT
-                selector.register(source, selectors.EVENT_WRITE if writes else selectors.EVENT_READ)
-            selector.select(None if left_s == math.inf else left_s)
+        _select(sources, None if left_s == math.inf else left_s)
+
+
+def _ready_now(sources: list[tuple[Source, int]]) -> dict[Source, int]:
+    try:
+        return dict(zmq.zmq_poll(sources, 0))
+    except OverflowError:  # As in `wait`.
+        descriptors = _select(sources, 0)
+    states = (
+        (source, flags * (source in descriptors) if isinstance(source, int) else flags & int(source.get(zmq.EVENTS)))
+        for source, flags in sources
+    )
+    return {source: flags for source, flags in states if flags}
+
+
+def _select(sources: list[tuple[Source, int]], timeout_s: float | None) -> set[int]:
+    with selectors.DefaultSelector() as selector:
+        for source, flags in sources:
+            writes = isinstance(source, int) and flags == OUT
+            selector.register(source, selectors.EVENT_WRITE if writes else selectors.EVENT_READ)
+        return {key.fd for key, _ in selector.select(timeout_s)}

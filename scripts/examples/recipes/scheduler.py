@@ -6,9 +6,9 @@ from apscheduler.schedulers.background import BackgroundScheduler
 from flask import Flask
 
 import zraft
+from zraft.contrib.apscheduler import run_as_singleton
 
 app = Flask(__name__)
 scheduler = BackgroundScheduler()
 scheduler.add_job(lambda: print(f"report by {os.getpid()}", flush=True), "interval", seconds=1)
-scheduler.start(paused=True)
-job = zraft.Client().singleton("scheduler", on_start=scheduler.resume, on_stop=scheduler.pause)
+job = run_as_singleton(zraft.Client(), "scheduler", scheduler)  # in place of scheduler.start()

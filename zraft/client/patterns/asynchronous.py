@@ -3,31 +3,40 @@
 import asyncio
 import inspect
 import threading
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Coroutine, Generator
+from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
 from typing import Any, Self
 
-from zraft.client.awaiting import awaited, call
+from zraft.client.awaiting import awaited, call, perform
 from zraft.client.caller import Caller
 from zraft.client.locks import Lock
 from zraft.client.locktimes import LockTimes
+from zraft.client.operations import described
 from zraft.client.patterns import blocks
-from zraft.client.patterns.once import Once
-from zraft.client.patterns.runs import Callback, Run
+from zraft.client.patterns.once import Once, is_failure
+from zraft.client.patterns.runs import Callback, Callbacks, Run
 from zraft.client.patterns.semaphore import Semaphore, Slot
-from zraft.client.patterns.singleton import Singleton, check_callbacks
+from zraft.client.patterns.singleton import Singleton
+from zraft.errors import ZraftError
 
 
 class _TaskRun(Run):
-    """Runs `on_start` as a task. A stop cancels that, waits for its end, and then calls `on_stop`."""
+    """Runs `on_start` or `run` as a task. A stop cancels the task, waits for its end, and then calls `on_stop`.
 
-    def __init__(self, owner: "AsyncSingleton", name: str, wake: Callable[[], None]) -> None:
-        super().__init__(name, wake)
+    A plain function as `run` gets a thread, which cannot be cancelled. So `on_stop` comes before the end of that thread.
+    """
+
+    def __init__(self, owner: "AsyncSingleton", callbacks: Callbacks, name: str, wake: Callable[[], None]) -> None:
+        super().__init__(callbacks, name, wake)
         assert owner.loop is not None, "the singleton has begun"
         self._owner, self._loop, self._stopped = owner, owner.loop, asyncio.Event()
         self.tasks: list[asyncio.Task[None]] = []
+        self._blocking: asyncio.Future[object] | None = None
+        """The call of a plain `run` in its thread."""
+        self._needs_stop = True
 
     @property
     def is_caller(self) -> bool:
@@ -53,7 +62,8 @@ class _TaskRun(Run):
             self._end()
 
     async def _serve(self) -> None:
-        work = asyncio.create_task(self._call("its task", self._owner.on_start))
+        self._make_current()
+        work = asyncio.create_task(self._work())
         self.tasks.append(work)
         try:
             await self._stopped.wait()
@@ -66,37 +76,76 @@ class _TaskRun(Run):
                 if not work.cancelling():
                     work.cancel()
                 await asyncio.wait([work])
-                await self._call("on_stop", self._owner.on_stop)
+                await self._finish()
             finally:
                 self._end()
 
-    async def _call(self, what: str, callback: Callback) -> None:
+    async def _work(self) -> None:
+        run, has_returned = self._callbacks.run, False
+        try:
+            work = run if inspect.iscoroutinefunction(run) else self._run_in_thread
+            has_returned = await self._call("its task", self._callbacks.on_start if run is None else work)
+        finally:
+            if not self._is_stopping and (run is not None or not has_returned):
+                self._needs_stop = self._quit(has_returned=has_returned, blocks=self._blocking is not None)
+
+    async def _run_in_thread(self) -> None:
+        assert self._callbacks.run is not None, "only `run` gets a thread"
+        self._blocking = self._in_thread(self._callbacks.run)
+        if inspect.isawaitable(result := await asyncio.shield(self._blocking)):  # As from ``lambda: poll(url)``.
+            self._blocking = None
+            await result
+
+    async def _finish(self) -> None:
+        blocking, on_stop = self._blocking, self._callbacks.on_stop
+        is_running = blocking is not None and not blocking.done()
+        if self._needs_stop and on_stop is not None:
+            await self._call("on_stop", on_stop if blocking is None else partial(self._stop_in_thread, on_stop))
+        if is_running:
+            await self._call("run", lambda: blocking)
+
+    async def _stop_in_thread(self, on_stop: Callable[[], object]) -> None:
+        if inspect.isawaitable(result := await self._in_thread(on_stop)):
+            await result
+
+    def _in_thread(self, function: Callable[[], object]) -> "asyncio.Future[object]":
+        """Call a function in a daemon thread. In the loop's pool, a call that hangs would block the exit."""
+        outcome: Future[object] = Future()
+        outcome.set_running_or_notify_cancel()
+
+        def work() -> None:
+            self._make_current()
+            try:
+                outcome.set_result(function())
+            except BaseException as error:  # noqa: BLE001 - the task gets it
+                outcome.set_exception(error)
+
+        threading.Thread(target=work, name=f"zraft-singleton {self._name}", daemon=True).start()
+        return asyncio.wrap_future(outcome)
+
+    @property
+    def _is_stopping(self) -> bool:
+        return self._stopped.is_set() or bool(self.tasks[0].cancelling())
+
+    async def _call(self, what: str, callback: Callback) -> bool:
         try:
             if callback is not None and inspect.isawaitable(result := callback()):
                 await result
         except asyncio.CancelledError as error:
-            if not self._stopped.is_set() and not self.tasks[0].cancelling():
-                self._fail(what, error)
+            if not self._is_stopping:
+                self._log_failure(what, error)
             raise
         except Exception as error:  # noqa: BLE001 - it is logged, and another gets its turn
-            self._fail(what, error)
+            self._log_failure(what, error)
+            return False
+        return True
 
 
 class AsyncSingleton:
     """A task that runs in one process at a time; see `AsyncClient.singleton`. Outside a loop, it begins when it is awaited."""
 
-    def __init__(
-        self,
-        caller: Caller,
-        name: str | bytes,
-        ttl_s: float,
-        times: LockTimes,
-        *,
-        on_start: Callback,
-        on_stop: Callback,
-    ) -> None:
-        check_callbacks(takes_coroutines=True, on_start=on_start, on_stop=on_stop)
-        self.on_start, self.on_stop = on_start, on_stop
+    def __init__(self, caller: Caller, name: str | bytes, ttl_s: float, times: LockTimes, callbacks: Callbacks) -> None:
+        self._callbacks = callbacks
         self.loop: asyncio.AbstractEventLoop | None = None
         self._make = partial(Singleton, caller, name, ttl_s, times, self._new_run)
         self._part, self._is_closed = self._make(), False
@@ -110,7 +159,7 @@ class AsyncSingleton:
             self._part = self._make().start()
 
     def _new_run(self, name: str, wake: Callable[[], None]) -> Run:
-        self._run = _TaskRun(self, name, wake)
+        self._run = _TaskRun(self, self._callbacks, name, wake)
         return self._run
 
     @property
@@ -122,6 +171,16 @@ class AsyncSingleton:
     def token(self) -> int:
         """The fencing token of the present or the last turn; 0 before the first."""
         return self._part.token
+
+    @property
+    def error(self) -> ZraftError | None:
+        """Why the task cannot start; see `Singleton`."""
+        return self._part.error
+
+    @property
+    def was_standby(self) -> bool:
+        """Whether this process has waited for another."""
+        return self._part.was_standby
 
     def begin_closing(self) -> None:
         """Do what `close` does, and return at once."""
@@ -145,6 +204,8 @@ class AsyncSingleton:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.close()
+        if error is None and self.error is not None:
+            raise self.error
 
 
 class _Holder:
@@ -178,7 +239,7 @@ class AsyncOnce(_Holder):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await call(self._part.exit, has_failed=error is not None)
+        await call(self._part.exit, has_failed=is_failure(error))
 
 
 class AsyncSlot(_Holder):
@@ -198,8 +259,17 @@ class AsyncSemaphore(_Holder):
     """Lets some holders in at a time, for ``async with``; see `Semaphore`."""
 
     _part: Semaphore
-    acquire = awaited(Semaphore.acquire)
-    release = awaited(Semaphore.release)
+
+    # No ``async def``: `asyncio.wait_for` may run the coroutine in another task, and the slot belongs to the caller.
+    def acquire(
+        self, timeout_s: float | None = None, timeout: float | None = None, *, blocking: bool = True
+    ) -> Coroutine[Any, Any, bool]:
+        """Wait for a slot; return False if none was free in time. The arguments are those of `Lock.acquire`."""
+        return perform(self._part._caller, described(self._part.acquire)(timeout_s, timeout, blocking=blocking))
+
+    def release(self) -> Coroutine[Any, Any, None]:
+        """Give a slot to the next in line; it does no harm if none is held."""
+        return perform(self._part._caller, described(self._part.release)())
 
     @property
     def slot(self) -> int:

@@ -54,6 +54,11 @@ class Mirror:
             entries = self._entries.copy()
         return [entries[key] for key in sorted(entries) if key.startswith(prefix)]
 
+    def count(self) -> int:
+        """Return how many entries there are."""
+        self._check()
+        return len(self._entries)
+
     def note(self, key: bytes, value: bytes | None, revision: int) -> None:
         """Note that a key had this value at a revision; None if it was missing."""
         if self._process != this_process():

@@ -18,6 +18,14 @@ from zraft.client.transactions import Compare, Get, Nested, Put, encoded, expiri
 from zraft.errors import LockLost, OutcomeUnknown, SessionExpired, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Read, TransactionResult, printable
+from zraft.system.threads import is_from_signal_handler
+
+
+def is_failure(error: BaseException | None) -> bool:
+    """Return whether a block that ends with `error` has failed. A signal handler's exit interrupts the work."""
+    if isinstance(error, SystemExit) and isinstance(error.code, int | None):
+        return bool(error.code) or is_from_signal_handler(error)
+    return error is not None
 
 
 class Once:
@@ -29,7 +37,10 @@ class Once:
         Held during the block that has got True.
     """
 
-    def __init__(self, caller: Caller, name: str | bytes, keep_s: float | None, ttl_s: float) -> None:
+    def __init__(
+        self, caller: Caller, name: str | bytes, keep_s: float | None, ttl_s: float, *, blocking: bool = True
+    ) -> None:
+        self._wait_s = None if blocking else 0.0
         self.lock = Lock(caller, name, ttl_s, kind=ONCE)
         self._caller, self._name, self._keep_ms = caller, printable(raw(name)), milliseconds(keep_s, "keep_s")
         self._key = commands.once_key(raw(name))
@@ -53,7 +64,7 @@ class Once:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.exit(has_failed=error is not None)
+        self.exit(has_failed=is_failure(error))
 
     @operation
     def is_done(self) -> Program[bool]:
@@ -69,7 +80,8 @@ class Once:
         """Begin a block; return whether it is to do the work."""
         turn = None
         if not (yield from steps(self.is_done)()):
-            turn = yield from steps(self.lock.join)(b"", None, threading.Event(), in_block=True)
+            turn = yield from steps(self.lock.join)(b"", self._wait_s, threading.Event(), in_block=True)
+        if turn is not None:
             try:
                 is_done = yield from steps(self.is_done)()
             except BaseException:

@@ -5,20 +5,48 @@ import logging
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from contextvars import ContextVar
+
+from zraft.errors import WrongArgument
+from zraft.system.clock import boot_ms
 
 log = logging.getLogger("zraft.singleton")
 """It has no `NullHandler`: nobody waits for a singleton, so its failures must show even without a setup of `logging`."""
 Callback = Callable[[], object] | None
+AT_ONCE_MS = 500
+"""A `run` that returns within this time may have met the `on_stop` of the turn before."""
+_CURRENT: ContextVar["Run | None"] = ContextVar("run", default=None)
+
+
+class Callbacks:
+    """The functions of a singleton. The constructor refuses those that could only fail later, in another thread."""
+
+    def __init__(self, on_start: Callback, on_stop: Callback, run: Callback, *, takes_coroutines: bool) -> None:
+        for name, each in {"on_start": on_start, "on_stop": on_stop, "run": run}.items():
+            if each is not None and not callable(each):
+                raise WrongArgument(f"{name} must be a function, not {type(each).__name__}; pass it without ()")
+            if inspect.iscoroutinefunction(each) and not takes_coroutines:
+                raise WrongArgument(f"{name} is a coroutine function; use AsyncClient.singleton")
+        if on_start is not None and run is not None:
+            raise WrongArgument("give either on_start, which returns, or run, which blocks until on_stop")
+        self.on_start, self.on_stop, self.run = on_start, on_stop, run
+        self.was_stopped_late = False
+        """Whether the last turn's `on_stop` came after the end of `run`."""
 
 
 class Run(ABC):
-    """The common part of runs in a thread and in a task. `wake` is called when it has failed or ended."""
+    """The common part of runs in a thread and in a task. `wake` is called when the work has quit or ended."""
 
-    def __init__(self, name: str, wake: Callable[[], None]) -> None:
-        self._name, self._wake = name, wake
-        self.has_failed = False
+    def __init__(self, callbacks: Callbacks, name: str, wake: Callable[[], None]) -> None:
+        self._callbacks, self._name, self._wake = callbacks, name, wake
+        self.has_quit = False
+        """Whether the work has failed, or `run` has returned by itself."""
         self.has_ended = False
-        """Whether it was stopped, and nothing is left of it."""
+        """Whether the last callback has returned."""
+        self._began_ms = boot_ms()
+        self._follows_late_stop, callbacks.was_stopped_late = callbacks.was_stopped_late, False
+        self._spawned: set[threading.Thread] = set()
+        """The threads that `on_start` has started. Other than tasks, threads inherit no context."""
 
     @property
     @abstractmethod
@@ -33,10 +61,28 @@ class Run(ABC):
     def stop(self) -> None:
         """Have the work end."""
 
-    def _fail(self, what: str, error: BaseException) -> None:
+    def is_current(self) -> bool:
+        """Return whether the calling thread or task is known to do this work."""
+        return _CURRENT.get() is self or threading.current_thread() in self._spawned
+
+    def _make_current(self) -> None:
+        _CURRENT.set(self)
+
+    def _log_failure(self, what: str, error: BaseException) -> None:
         log.error("singleton %s: %s has failed", self._name, what, exc_info=error)
-        self.has_failed = True
+
+    def _quit(self, *, has_returned: bool, blocks: bool) -> bool:
+        """End the turn because the work has ended by itself; return whether `on_stop` is to follow.
+
+        A stop that comes too late may stay pending, as in `socketserver`, and end the next blocking `run` at once. That run
+        has had its stop. Another would spoil each later turn.
+        """
+        if has_returned:
+            log.warning("singleton %s: run has returned, so this process gives up its turn", self._name)
+        has_had_stop = has_returned and self._follows_late_stop and boot_ms() < self._began_ms + AT_ONCE_MS
+        self._callbacks.was_stopped_late, self.has_quit = blocks and not has_had_stop, True
         self._wake()
+        return not has_had_stop
 
     def _end(self) -> None:
         self.has_ended = True
@@ -44,52 +90,70 @@ class Run(ABC):
 
 
 class ThreadRun(Run):
-    """Calls `on_start` in a thread of its own, so that `on_stop` comes in time however long that takes.
+    """Calls `on_start` or `run` in a thread of its own, so that `on_stop` comes in time however long that takes.
 
     An `on_start` that outlasts `on_stop` may have started something afterwards. So `on_stop` is then called again.
     """
 
-    def __init__(self, on_start: Callback, on_stop: Callback, name: str, wake: Callable[[], None]) -> None:
-        super().__init__(name, wake)
-        self._on_start, self._on_stop = on_start, on_stop
-        self._thread = threading.Thread(target=self._start, name=f"zraft-singleton {name}", daemon=True)
+    def __init__(self, callbacks: Callbacks, name: str, wake: Callable[[], None]) -> None:
+        super().__init__(callbacks, name, wake)
+        target = self._start if callbacks.run is None else self._block
+        self._thread = threading.Thread(target=target, name=f"zraft-singleton {name}", daemon=True)
         self._lock = threading.Lock()
         """Held during `stop`."""
-        self._is_starting, self._is_stopped = True, False
+        self._is_working, self._is_stopped = True, False
 
     @property
     def is_caller(self) -> bool:
-        """Whether `on_start` calls."""
+        """Whether `on_start` or `run` calls."""
         return threading.current_thread() is self._thread
 
     def begin(self) -> None:
-        """Call `on_start`."""
+        """Call `on_start` or `run`."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Call `on_stop`."""
+        """Call `on_stop`, unless the thread of `run` does."""
         with self._lock:
-            self._is_stopped = True
-            self._call("on_stop", self._on_stop)
-            if not self._is_starting:
-                self._end()
+            if not self._is_stopped:
+                self._is_stopped = True
+                self._call("on_stop", self._callbacks.on_stop)
+                if not self._is_working:
+                    self._end()
 
     def _start(self) -> None:
-        has_returned = self._call("on_start", self._on_start)
+        before = threading.enumerate()
+        has_returned = self._call("on_start", self._callbacks.on_start)
+        self._spawned = {*threading.enumerate()}.difference(before)
         with self._lock:
-            self._is_starting = False
-            self.has_failed |= not has_returned
-            is_late = self._is_stopped
+            self._is_working, is_late = False, self._is_stopped
+            if not has_returned:
+                self._quit(has_returned=False, blocks=False)
         if is_late:
-            self.stop()
-        self._wake()
+            if self._callbacks.on_start is not None and self._callbacks.on_stop is not None:
+                log.warning(
+                    "singleton %s: on_start has outlasted on_stop, which is called again; pass work that blocks as run=",
+                    self._name,
+                )
+            self._call("on_stop", self._callbacks.on_stop)
+            self._end()
+
+    def _block(self) -> None:
+        has_returned = self._call("run", self._callbacks.run)
+        with self._lock:
+            was_stopped, self._is_stopped = self._is_stopped, True
+        # In this thread, since an `on_stop` may wait for ever for work that has never begun.
+        if not was_stopped and self._quit(has_returned=has_returned, blocks=True):
+            self._call("on_stop", self._callbacks.on_stop)
+        self._end()
 
     def _call(self, what: str, callback: Callback) -> bool:
+        self._make_current()
         try:
             if callback is not None and inspect.iscoroutine(result := callback()):
                 result.close()
                 raise TypeError(f"{what} returns a coroutine, which nothing awaits; use AsyncClient.singleton")
-        except BaseException as error:
-            log.error("singleton %s: %s has failed", self._name, what, exc_info=error)
+        except BaseException as error:  # noqa: BLE001 - it is logged, and another process gets its turn
+            self._log_failure(what, error)
             return False
         return True

@@ -5,7 +5,7 @@ holders are at the front of the line, and the next program sees which slots are 
 """
 
 import threading
-from contextvars import ContextVar
+from collections.abc import Iterator
 from types import TracebackType
 
 import msgspec
@@ -15,16 +15,18 @@ from zraft.client.leases import Lease
 from zraft.client.lockholders import SEMAPHORE, own_note, read_note
 from zraft.client.locks import Lock, Turn, waiting_time
 from zraft.client.operations import Program, operation, steps
-from zraft.client.patterns import blocks
+from zraft.client.patterns import blocks, owners
 from zraft.client.transactions import end_of_prefix
 from zraft.client.watches import Watch
 from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import Found, KeyValue, Range, printable
+from zraft.system.clock import boot_ms
 from zraft.system.host import this_process
 
 SLOTS_MAX = 10_000
-_OWN: ContextVar[tuple["Slot", ...]] = ContextVar("slots", default=())
-"""The slots that this thread or task has taken."""
+SETTLE_MS = 2_000
+"""How long an attempt without time waits for a program ahead that does not take its free slot."""
+_LOOK_S = 0.2
 
 
 class _SlotTurn(Turn):
@@ -35,6 +37,8 @@ class _SlotTurn(Turn):
         self._slots, self.slot = slots, 0
         self._is_next = False
         """Whether all before it are holders."""
+        self._seen: tuple[list[int], float] = [], 0.0
+        """The revisions at the front of the queue, and since when they are the same."""
 
     def looking(self) -> Range:
         """Return the query for this program's key, and as many before it as there are slots."""
@@ -54,6 +58,18 @@ class _SlotTurn(Turn):
     def note(self, kind: str, *, holds: bool) -> bytes:
         """Return the value of its key."""
         return own_note(kind, slots=self._slots, slot=self.slot if holds else None)
+
+    def _overtime_s(self) -> Program[float]:
+        """Go on waiting while a slot is free: the programs ahead are about to take their slots, or to leave."""
+        if self._is_next:
+            return 0.0
+        front = yield from self._front(self._slots)
+        notes = [note for each in front if (note := read_note(each.value)) and note.slots == self._slots]
+        if len(notes) < len(front) or all(each.slot is not None for each in notes):
+            return 0.0
+        if (revisions := [each.mod_revision for each in front]) != self._seen[0]:
+            self._seen = revisions, boot_ms()
+        return _LOOK_S if boot_ms() < self._seen[1] + SETTLE_MS else 0.0
 
     def _slot_of(self, entry: KeyValue) -> int | None:
         note = read_note(entry.value)
@@ -101,7 +117,7 @@ class Semaphore:
     """Lets `slots` holders in at a time, in the order in which they have asked; see `Client.semaphore`.
 
     Threads and tasks may share it, and each takes a slot of its own. `slot`, `token`, `lost` and `release` are those of the caller's
-    newest slot; if it has none, of the newest of this object.
+    newest slot. Only a caller that has never called `acquire` means the newest slot of this object.
     """
 
     def __init__(self, caller: Caller, name: str | bytes, slots: int, ttl_s: float) -> None:
@@ -118,8 +134,14 @@ class Semaphore:
     @property
     def present(self) -> Slot:
         """The slot that the caller means."""
-        held = self._held.copy()
-        return next((each for each in reversed([*held, *_OWN.get()]) if each in held), self._last)
+        known, is_owner = owners.known_slots(self)
+        last = known[-1] if is_owner and known else self._last
+        return next(self._releasable(known, is_owner), last)
+
+    def _releasable(self, known: list[Slot], is_owner: bool) -> Iterator[Slot]:
+        """Yield the held slots that a caller may mean, the likeliest first."""
+        slots = [*known] if is_owner else [*self._held.copy(), *known]
+        return (each for each in reversed(slots) if each in self._held and each.turn is not None)
 
     @property
     def slot(self) -> int:
@@ -141,21 +163,35 @@ class Semaphore:
         self, timeout_s: float | None = None, timeout: float | None = None, *, blocking: bool = True
     ) -> Program[bool]:
         """Wait for a slot; return False if none was free in time. The arguments are those of `Lock.acquire`."""
-        return (yield from steps(self.take)(waiting_time(timeout_s, timeout, blocking))) is not None
+        own = owners.own_slots(self)
+
+        def acquiring() -> Program[bool]:
+            return (yield from self._take(own, waiting_time(timeout_s, timeout, blocking))) is not None
+
+        return acquiring()
 
     @operation
     def release(self) -> Program[None]:
         """Give a slot to the next in line; it does no harm if none is held."""
-        return steps(self.give)(self.present)
+        return self._release(*owners.known_slots(self))
+
+    def _release(self, known: list[Slot], is_owner: bool) -> Program[None]:
+        for slot in self._releasable(known, is_owner):
+            if self._held.pop(slot, False) is None:  # Otherwise another thread was faster.
+                yield from steps(self.give)(slot)
+                return
 
     @operation
     def take(self, timeout_s: float | None) -> Program[Slot | None]:
         """Return a slot; None if none was free in time."""
+        return self._take(owners.own_slots(self), timeout_s)
+
+    def _take(self, own: list[Slot], timeout_s: float | None) -> Program[Slot | None]:
         slot = Slot(self._caller, self._name, self._slots, self._ttl_s)
         if not (yield from steps(slot.acquire)(timeout_s)):
             return None
         self._held[slot], self._last = None, slot
-        _OWN.set((*(each for each in _OWN.get() if each.turn is not None), slot))
+        own[:] = *(each for each in own if each.turn is not None), slot
         return slot
 
     @operation

@@ -1,46 +1,82 @@
 """`Singleton`: work that runs in one process at a time, and moves when that process goes.
 
-A thread stands in the line of a lock. With its turn it starts the work, and stops it `grace_s` before the lease can have run out.
+A thread drives the state machine of `lifecycle`: it waits for a lock, starts the work, and stops it `grace_s` before the lease can
+have run out. Python does not tell for whom a thread works. So a handover waits for all background work that has begun in the turn.
 """
 
-import atexit
-import inspect
-import sys
 import threading
+import time
 from collections.abc import Callable
 from math import inf
 from types import TracebackType
 from typing import Self
 
+from zraft.client import deadlocks
 from zraft.client.caller import Caller
 from zraft.client.leases import Lease
-from zraft.client.lockholders import SINGLETON
-from zraft.client.locks import Lock, Turn
+from zraft.client.lockholders import SINGLETON, own_note, read_note
+from zraft.client.locks import Attempt, Lock, Turn, key_in_line
 from zraft.client.locktimes import LockTimes
+from zraft.client.operations import Program
+from zraft.client.patterns import exits
+from zraft.client.patterns.lifecycle import Facts, Lifecycle, State
 from zraft.client.patterns.runs import Run, log
+from zraft.client.servers import warn_of_reloader
 from zraft.client.transactions import raw
-from zraft.errors import ClusterReplaced, OutcomeUnknown, SessionExpired, Unavailable, WrongArgument, ZraftError
-from zraft.machines.kv.commands import printable
+from zraft.errors import (
+    ClusterReplaced,
+    InvalidRequest,
+    LeaseNotFound,
+    OutcomeUnknown,
+    SessionExpired,
+    Unavailable,
+    ZraftError,
+)
+from zraft.machines.kv.commands import KeyValue, check_entry, printable
+from zraft.system import threads
 from zraft.system.clock import boot_ms
 from zraft.system.host import halt_unless, this_process, wait_hearing_signals
 
-DELAY_MIN_MS, DELAY_MAX_MS = 1_000, 60_000
-"""The delay after a failure doubles from one to the other. A run that has lasted the longer time resets it."""
-RETRY_MS = 500
-"""The delay during an outage."""
+_LOOK_MS = 10
+"""How often a singleton that stops looks at the program's threads, which signal nothing."""
+_CLOSING = (__name__, "close")
+"""A thread inside this function waits for a handover, so no handover waits for that thread."""
 _SLEEP_MAX_MS = 500
 """A sleep does not count the time in which the host is suspended."""
+_OVERDUE = "singleton %s has not stopped within grace_s, so it may overlap with the next"
 running: set["Singleton"] = set()
 """Those that have started, and are not closed."""
 
 
-def check_callbacks(*, takes_coroutines: bool, **callbacks: object) -> None:
-    """Refuse callbacks that could only fail later, in another thread."""
-    for name, each in callbacks.items():
-        if each is not None and not callable(each):
-            raise WrongArgument(f"{name} must be a function, not {type(each).__name__}; pass it without ()")
-        if inspect.iscoroutinefunction(each) and not takes_coroutines:
-            raise WrongArgument(f"{name} is a coroutine function; use AsyncClient.singleton")
+def _close_all() -> None:
+    for each in (jobs := running.copy()):
+        each.begin_closing()
+    for each in jobs:
+        each.close()
+
+
+class _StandbyTurn(Turn):
+    """A place in the queue that reports the holder's entry, and whether this program is next."""
+
+    report: Callable[[KeyValue, bool], None]
+
+    def _before_waiting(self, attempt: Attempt) -> Program[None]:
+        for first in (yield from self._front(1)):
+            if first.key != self.key:
+                self.report(first, first.key == self.behind)
+
+
+class _StandbyLock(Lock):
+    """The lock of a singleton."""
+
+    def __init__(self, caller: Caller, name: bytes, ttl_s: float, report: Callable[[KeyValue, bool], None]) -> None:
+        super().__init__(caller, name, ttl_s, kind=SINGLETON)
+        self._report = report
+
+    def _new_turn(self, lease: Lease) -> Turn:
+        turn = _StandbyTurn(self._caller, self._name, lease)
+        turn.report = self._report
+        return turn
 
 
 class Singleton:
@@ -50,6 +86,11 @@ class Singleton:
     ----------
     token : int
         The fencing token of the present or the last turn; 0 before the first.
+    error : ZraftError or None
+        Why the work cannot start, such as `AccessDenied`; None for a standby, and during an outage. The singleton goes on
+        trying. The end of its ``with`` block raises this error.
+    was_standby : bool
+        Whether this process has waited for another.
     """
 
     def __init__(
@@ -60,23 +101,31 @@ class Singleton:
         times: LockTimes,
         new_run: Callable[[str, Callable[[], None]], Run],
     ) -> None:
-        self._lock = Lock(caller, name, ttl_s, kind=SINGLETON)
+        self._lock = _StandbyLock(caller, raw(name), ttl_s, self._note_holder)
+        if (limits := caller.limits) is not None:
+            longest = key_in_line(raw(name), (1 << 63) - 1)
+            check_entry(longest, own_note(SINGLETON), limits.key_bytes_max, limits.value_bytes_max)
         self._caller, self._name, self._times, self._new_run = caller, printable(raw(name)), times, new_run
-        self.token = 0
+        self.token, self.was_standby = 0, False
+        self.error: ZraftError | None = None
+        self._life = Lifecycle(times.grace_ms)
         self._process = this_process()
         self._closing, self._woken, self._closed = threading.Event(), threading.Event(), threading.Event()
         self._active: Lease | None = None
+        self._turn: Turn | None = None
+        self._is_in_outage = self._has_named_holder = False
+        self._older_work: set[object] = set()
+        """What the program's threads were doing before this turn."""
         self._run: Run | None = None
         self._thread = threading.Thread(target=self._main, name=f"zraft-singleton-lock {self._name}", daemon=True)
 
     def start(self) -> Self:
         """Begin to stand in line."""
         self._caller.connection.check_open()
+        self._caller.closing_first.insert(0, self.begin_closing)  # So that the singletons of a client stop together.
         self._caller.closing_first.append(self.close)
         running.add(self)
-        atexit.register(self.close)
-        if (util := sys.modules.get("multiprocessing.util")) is not None:  # Its children may skip `atexit`.
-            util.Finalize(None, self.close, exitpriority=0)
+        exits.call_at_end(_close_all)
         self._thread.start()
         return self
 
@@ -84,7 +133,7 @@ class Singleton:
     def is_active(self) -> bool:
         """Whether the work may run here now. It looks at the clock, so it is right also after the process has stood still."""
         lease = self._active
-        return lease is not None and self._may_run(lease)
+        return lease is not None and not lease.lost.is_set() and boot_ms() < self._stops_ms(lease)
 
     def uses(self, endpoint: str) -> bool:
         """Return whether its cluster has a node with this client endpoint."""
@@ -101,9 +150,10 @@ class Singleton:
             wait_hearing_signals(self._closed.wait, None)
 
     def begin_closing(self) -> None:
-        """Do the same, and return at once."""
-        self._lock.give_up(self._closing)
-        self._woken.set()
+        """Do what `close` does, and return at once."""
+        if self._process == this_process():
+            self._lock.give_up(self._closing)
+            self._woken.set()
 
     def __enter__(self) -> Self:
         return self
@@ -112,94 +162,138 @@ class Singleton:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+        if error is None and self.error is not None:
+            raise self.error
 
     # -- its thread --------------------------------------------------------------------------------------------------------
 
     def _main(self) -> None:
+        life = self._life
+        actions = {
+            State.QUEUED: self._queue,
+            State.RUNNING: self._start_work,
+            State.STOPPING: self._stop_work,
+            State.OVERDUE: self._report_overdue,
+            State.RELEASED: self._release,
+        }
         try:
-            self._take_turns()
+            self._queue()
+            while life.state is not State.CLOSED:
+                if not life.advance(facts := self._facts()):
+                    self._nap(facts)
+                elif life.state in actions:
+                    actions[life.state]()
         finally:
-            self._caller.closing_first.remove(self.close)
+            self._release()
+            for each in (self.begin_closing, self.close):
+                self._caller.closing_first.remove(each)
             running.discard(self)
-            atexit.unregister(self.close)
             self._closed.set()
 
-    def _take_turns(self) -> None:
-        delay_ms, is_in_outage = 0, False
-        while not self._closing.is_set() and self._caller.is_open:
-            try:
-                has_failed, lasted_ms = self._take_turn()
-            except ZraftError as error:
-                if (
-                    isinstance(error, Unavailable | OutcomeUnknown | SessionExpired)
-                    and type(error) is not ClusterReplaced
-                ):
-                    if not is_in_outage and not self._closing.is_set():
-                        log.warning("singleton %s waits for the cluster: %s", self._name, error)
-                    is_in_outage = True
-                    self._sleep(self._closing.is_set, boot_ms() + RETRY_MS)
-                    continue
-                log.error("singleton %s cannot join the lock's queue, and retries: %s", self._name, error)
-                has_failed, lasted_ms = True, 0
-            is_in_outage, delay_ms = False, delay_ms if lasted_ms < DELAY_MAX_MS else 0
-            if has_failed:
-                delay_ms = min(DELAY_MAX_MS, max(DELAY_MIN_MS, 2 * delay_ms))
-                self._sleep(self._closing.is_set, boot_ms() + delay_ms)
-            self._sleep(lambda: self._closing.is_set() or self._run is None or self._run.has_ended, inf)
+    def _facts(self) -> Facts:
+        if exits.has_program_ended() or not self._caller.is_open:
+            self._closing.set()
+        turn, run = self._turn, self._run
+        has_callbacks = run is not None and not run.has_ended
+        return Facts(
+            has_callbacks=has_callbacks,
+            has_threads=self._life.state is State.STOPPING and not has_callbacks and self._has_busy_threads(),
+            has_quit=run is not None and run.has_quit,
+            has_lock=turn is not None and not turn.lease.lost.is_set(),
+            may_run_until_ms=-inf if turn is None else self._stops_ms(turn.lease),
+            is_refused=self.error is not None and not self._is_in_outage,
+            is_closing=self._closing.is_set(),
+            now_ms=boot_ms(),
+        )
 
-    def _take_turn(self) -> tuple[bool, float]:
-        """Wait for a turn, and work during it; return whether the work has failed, and how long it has run."""
-        turn = self._lock.join(b"", None, self._closing)
+    def _nap(self, facts: Facts) -> None:
+        if self._life.state is State.RUNNING:
+            warn_of_reloader(self._name)
+        left_ms = self._life.due_ms - facts.now_ms
+        self._woken.wait(min(left_ms if left_ms > 0 else inf, _LOOK_MS if facts.has_threads else _SLEEP_MAX_MS) / 1_000)
+        self._woken.clear()
         halt_unless(self._process)
-        if turn is None:
-            return False, 0
-        began_ms = boot_ms()
+
+    def _queue(self) -> None:
         try:
-            return self._serve(turn), boot_ms() - began_ms
-        finally:
-            try:
-                self._lock.end(turn)
-            except ZraftError as error:
-                log.info("singleton %s could not hand over, and its client goes on trying: %s", self._name, error)
+            turn = self._lock.join(b"", None, self._closing)
+        except ZraftError as error:
+            self._note_failure(error)
+            return
+        halt_unless(self._process)
+        if turn is not None:
+            turn.lease.on_renewal = self._woken.set
+            self._turn, self.error = turn, None
+            self._is_in_outage = self._has_named_holder = False
 
-    def _serve(self, turn: Turn) -> bool:
-        lease = turn.lease
-        lease.on_renewal = self._woken.set
-        self._sleep(lambda: self._closing.is_set() or lease.lost.is_set() or self._may_run(lease), inf)
-        if self._closing.is_set() or lease.lost.is_set():
-            return False
-        run = self._run = self._new_run(self._name, self._woken.set)
-        self.token, self._active = turn.token, lease
-        log.info("singleton %s starts, with the token %d", self._name, turn.token)
-        run.begin()
-        while self._may_run(lease) and not (self._closing.is_set() or run.has_failed):
-            self._nap(self._stops_ms(lease))
+    def _note_failure(self, error: ZraftError) -> None:
+        is_temporary = isinstance(error, Unavailable | OutcomeUnknown | SessionExpired | LeaseNotFound)
+        was_in_outage, self._is_in_outage = self._is_in_outage, is_temporary and type(error) is not ClusterReplaced
+        if not self._is_in_outage:
+            log.error("singleton %s cannot join the lock's queue, and retries: %s", self._name, error)
+            self.error = error
+        elif not was_in_outage and not self._closing.is_set():
+            log.warning("singleton %s waits for the cluster: %s", self._name, error)
+
+    def _note_holder(self, first: KeyValue, is_next: bool) -> None:
+        self.was_standby, self._is_in_outage, self.error = True, False, None
+        key, note = f"the key {printable(first.key)}", read_note(first.value)
+        if is_next and not (first.lease or first.deadline_ms):
+            self.error = InvalidRequest(f"{key} blocks singleton {self._name}; delete it, or choose another name")
+        if not self._has_named_holder:
+            self._has_named_holder = True
+            holder = key if note is None else f"pid {note.pid} on {note.host}"
+            log.info("singleton %s is a standby, and waits for %s", self._name, holder)
+
+    def _start_work(self) -> None:
+        assert self._turn is not None, "the lock is held"
+        self._older_work = set(threads.background_work(_CLOSING))
+        self._run = self._new_run(self._name, self._woken.set)
+        deadlocks.held[deadlocks.identity(self._caller, self._turn.line[:-1])] = self._run.is_current
+        self.token, self._active = self._turn.token, self._turn.lease
+        log.info("singleton %s starts, with the token %d", self._name, self.token)
+        self._run.begin()
+
+    def _stop_work(self) -> None:
+        assert self._run is not None, "the work has begun"
         self._active = None
-        if not (self._closing.is_set() or run.has_failed):
+        if not (self._closing.is_set() or self._run.has_quit):
             log.warning("singleton %s stops, since its lock is lost or could not be renewed in time", self._name)
-        self._stop(run)
-        return run.has_failed
+        self._run.stop()
+        if self._run.has_ended and boot_ms() > self._life.due_ms + self._times.margin_ms:
+            log.error(_OVERDUE, self._name)
 
-    def _stop(self, run: Run) -> None:
-        """Wait for the end of the work. Only a close does not wait beyond the grace."""
-        ends_ms = boot_ms() + self._times.grace_ms
-        run.stop()
-        self._sleep(lambda: run.has_ended, ends_ms)
-        if not run.has_ended or boot_ms() > ends_ms + self._times.margin_ms:
-            log.error("singleton %s has not stopped within grace_s, so it may overlap with the next", self._name)
-        self._sleep(lambda: run.has_ended or self._closing.is_set(), inf)
+    def _report_overdue(self) -> None:
+        if self._run is not None and not self._run.has_ended:
+            log.error(_OVERDUE, self._name)
+        elif busy := self._busy_threads():
+            log.warning(
+                "singleton %s hands over after grace_s; these threads are still busy, and may overlap with the next: %s",
+                self._name,
+                ", ".join(sorted(busy)),
+            )
+
+    def _release(self) -> None:
+        turn, self._turn, self._active, self._older_work = self._turn, None, None, set()
+        if turn is not None and self._run is not None:
+            identity = deadlocks.identity(self._caller, turn.line[:-1])
+            if deadlocks.held.get(identity) == self._run.is_current:
+                del deadlocks.held[identity]
+        try:
+            self._lock.end(turn)
+        except ZraftError as error:
+            log.info("singleton %s could not hand over, and its client goes on trying: %s", self._name, error)
+
+    def _has_busy_threads(self) -> bool:
+        if self._busy_threads():
+            return True
+        if threads.program_threads():
+            time.sleep(_LOOK_MS / 1_000)  # A worker that has just taken a job from its queue still looks idle.
+        return bool(self._busy_threads())
+
+    def _busy_threads(self) -> set[str]:
+        """Return the names of the threads whose work has begun in this turn."""
+        return {name for job, name in threads.background_work(_CLOSING).items() if job not in self._older_work}
 
     def _stops_ms(self, lease: Lease) -> float:
         return self._times.until_ms(lease.confirmed_ms, lease.ttl_s) - self._times.grace_ms
-
-    def _may_run(self, lease: Lease) -> bool:
-        return not lease.lost.is_set() and boot_ms() < self._stops_ms(lease)
-
-    def _sleep(self, is_over: Callable[[], bool], until_ms: float) -> None:
-        while not is_over() and boot_ms() < until_ms:
-            self._nap(until_ms)
-
-    def _nap(self, until_ms: float) -> None:
-        self._woken.wait(max(0.0, min(until_ms - boot_ms(), _SLEEP_MAX_MS)) / 1_000)
-        self._woken.clear()
-        halt_unless(self._process)

@@ -13,7 +13,7 @@ Orders, a line each. The first three may come before ``begin``, and the last thr
 ``variable HEX``  add NAME=VALUE to the environment of the command
 ``input HEX``     give it these bytes as its standard input
 ``blocked N...``  start it with these signals blocked
-``begin T MS``    run it with this token, or ``-``; as `until`. The words ``group``, ``spare`` and ``again`` may follow
+``begin T MS``    run it with this token, or ``-``; as `until`. ``group``, ``spare``, ``wait`` and ``again`` may follow
 ``until MS``      the lock is certain until then, by `boot_ms`; before that, nothing may be left of the command
 ``signal N``      send a signal to the command
 ``end``           end the command now
@@ -22,6 +22,7 @@ Orders, a line each. The first three may come before ``begin``, and the last thr
 When the pipe closes, the runner has gone, and the guard ends the command. To end it means SIGTERM, the grace period, and
 SIGKILL until no descendant is left. What the command leaves behind when it exits is ended in the same way, unless ``spare`` was
 given. With the deadline ``inf`` there is no lock that keeps the next command waiting, so a closed pipe means SIGKILL at once.
+With ``wait``, what a command leaves behind at exit code 0 runs on under the lock; the guard reports `WAITING` then.
 
 Then the guard reports ``exit CODE``, ``signal NUMBER``, ``lost``, or ``failed CODE REASON``, and exits. With ``again`` it adds
 `READY` and waits for another ``begin`` instead, unless processes are left, which it would take for those of the next run.
@@ -55,6 +56,7 @@ from zraft.system.timer import BootTimer
 
 NICE = -10
 READY = "\nready\n"
+WAITING = "waiting\n"
 _READ_BYTES = 1 << 16
 _OF_TERMINALS = (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
 """Signals that a terminal sends to a whole process group."""
@@ -99,6 +101,8 @@ class CommandGuard:
         self._has_own_group = family.knows_only_groups()
         self._result = ""
         """How the command itself has ended."""
+        self._is_waiting = False
+        """Whether the command has succeeded, and its background processes go on."""
         self._why = ""
         """Why it was ended."""
         self._asked_ms = inf
@@ -253,7 +257,7 @@ class CommandGuard:
     def _end(self, why: str) -> None:
         """Ask the command and all its descendants to end."""
         if self._asked_ms == inf:
-            self._why = "" if self._result else why
+            self._why = "" if self._result and not self._is_waiting else why
             self._asked_ms = boot_ms()
             for pid in family.own_descendants():
                 family.send(pid, signal.SIGTERM)
@@ -268,6 +272,10 @@ class CommandGuard:
                 self._exited(os.waitstatus_to_exitcode(status))
                 if "spare" in self._words and self._asked_ms == inf:
                     return False
+                if "wait" in self._words and self._result == "exit 0" and self._asked_ms == inf:
+                    self._is_waiting = self._reap()
+                    self._report(WAITING * self._is_waiting)
+                    return self._is_waiting
                 self._end("")
         return bool(family.living_groups())
 

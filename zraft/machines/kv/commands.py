@@ -146,6 +146,8 @@ class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The store's revision when the page was read."""
     more: bool
     """Whether more entries follow; read them with `after`."""
+    expired_ms: int = 0
+    """As in `Found`."""
 
 
 # -- feature level 1 ---------------------------------------------------------------------------------------------------
@@ -238,6 +240,8 @@ class Found(msgspec.Struct, frozen=True, array_like=True, gc=False):
     revision: int
     """The store's revision when this was read."""
     term: int
+    expired_ms: int = 0
+    """Keys with a deadline up to this time were hidden. Later pages name a revision, so their reader must hide such keys."""
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=10, forbid_unknown_fields=True):

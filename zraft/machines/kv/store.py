@@ -21,7 +21,7 @@ from random import Random
 import msgspec
 
 from zraft.errors import InvalidRequest, LeaseExists, TooLarge
-from zraft.machines.featurelevel import DEADLINES, QUOTA, USERS
+from zraft.machines.featurelevel import DEADLINES, EXACT_DEADLINES, QUOTA, USERS
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv import commands, confinement, ranges, transactions
 from zraft.machines.kv.commands import (
@@ -50,6 +50,7 @@ from zraft.machines.kv.commands import (
 from zraft.machines.kv.history import HistoryPart
 from zraft.machines.kv.keyspace import KEY_BYTES, LEASE_BYTES, KeySpace, size_of_entry
 from zraft.machines.kv.sortedkeys import SortedKeys, in_order
+from zraft.machines.kv.views import LiveView
 from zraft.machines.machine import Applied, Errand, Lease
 from zraft.machines.quota import Quota
 from zraft.machines.work import Work, finish, sliced
@@ -224,6 +225,8 @@ class KeyValueStore:
             yield from confinement.check(decoded, at.key, user, self.space.leases, has_once=has_once)
         if type(decoded) is Put:
             return self._put(decoded.key, decoded.value, 0, deadline_ms)
+        if at.feature_level >= EXACT_DEADLINES and (live := self._live_view(at.time_ms)) is not None:
+            yield from self._remove_expired(decoded, live)
         if type(decoded) is Delete:
             return self._delete(decoded.key)
         if type(decoded) is CompareAndSet:
@@ -339,6 +342,30 @@ class KeyValueStore:
         self._put(key, b"%d" % total, entry.lease, entry.deadline_ms)
         return _encode(total)
 
+    def _live_view(self, time_ms: int) -> LiveView | None:
+        """Return the view that hides expired keys; None if the store has none."""
+        next_ms = self.space.deadlines.next_ms
+        return None if next_ms is None or next_ms > time_ms else LiveView(self.space, time_ms)
+
+    def _remove_expired(self, command: Command, live: LiveView) -> Work[None]:
+        """Remove the expired keys that a command would see, so that it agrees with reads."""
+        spans = [(command.key, command.key + b"\0")] if isinstance(command, Delete | CompareAndSet) else []
+        expired: list[bytes] = []
+        for span in (yield from transactions.spans_of(command)) if isinstance(command, Transaction) else spans:
+            for part in live.slices(*span):
+                self.effort += len(part)
+                expired += [key for key, entry in part if entry is None]
+                yield
+        yield from self._remove_together(expired)
+
+    def _remove_together(self, keys: list[bytes]) -> Work[None]:
+        for part in sliced(keys):
+            for key in part:
+                self.space.remove(key)
+            yield
+        if keys:
+            self.space.finish()
+
     def _expire(self, at: Applied) -> Work[bytes]:
         if at.session:
             raise InvalidRequest("only the leader removes keys whose TTL has ended")
@@ -346,12 +373,7 @@ class KeyValueStore:
         assert space.history is not None, "called below feature level 1"
         due = space.deadlines.due(at.time_ms)
         self.effort += len(due)
-        for part in sliced(due):
-            for key in part:
-                space.remove(key)
-            yield
-        if due:
-            space.finish()
+        yield from self._remove_together(due)
         space.history.sweep()
         return _NOTHING
 
@@ -392,8 +414,8 @@ class KeyValueStore:
         """Answer a `commands.Query` without a pause."""
         return finish(self.answering(query))
 
-    def answering(self, query: bytes, key: Key | None = None) -> Work[bytes]:
-        """Answer a `commands.Query` of a key. Until that is done, the store must not be changed."""
+    def answering(self, query: bytes, key: Key | None = None, time_ms: int = 0) -> Work[bytes]:
+        """Answer a `commands.Query` of a key at a cluster time. Until that is done, the store must not be changed."""
         try:
             user, query = commands.without_user(query)
             decoded = commands.decode_query(query)
@@ -401,19 +423,21 @@ class KeyValueStore:
             raise InvalidRequest(commands.UNKNOWN_QUERY) from error
         if key is not None or user is not None:
             yield from confinement.check(decoded, key, user, self.space.leases)
+        live = self._live_view(time_ms)
         if type(decoded) is Get:
-            return self.space.entries.get(decoded.key) or _NOTHING
+            return (self.space.entries.get(decoded.key) if live is None else live.entry(decoded.key)) or _NOTHING
         if type(decoded) is List:
-            return _encode((yield from self._page(decoded)))
+            return _encoded_page((yield from self._page(decoded, live)), live)
         if self.space.history is None:
             raise InvalidRequest(commands.UNKNOWN_QUERY)
         if type(decoded) is Range:
             yield from ranges.check(self.space, decoded, commands.EXAMINED_MAX)
-            return _encode((yield from ranges.read(self.space, decoded, self._term)))
+            live = None if decoded.revision else live
+            return _encoded_page((yield from ranges.read(self.space, decoded, self._term, live)), live)
         assert type(decoded) is ListLeases, "a query that the decoder knows and the store does not"
         return _encode((yield from self._leases(decoded.lease, confinement.bounds_of(key, user))))
 
-    def _page(self, query: List) -> Work[_Page]:
+    def _page(self, query: List, live: LiveView | None) -> Work[_Page]:
         prefix, after, limit = query.prefix, query.after, query.limit
         entries: list[msgspec.Raw] = []
         size = 0
@@ -422,9 +446,9 @@ class KeyValueStore:
                 is_full = size >= commands.PAGE_BYTES_MAX or (limit and len(entries) == limit)
                 if is_full or not key.startswith(prefix):
                     return _Page(entries, self.space.revision, key.startswith(prefix))
-                entry = self.space.entries[key]
-                entries.append(msgspec.Raw(entry))
-                size += len(entry)
+                if entry := self.space.entries[key] if live is None else live.entry(key):
+                    entries.append(msgspec.Raw(entry))
+                    size += len(entry)
             yield
         return _Page(entries, self.space.revision, False)
 
@@ -517,6 +541,11 @@ class KeyValueStore:
                     seconds, set(), part.owners.get(number, ""), part.users.get(number, "")
                 )
             yield part
+
+
+def _encoded_page(page: _Page | ranges.Page, live: LiveView | None) -> bytes:
+    """Encode a page, with `expired_ms` if keys were hidden. Older clients ignore that field."""
+    return _encode(page if live is None else (*msgspec.structs.astuple(page), live.time_ms))
 
 
 def _deadline(ttl_ms: int, at: Applied) -> int:

@@ -29,6 +29,7 @@ from zraft.machines.kv.commands import (
     Write,
 )
 from zraft.machines.kv.keyspace import KeySpace, decode_kept
+from zraft.machines.kv.rangeindex import merged
 from zraft.machines.kv.ranges import Page, end_of
 from zraft.machines.kv.rehearsal import Rehearsal, check_changed, kept_by, reads_too_much
 from zraft.machines.kv.views import View
@@ -214,6 +215,19 @@ class Run:
         old = self._space.entries.get(step.key)
         self._space.put(step.key, *kept_by(step, old, self._deadline_ms))
         return _Written(msgspec.Raw(old) if old is not None and step.previous else None, self._space.present_revision)
+
+
+def spans_of(transaction: Transaction) -> Work[list[tuple[bytes, bytes]]]:
+    """Return the ranges of keys that a transaction may use in any branch, in order and without an overlap."""
+    spans: list[tuple[bytes, bytes]] = []
+    waiting: list[Condition | Step | Transaction] = [transaction]
+    while waiting:
+        if isinstance(part := waiting.pop(), Transaction):
+            waiting += *part.conditions, *part.then, *part.otherwise
+        else:
+            spans.append((part.key, end_of(part.key, None if isinstance(part, Write) else part.end)))
+        yield
+    return merged([(start, end) for start, end in spans if start < end or not end])
 
 
 def no_lease(lease: int) -> LeaseNotFound:

@@ -36,6 +36,13 @@ class View:
         yield
         return self._space.keys.count(start, end)
 
+    def _count_each(self, start: bytes, end: bytes) -> Work[int]:
+        count = 0
+        for part in self.slices(start, end):
+            count += sum(entry is not None for _, entry in part)
+            yield
+        return count
+
     def bytes_of(self, start: bytes, end: bytes) -> Work[int]:
         """Return the length of all entries of a range."""
         size = 0
@@ -68,6 +75,23 @@ class View:
         return (key for key, _ in groupby(merge(present, *more, reverse=descending))) if more else present
 
 
+class LiveView(View):
+    """The present entries without those past their deadline. After a mass expiry, the leader needs seconds to remove all."""
+
+    def __init__(self, space: KeySpace, time_ms: int) -> None:
+        super().__init__(space)
+        self.time_ms = time_ms
+
+    def entry(self, key: bytes) -> bytes | None:
+        """Return the entry of a key; None if it is missing or has expired."""
+        entry = self._space.entries.get(key)
+        return None if entry is None or 0 < decode_kept(entry).deadline_ms <= self.time_ms else entry
+
+    def count(self, start: bytes, end: bytes) -> Work[int]:
+        """Return how many keys of a range have not expired."""
+        return self._count_each(start, end)
+
+
 class OldView(View):
     """The entries as of a revision that `history` still knows. A read costs by the keys of its range, not by its age."""
 
@@ -90,11 +114,7 @@ class OldView(View):
         """Return how many keys a range had. This looks at its keys, or at the later changes if these are fewer."""
         count = self._space.keys.count(start, end)
         if count < self._history.count_after(self._revision):
-            count = 0
-            for part in self.slices(start, end):
-                count += sum(entry is not None for _, entry in part)
-                yield
-            return count
+            return (yield from self._count_each(start, end))
         later = chain.from_iterable(changes for _, changes in self._history.changes(self._revision + 1))
         for changes in sliced(chain(later, self._history.unfinished)):
             inside = (change for change in changes if start <= change[0] and (change[0] < end or not end))

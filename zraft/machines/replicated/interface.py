@@ -103,8 +103,10 @@ class Method:
 
     # -- arguments, in a client ----------------------------------------------------------------------------------------
 
-    def encode(self, arguments: tuple[Any, ...], options: Mapping[str, Any]) -> bytes:
-        """Return the request for a call; raises `WrongArgument`."""
+    def encode(
+        self, arguments: tuple[Any, ...], options: Mapping[str, Any], digits: Mapping[int, str] | None = None
+    ) -> bytes:
+        """Return the request for a call; raises `WrongArgument`. For `digits`, see `Converter`."""
         if len(arguments) > self._positional:
             raise self._wrong("it has too many arguments")
         try:
@@ -120,10 +122,10 @@ class Method:
             if self._has_options:
                 return encode((self.name, values, self._uses(values), EXACT_CODEC))
             return encode((self.name, msgspec.Raw(data), (), EXACT_CODEC))
-        return self._encode_any(asdict(given))
+        return self._encode_any(asdict(given), digits)
 
-    def _encode_any(self, given: dict[str, Any]) -> bytes:
-        converter = Converter()
+    def _encode_any(self, given: dict[str, Any], digits: Mapping[int, str] | None = None) -> bytes:
+        converter = Converter(digits=digits)
         values = self._converted(given, converter)
         if converter.is_simple and (data := _legacy_bytes(values)) is not None:
             return encode((self.name, data, self._uses(values), EXACT_CODEC))

@@ -7,7 +7,6 @@ the answer into JSON. The call itself is an ordinary one.
 import inspect
 import json
 from collections.abc import Iterable
-from typing import Any
 
 import msgspec
 
@@ -76,7 +75,7 @@ def answer(interface: Interface | None, query: bytes) -> bytes:
         raise InvalidRequest(f"there is no method {asked.method!r:.80}; the class has {', '.join(interface.methods)}")
     if isinstance(asked, Decode):
         return _encode(_outcome(method, asked.answer))
-    return _encode((method.is_command, method.encode((), _arguments(asked.arguments))))
+    return _encode((method.is_command, _request(method, asked.arguments)))
 
 
 def _signature(method: Method) -> Signature:
@@ -84,11 +83,18 @@ def _signature(method: Method) -> Signature:
     return Signature(method.name, "command" if method.is_command else "query", shown)
 
 
-def _arguments(text: str) -> dict[str, Any]:
+def _request(method: Method, text: str) -> bytes:
+    numbers: list[tuple[float, str]] = []
+
+    def parse_float(digits: str) -> float:
+        numbers.append((float(digits), digits))
+        return numbers[-1][0]
+
     try:
-        return dict(json.loads(text))
+        arguments = dict(json.loads(text, parse_float=parse_float))
     except (ValueError, TypeError, RecursionError) as error:
         raise WrongArgument(f"the arguments are no JSON object: {error}") from None
+    return method.encode((), arguments, {id(number): digits for number, digits in numbers})
 
 
 def _outcome(method: Method, data: bytes) -> Outcome:

@@ -5,8 +5,9 @@ What fits its hint stays as it is, the very same object. So nothing is lost on t
 
 import copy
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from datetime import datetime, time
+from decimal import Decimal
 from operator import is_
 from typing import Any
 
@@ -31,10 +32,13 @@ class Misfit(ValueError):
 
 
 class Converter:
-    """Converts the values of one call. With `keeps_ints`, an int stays an int under the hint float."""
+    """Converts the values of one call. With `keeps_ints`, an int stays an int under the hint float.
 
-    def __init__(self, *, keeps_ints: bool = False) -> None:
-        self._keeps_ints = keeps_ints
+    `digits` has the text of each float that came from JSON, by the float's id. A Decimal is made from that text.
+    """
+
+    def __init__(self, *, keeps_ints: bool = False, digits: Mapping[int, str] | None = None) -> None:
+        self._keeps_ints, self._digits = keeps_ints, digits or {}
         self.is_simple = True
         """Whether msgspec alone would bring all results back the same, given their hints."""
         self._done: dict[tuple[int, int], tuple[Any, Any]] = {}
@@ -68,6 +72,8 @@ class Converter:
                 (converted,) = shape.converted([value])
             except ValueError as error:
                 raise Misfit(str(error)) from None
+            if type(converted) is Decimal and id(value) in self._digits:
+                converted = Decimal(self._digits[id(value)])
             is_kept = kind in shape.scalars or isinstance(value, datetime | time) and type(converted) is not str
             if not is_kept and not (self._keeps_ints and kind is int and type(converted) is float):
                 value = converted

@@ -1,0 +1,207 @@
+"""A singleton inside real programs: their pools, threads, servers and exits."""
+
+import asyncio
+import logging
+import os
+import socket
+import socketserver
+import subprocess
+import sys
+import threading
+import time
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from multiprocessing.pool import ThreadPool
+
+import pytest
+
+from tests.awaiting import PATIENCE_S, eventually
+from tests.cluster.cluster_rig import lent
+from tests.patterns.test_patterns_singleton import Events, in_line
+from zraft import AsyncClient, Client
+from zraft.errors import AccessDenied, InvalidRequest, TooLarge, WrongArgument
+
+pytestmark = pytest.mark.processes
+PATIENT = {"ttl_s": 200, "grace_s": 60}
+POOL = """
+import multiprocessing, sys, threading, zraft
+started, stop = threading.Event(), multiprocessing.get_context("fork").Event()
+def loop():
+    stop.wait()
+job = zraft.Client().singleton("job", started.set, lambda: (print("stops", flush=True), stop.set()))
+started.wait()
+import concurrent.futures
+pool = getattr(concurrent.futures, sys.argv[1])(1)
+pool.submit(loop)
+if sys.argv[2:]:
+    threading.Thread(target=lambda: (stop.wait(1.2), print(job.is_active, flush=True))).start()
+"""
+
+
+@pytest.mark.parametrize("words", ["ThreadPoolExecutor", "ProcessPoolExecutor", "ThreadPoolExecutor lives-on"])
+def test_exit_stops_the_work_before_pools_are_joined_but_after_own_threads(zraft_client, words):
+    command = [sys.executable, "-c", POOL, *words.split()]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=True)
+    assert (done.stdout, done.stderr) == ("True\n" * (" " in words) + "stops\n", "") and not zraft_client.locks()
+
+
+def step(path):
+    time.sleep(0.2)
+    path.touch()
+
+
+@pytest.mark.parametrize("kind", [ThreadPoolExecutor, ProcessPoolExecutor, ThreadPool, None])
+def test_handover_waits_for_jobs_of_the_turn_but_not_for_idle_or_older_threads(zraft_client, tmp_path, kind, caplog):
+    events, over = Events(), threading.Event()
+    threading.Thread(target=over.wait, daemon=True).start()
+
+    def start():
+        for path in (tmp_path / "running", tmp_path / "queued"):
+            if kind is None:
+                threading.Thread(target=step, args=[path]).start()
+            else:
+                pool.apply_async(step, [path]) if kind is ThreadPool else pool.submit(step, path)
+        events.put("starts")
+
+    with (kind or ThreadPoolExecutor)(1) as pool:
+        with zraft_client.singleton("job", start, **PATIENT):
+            events.next(1)
+        assert len([*tmp_path.iterdir()]) == 2 and "grace_s" not in caplog.text
+    over.set()
+
+
+def test_thread_that_outlasts_the_grace_is_named(zraft_client, caplog):
+    over = threading.Event()
+    thread = threading.Thread(target=over.wait, name="exporter", daemon=True)
+    with zraft_client.singleton("job", thread.start, grace_s=0.1):
+        eventually("the thread runs", thread.is_alive)
+    over.set()
+    assert "may overlap with the next: exporter" in caplog.text
+
+
+@pytest.mark.parametrize("in_thread", [False, True])
+def test_async_handover_waits_for_slow_cleanup_and_for_to_thread(zraft_config, tmp_path, in_thread, caplog):
+    async def scenario():
+        started = asyncio.Event()
+
+        async def work():
+            try:
+                asyncio.get_running_loop().call_later(0.01, started.set)
+                await (asyncio.to_thread(step, tmp_path / "done") if in_thread else asyncio.Event().wait())
+            finally:
+                if not in_thread:
+                    await asyncio.sleep(0.5)
+                    (tmp_path / "done").touch()
+
+        async with AsyncClient() as client, client.singleton("job", work, **PATIENT):
+            await started.wait()
+            await asyncio.to_thread(int)
+        assert (tmp_path / "done").exists() and "grace_s" not in caplog.text
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_blocking_server_serves_again_after_a_lost_lock_and_after_its_own_end(zraft_client, is_async):
+    stops = []
+
+    def use(job):
+        for end in (lambda: zraft_client.leases.end(in_line(zraft_client, 1)[0].lease), server.shutdown, None):
+            with socket.create_connection(server.server_address, PATIENCE_S) as connection:
+                assert connection.recv(1) == b""
+            if end is not None:
+                token = job.token
+                end()
+                eventually("the next turn", lambda token=token: job.token > token)
+
+    async def scenario():
+        async with AsyncClient() as client, client.singleton("job", **callbacks) as job:
+            await asyncio.to_thread(use, job)
+
+    with socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler) as server:
+        callbacks = {"run": lambda: server.serve_forever(0.01), "on_stop": lambda: stops.append(server.shutdown())}
+        if is_async:
+            asyncio.run(scenario())
+        else:
+            with zraft_client.singleton("job", **callbacks) as job:
+                use(job)
+    assert len(stops) == 3
+
+
+def test_coroutine_that_returns_ends_its_turn(zraft_config):
+    async def scenario():
+        stopped, started = asyncio.Event(), asyncio.Event()
+        async with AsyncClient() as client, client.singleton("job", run=lambda: asyncio.sleep(0), on_stop=stopped.set):
+            await stopped.wait()
+            client.singleton("job", started.set)
+            await started.wait()
+
+    asyncio.run(asyncio.wait_for(scenario(), PATIENCE_S))
+
+
+def test_blocking_on_start_is_told_of_run_and_a_standby_names_the_holder_once(zraft_client, caplog):
+    caplog.set_level(logging.INFO, "zraft.singleton")
+    stop = threading.Event()
+    with zraft_client.singleton("job", stop.wait, stop.set) as first:
+        eventually("the first is active", lambda: first.is_active)
+        with zraft_client.singleton("job") as second:
+            eventually("the second waits", lambda: second.was_standby)
+            third = zraft_client.singleton("job")
+            eventually("the third waits", lambda: third.was_standby)
+    eventually("the third is active", lambda: third.is_active)
+    assert caplog.text.count(f"waits for pid {os.getpid()} on") == 2 and caplog.text.count("as run=") == 1
+
+
+def test_singleton_that_cannot_start_says_why(zraft_client):
+    with pytest.raises(TooLarge):
+        zraft_client.singleton("j" * zraft_client.limits.key_bytes_max)
+    with pytest.raises(WrongArgument, match="either"):
+        zraft_client.singleton("job", print, run=print)
+    zraft_client.kv.put("job/count", "1")
+    with zraft_client.singleton("job") as job:
+        assert "job/count" in str(eventually("the error", lambda: job.error))
+        zraft_client.kv.delete("job/count")
+        eventually("the turn", lambda: job.is_active)
+
+
+def test_name_outside_the_prefix_is_raised_at_the_end_of_the_block(tmp_path):
+    async def scenario():
+        async with AsyncClient(key) as client, client.singleton("job"):
+            pass
+
+    with lent("zp") as cluster:
+        cluster.run("secret", "create", secret := f"{tmp_path}/secret")
+        cluster.environment["ZRAFT_SECURITY_SECRET_FILE"] = secret
+        cluster.run("cluster", "up", "--nodes", "1", "--detach")
+        cluster.remember()
+        cluster.run("key", "create", "app", "--role", "write", "--prefix", "app/", "--output", key := f"{tmp_path}/key")
+        with Client(key, timeout_s=PATIENCE_S) as client:
+            with pytest.raises(AccessDenied), client.singleton("job"):
+                pass
+            with pytest.raises(KeyError), client.singleton("job") as job:
+                raise KeyError(eventually("the error", lambda: job.error))
+        with pytest.raises(AccessDenied):
+            asyncio.run(scenario())
+        cluster.run("cluster", "down")
+
+
+def test_endless_wait_for_the_own_name_is_an_error_inside_the_work(zraft_client, caplog):
+    outcomes = Events()
+
+    def work():
+        for block in (zraft_client.once("job"), zraft_client.lock("job"), zraft_client.semaphore("job", 2)):
+            with pytest.raises(InvalidRequest, match="its own name"), block:
+                pass
+        outcomes.put(zraft_client.lock("job").acquire(0.01))
+
+    async def scenario():
+        async with AsyncClient() as client, client.singleton("job", lambda: asyncio.to_thread(work)):
+            assert await asyncio.to_thread(outcomes.next, 1) == [False]
+
+    asyncio.run(scenario())
+    with ThreadPoolExecutor(1) as pool:
+        with zraft_client.singleton("job", work, grace_s=0):
+            assert outcomes.next(1) == [False]
+            eventually("on_start has returned", lambda: "zraft-singleton job," not in str(threading.enumerate()))
+            outside = pool.submit(zraft_client.lock("job").acquire)
+            eventually("the warning", lambda: "gives up its singleton job" in caplog.text)
+        assert outside.result()

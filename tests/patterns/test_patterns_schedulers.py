@@ -1,0 +1,143 @@
+"""APScheduler and Celery beat run each job once."""
+
+import asyncio
+import threading
+from contextlib import ExitStack, closing
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from apscheduler.schedulers.asyncio import AsyncIOScheduler
+from apscheduler.schedulers.background import BackgroundScheduler
+from apscheduler.schedulers.blocking import BlockingScheduler
+from celery import Celery
+from kombu.transport import filesystem
+
+from tests.awaiting import PATIENCE_S, eventually
+from tests.ports import free_port
+from zraft import AsyncClient
+from zraft.contrib import celery
+from zraft.contrib.apscheduler import run_as_singleton
+from zraft.errors import OutcomeUnknown
+
+pytestmark = pytest.mark.processes
+NEVER_TOO_LATE = {"timezone": "America/New_York", "job_defaults": {"misfire_grace_time": None, "coalesce": False}}
+
+
+def test_no_kind_of_job_is_repeated_at_a_handover(zraft_client):
+    runs, pulses, jobs, due = [], [], [], datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=3)
+    daily = {"hour": due.hour, "minute": due.minute, "second": due.second, "timezone": "UTC"}
+    with ExitStack() as stack:
+        for worker in range(3):
+            scheduler, soon = BackgroundScheduler(**NEVER_TOO_LATE), datetime.now(UTC).replace(microsecond=worker + 1)
+            for name in ("cron", "twin"):
+                scheduler.add_job(runs.append, "cron", [name], **daily)
+            scheduler.add_job(runs.append, "cron", ["jitter"], id="j" * 5_000, jitter=0.2, **daily)
+            scheduler.add_job(runs.append, "interval", ["interval"], days=1, start_date=soon + timedelta(seconds=3))
+            scheduler.add_job(runs.append, "date", ["date"], run_date=due)
+            scheduler.add_job(runs.append, args=["now"])
+            scheduler.add_job(pulses.append, "interval", [worker], seconds=0.1)
+            jobs.append(run_as_singleton(zraft_client, "s", scheduler, grace_s=0.2))
+            stack.callback(scheduler.shutdown)
+            eventually("it has queued", lambda: len(zraft_client.locks()) == len(jobs))
+        for worker, job in enumerate(jobs):
+            eventually(lambda: str(runs), lambda worker=worker: len(runs) >= 6 and pulses.count(worker) >= 3)
+            job.close()
+    assert sorted(runs) == ["cron", "date", "interval", "jitter", "now", "twin"] and pulses == sorted(pulses)
+
+
+def test_restart_repeats_no_dated_job_and_a_lost_answer_skips_none(zraft_client, monkeypatch):
+    runs, due, swap = [], datetime.now(UTC).replace(microsecond=0), zraft_client.kv.compare_and_set
+
+    def lose_answer(*arguments, **options):
+        raise OutcomeUnknown(str(swap(*arguments, **options)))
+
+    monkeypatch.setattr(zraft_client.kv, "compare_and_set", lose_answer)
+    for count in (2, 3):
+        scheduler = BlockingScheduler(**NEVER_TOO_LATE)
+        scheduler.add_job(runs.append, "date", ["dated"], run_date=due)
+        scheduler.add_job(runs.append, args=["start"])
+        (thread := threading.Thread(target=run_as_singleton, args=(zraft_client, "s", scheduler), daemon=True)).start()
+        eventually("the jobs have run", lambda count=count, own=scheduler: len(runs) >= count and not own.get_jobs())
+        scheduler.shutdown()
+        thread.join()
+        eventually("the shutdown ends the turn", lambda: not zraft_client.locks())
+    assert sorted(runs) == ["dated", "start", "start"]
+
+
+def test_coroutine_job_ends_before_the_handover(zraft_config):
+    async def scenario():
+        scheduler, began, ended = AsyncIOScheduler(**NEVER_TOO_LATE), asyncio.Event(), asyncio.Event()
+
+        async def work():
+            began.set()
+            await asyncio.sleep(0.3)
+            ended.set()
+
+        scheduler.add_job(work)
+        async with AsyncClient() as client, run_as_singleton(client, "s", scheduler):
+            await began.wait()
+        assert ended.is_set()
+
+    asyncio.run(asyncio.wait_for(scenario(), PATIENCE_S))
+
+
+@pytest.fixture
+def beat(zraft_config, tmp_path, monkeypatch):
+    """Make beats whose entries are daily, and due once."""
+    monkeypatch.setattr(celery, "LOOK_S", 0.02)
+
+    def make(*names, broker="filesystem://localhost/", folder=".", **more):
+        app = Celery("t" * 5_000, broker=broker, set_as_current=False)
+        folders = ("data_folder_in", "data_folder_out")
+        app.conf.broker_transport_options = dict.fromkeys(folders, str(tmp_path / folder)) | {
+            "control_folder": tmp_path
+        }
+        entry = {"task": "t", "schedule": 86_400, "last_run_at": datetime(2020, 1, 1, tzinfo=UTC), **more}
+        app.conf.beat_schedule = dict.fromkeys(names, entry)
+        return stack.enter_context(closing(celery.Scheduler(app)))
+
+    with ExitStack() as stack:
+        yield make
+
+
+def until_idle(scheduler):
+    eventually("nothing is due", lambda: scheduler.tick() > 1)
+
+
+@pytest.mark.parametrize("fault", ["refused", "unmounted", "no answer"])
+def test_beat_that_cannot_send_hands_over_and_the_run_is_sent_once(beat, zraft_client, tmp_path, caplog, fault):
+    faults = {"refused": {"broker": f"amqp://127.0.0.1:{free_port()}"}, "unmounted": {"folder": "gone"}}
+    first, put = beat("e" * 6_000, **faults.get(fault, {})), filesystem.Channel._put
+    eventually("the first has queued", zraft_client.locks)
+    second = beat("e" * 6_000)
+    eventually("the second has queued", lambda: len(zraft_client.locks()) == 2)
+
+    def put_and_fail(*arguments, **options):
+        raise ConnectionResetError(put(*arguments, **options))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(filesystem.Channel, "_put", put_and_fail)
+        eventually("the first gives up", lambda: first.tick() >= 0 and "gives up its turn" in caplog.text)
+    until_idle(second)
+    assert len([*tmp_path.glob("*.msg")]) == 1
+
+
+def test_entry_that_no_beat_can_send_does_not_end_the_turn(beat, caplog):
+    until_idle(beat("a", args=[object()]))
+    assert caplog.text.count("Message Error") == 1 and "gives up" not in caplog.text
+
+
+def test_standby_of_another_project_warns_once_and_removed_entries_are_forgotten(beat, zraft_client, caplog):
+    until_idle(active := beat("a", "b"))
+    for names, warnings in (("bc", 0), ("x", 1)):
+        standby = beat(*names)
+        eventually("it waits", lambda standby=standby: standby._job.was_standby)
+        assert {standby.tick() for _ in range(15)} == {0} and caplog.text.count("zraft_beat_name") == warnings
+        standby.close()
+    active.close()
+    until_idle(beat("b"))
+    assert {each.key.partition(b".runs/")[2] for each in zraft_client.kv.list()} == {
+        b"",
+        b"b",
+        b"celery.backend_cleanup",
+    }

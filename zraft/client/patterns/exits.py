@@ -1,0 +1,43 @@
+"""Calls a function when the program ends, before Python joins its pools.
+
+`atexit` comes after that join, so a pool's job that waits for `on_stop` would wait for ever. The pools use an earlier hook of
+`threading`, which calls the newest function first.
+"""
+
+import atexit
+import importlib
+import multiprocessing.util
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+
+from zraft.system.host import this_process
+from zraft.system.threads import lives_in_threads
+
+_hooked: set[int] = set()
+_without_main_thread: set[int] = set()
+"""Both have processes, since a fork copies them."""
+
+
+def call_at_end(close: Callable[[], None]) -> None:
+    """Have `close` called at the end of this process, perhaps several times. Only a process's first call counts."""
+    if (process := this_process()) in _hooked:
+        return
+    _hooked.add(process)
+
+    def after_main_thread() -> None:
+        _without_main_thread.add(this_process())
+        if has_program_ended():
+            close()
+
+    atexit.register(close)
+    multiprocessing.util.Finalize(None, close, exitpriority=100)  # Its children skip `atexit`; its pools end at 15.
+    with suppress(RuntimeError):  # The main thread has ended before, so no pool takes jobs any more.
+        for pools in ("thread", "process"):
+            importlib.import_module(f"concurrent.futures.{pools}")
+        threading._register_atexit(after_main_thread)  # type: ignore[attr-defined]
+
+
+def has_program_ended() -> bool:
+    """Return whether only pools and daemon threads are left of the program."""
+    return this_process() in _without_main_thread and not lives_in_threads()

@@ -1,0 +1,110 @@
+"""The state machine of a singleton. It uses no thread, socket or clock; `Singleton` drives it.
+
+::
+
+    QUEUED -> GRANTED -> RUNNING -> STOPPING -> OVERDUE
+      ^ |        |                     |           |
+      | v        v                     v           v
+    RELEASED <-------------------------------------+
+        |
+        v
+     CLOSED
+"""
+
+from enum import Enum, auto
+from math import inf
+from typing import NamedTuple
+
+DELAY_MIN_MS, DELAY_MAX_MS = 1_000, 60_000
+"""The delay after a failure doubles from the first to the second. A turn that has lasted the longer time resets it."""
+RETRY_MS = 500
+"""The delay during an outage."""
+
+
+class State(Enum):
+    """The states. The driver acts once when it enters each."""
+
+    QUEUED = auto()
+    """The driver waits for the lock."""
+    GRANTED = auto()
+    """The lock is held, but its lease may be too old for a start."""
+    RUNNING = auto()
+    STOPPING = auto()
+    """The work was told to stop, and has the grace period for that."""
+    OVERDUE = auto()
+    """The work has outlasted the grace period."""
+    RELEASED = auto()
+    """The lock is given back. The singleton queues again after a delay, and after the end of its callbacks."""
+    CLOSED = auto()
+
+
+class Facts(NamedTuple):
+    """What the driver sees at a moment."""
+
+    now_ms: float
+    is_closing: bool = False
+    is_refused: bool = False
+    """Whether the cluster has refused a place in the queue."""
+    has_lock: bool = False
+    may_run_until_ms: float = -inf
+    """When the work must be told to stop, unless the lease is renewed."""
+    has_quit: bool = False
+    """Whether the work has failed, or `run` has returned by itself."""
+    has_callbacks: bool = False
+    """Whether a callback runs, or is still to come."""
+    has_threads: bool = False
+    """Whether threads or pools are busy with work that has begun in this turn."""
+
+
+class Lifecycle:
+    """Decides the next state of a singleton."""
+
+    def __init__(self, grace_ms: float) -> None:
+        self.state = State.QUEUED
+        self.due_ms = inf
+        """When the time alone may change the state."""
+        self._grace_ms, self._started_ms, self._delay_ms = grace_ms, 0.0, 0
+
+    def advance(self, facts: Facts) -> bool:
+        """Make at most one transition; return whether the state has changed."""
+        before = self.state
+        self.state, self.due_ms = self._next(facts)
+        return self.state is not before
+
+    def _next(self, facts: Facts) -> tuple[State, float]:  # noqa: PLR0911 - a return for each transition
+        now, is_due = facts.now_ms, facts.now_ms >= self.due_ms
+        may_run = facts.has_lock and not facts.is_closing and now < facts.may_run_until_ms
+        match self.state:
+            case State.QUEUED if facts.has_lock:
+                return State.GRANTED, inf
+            case State.QUEUED:
+                return State.RELEASED, now + (self._longer_delay() if facts.is_refused else RETRY_MS)
+            case State.GRANTED if may_run:
+                self._started_ms = now
+                return State.RUNNING, facts.may_run_until_ms
+            case State.GRANTED if facts.is_closing or not facts.has_lock:
+                return State.RELEASED, now
+            case State.RUNNING if may_run and not facts.has_quit:
+                return State.RUNNING, facts.may_run_until_ms
+            case State.RUNNING:
+                return State.STOPPING, now + self._grace_ms
+            case State.STOPPING if not (facts.has_callbacks or facts.has_threads):
+                return self._end_turn(facts)
+            case State.STOPPING if is_due:
+                return State.OVERDUE, inf
+            case State.OVERDUE if facts.is_closing or facts.has_quit or not facts.has_callbacks:
+                return self._end_turn(facts)
+            case State.RELEASED if facts.is_closing:
+                return State.CLOSED, inf
+            case State.RELEASED if is_due and not facts.has_callbacks:
+                return State.QUEUED, inf
+        return self.state, self.due_ms
+
+    def _end_turn(self, facts: Facts) -> tuple[State, float]:
+        if facts.now_ms - self._started_ms >= DELAY_MAX_MS:
+            self._delay_ms = 0
+        return State.RELEASED, facts.now_ms + (self._longer_delay() if facts.has_quit else 0)
+
+    def _longer_delay(self) -> int:
+        self._delay_ms = min(DELAY_MAX_MS, max(DELAY_MIN_MS, 2 * self._delay_ms))
+        return self._delay_ms

@@ -1,0 +1,46 @@
+"""Which slots of a shared semaphore each thread or task has acquired."""
+
+import sys
+import threading
+from contextlib import suppress
+from contextvars import ContextVar
+from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary, ref
+
+
+class _Owner(NamedTuple):
+    """A thread or task. A new task sees the `_Owner` of its creator until it acquires something itself."""
+
+    identity: object
+    own: "WeakKeyDictionary[object, list[Any]]"
+    """The slots by semaphore, the newest last."""
+    inherited: "WeakKeyDictionary[object, list[Any]]"
+
+
+_OWNER: ContextVar[_Owner | None] = ContextVar("owner", default=None)
+
+
+def own_slots(semaphore: object) -> list[Any]:
+    """Note that the caller acquires from a semaphore; return the list for its slots."""
+    owner, identity = _OWNER.get(), _identity()
+    if owner is None or owner.identity != identity:
+        inherited = WeakKeyDictionary() if owner is None else owner.inherited | owner.own
+        _OWNER.set(owner := _Owner(identity, WeakKeyDictionary(), inherited))
+    return owner.own.setdefault(semaphore, [])
+
+
+def known_slots(semaphore: object) -> tuple[list[Any], bool]:
+    """Return the caller's slots and True; if the caller has never acquired, those of its creator and False."""
+    if (owner := _OWNER.get()) is None:
+        return [], False
+    if semaphore in owner.own:
+        return owner.own[semaphore], owner.identity == _identity()
+    return owner.inherited.get(semaphore, []), False
+
+
+def _identity() -> object:
+    current_task = getattr(sys.modules.get("asyncio"), "current_task", None)
+    with suppress(RuntimeError):  # No event loop runs.
+        if current_task is not None and (task := current_task()) is not None:
+            return ref(task)
+    return threading.get_ident()

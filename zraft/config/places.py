@@ -1,0 +1,12 @@
+"""Where commands and clients find the cluster that nobody has named."""
+
+import os
+from pathlib import Path
+
+FILE = "cluster.yaml"
+"""Name of the configuration in a run directory."""
+
+
+def run_directory() -> Path:
+    """Return where ``zraft cluster up`` keeps a cluster of its own: ZRAFT_DIR, or ``.zraft`` here."""
+    return Path(os.environ.get("ZRAFT_DIR") or ".zraft")
