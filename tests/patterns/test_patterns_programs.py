@@ -1,6 +1,7 @@
 """A singleton inside real programs: their pools, threads, servers and exits."""
 
 import asyncio
+import json
 import logging
 import os
 import socket
@@ -15,9 +16,10 @@ from multiprocessing.pool import ThreadPool
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.cluster.cluster_rig import lent
 from tests.patterns.test_patterns_singleton import Events, in_line
-from zraft import AsyncClient, Client
+from tests.ports import free_port
+from zraft import AsyncClient, Client, run_node
+from zraft.client.keyfile import create_key_file
 from zraft.errors import AccessDenied, InvalidRequest, TooLarge, WrongArgument
 
 pytestmark = pytest.mark.processes
@@ -168,12 +170,13 @@ def test_name_outside_the_prefix_is_raised_at_the_end_of_the_block(tmp_path):
         async with AsyncClient(key) as client, client.singleton("job"):
             pass
 
-    with lent("zp") as cluster:
-        cluster.run("secret", "create", secret := f"{tmp_path}/secret")
-        cluster.environment["ZRAFT_SECURITY_SECRET_FILE"] = secret
-        cluster.run("cluster", "up", "--nodes", "1", "--detach")
-        cluster.remember()
-        cluster.run("key", "create", "app", "--role", "write", "--prefix", "app/", "--output", key := f"{tmp_path}/key")
+    ends = {end: f"tcp://127.0.0.1:{free_port()}" for end in ("peer", "client", "events")}
+    subprocess.run([sys.executable, "-m", "zraft", "secret", "create", tmp_path / "secret"], check=True)
+    (file := tmp_path / "cluster.yaml").write_text(
+        json.dumps({"nodes": [{"id": "n1", **ends}], "security": {"secret_file": "secret"}})
+    )
+    with run_node(file, "n1") as node:
+        create_key_file(node.config, key := tmp_path / "key", "app", "write", prefix=b"app/", timeout_s=PATIENCE_S)
         with Client(key, timeout_s=PATIENCE_S) as client:
             with pytest.raises(AccessDenied), client.singleton("job"):
                 pass
@@ -181,7 +184,6 @@ def test_name_outside_the_prefix_is_raised_at_the_end_of_the_block(tmp_path):
                 raise KeyError(eventually("the error", lambda: job.error))
         with pytest.raises(AccessDenied):
             asyncio.run(scenario())
-        cluster.run("cluster", "down")
 
 
 def test_endless_wait_for_the_own_name_is_an_error_inside_the_work(zraft_client, caplog):
