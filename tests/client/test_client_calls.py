@@ -151,7 +151,7 @@ def test_invalid_writes_are_not_sent(cluster: FakeCluster, connect: Connect) -> 
         ("", b"", "empty"),
         ("k" * 4_097, b"", "4,097 bytes; the limit is 4,096"),
         ("k", bytes(1_572_865), "1,572,865 bytes; the limit is 1,572,864"),
-        ("k", "text", "a value is bytes, not str"),
+        ("k", 1.5, "a value is bytes or str, not float"),
         (7, b"", "a key is str or bytes, not int"),
     ]:
         with pytest.raises(InvalidRequest, match=says):

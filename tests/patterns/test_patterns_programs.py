@@ -16,7 +16,7 @@ from multiprocessing.pool import ThreadPool
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.patterns.test_patterns_singleton import Events, in_line
+from tests.patterns.jobs import Events, in_line
 from tests.ports import free_port
 from zraft import AsyncClient, Client, run_node
 from zraft.client.keyfile import create_key_file

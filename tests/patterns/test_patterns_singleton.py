@@ -6,27 +6,15 @@ import subprocess
 import sys
 import threading
 import time
-from queue import SimpleQueue
 
 import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
+from tests.patterns.jobs import Events, in_line
 from zraft import AsyncClient, Client
 from zraft.errors import ConfigError, WrongArgument
 
 pytestmark = pytest.mark.processes
-
-
-class Events(SimpleQueue):
-    def of(self, who):
-        return {"on_start": lambda: self.put(f"{who} starts"), "on_stop": lambda: self.put(f"{who} stops")}
-
-    def next(self, count):
-        return [self.get(timeout=PATIENCE_S) for _ in range(count)]
-
-
-def in_line(client, count):
-    return eventually(f"{count} stand in line", lambda: len(found := client.locks("job")) == count and found)
 
 
 def test_close_hands_over_with_a_higher_token(zraft_client):

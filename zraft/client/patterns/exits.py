@@ -6,7 +6,7 @@
 
 import atexit
 import importlib
-import multiprocessing.util
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -31,11 +31,12 @@ def call_at_end(close: Callable[[], None]) -> None:
             close()
 
     atexit.register(close)
-    multiprocessing.util.Finalize(None, close, exitpriority=100)  # Its children skip `atexit`; its pools end at 15.
     with suppress(RuntimeError):  # The main thread has ended before, so no pool takes jobs any more.
         for pools in ("thread", "process"):
             importlib.import_module(f"concurrent.futures.{pools}")
         threading._register_atexit(after_main_thread)  # type: ignore[attr-defined]
+    if (util := sys.modules.get("multiprocessing.util")) is not None:  # Its children may skip `atexit`.
+        util.Finalize(None, close, exitpriority=100)  # Its pools end at 15.
 
 
 def has_program_ended() -> bool:
