@@ -4,6 +4,7 @@ import asyncio
 import json
 import logging
 import os
+import queue
 import socket
 import socketserver
 import subprocess
@@ -11,6 +12,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import suppress
 from multiprocessing.pool import ThreadPool
 
 import pytest
@@ -207,3 +209,17 @@ def test_endless_wait_for_the_own_name_is_an_error_inside_the_work(zraft_client,
             outside = pool.submit(zraft_client.lock("job").acquire)
             eventually("the warning", lambda: "gives up its singleton job" in caplog.text)
         assert outside.result()
+
+
+def test_handover_waits_for_a_thread_that_polls_a_queue(zraft_client):
+    stop = threading.Event()
+
+    def consume():
+        while not stop.is_set():
+            with suppress(queue.Empty):
+                queue.Queue().get(timeout=0.5)
+
+    thread = threading.Thread(target=consume)
+    with zraft_client.singleton("job", thread.start, stop.set, **PATIENT):
+        eventually("the thread runs", thread.is_alive)
+    assert not thread.is_alive()

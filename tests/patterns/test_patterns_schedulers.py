@@ -35,14 +35,29 @@ def test_no_kind_of_job_is_repeated_at_a_handover(zraft_client):
             scheduler.add_job(runs.append, "interval", ["interval"], days=1, start_date=soon + timedelta(seconds=3))
             scheduler.add_job(runs.append, "date", ["date"], run_date=due)
             scheduler.add_job(runs.append, args=["now"])
+            scheduler.add_job(runs.append, "date", [f"own {worker}"], run_date=soon)
+            scheduler.add_job(
+                runs.append, "interval", ["moved"], id="m", days=1, start_date=due - timedelta(days=worker)
+            )
             scheduler.add_job(pulses.append, "interval", [worker], seconds=0.1)
             jobs.append(run_as_singleton(zraft_client, "s", scheduler, grace_s=0.2))
             stack.callback(scheduler.shutdown)
             eventually("it has queued", lambda: len(zraft_client.locks()) == len(jobs))
         for worker, job in enumerate(jobs):
-            eventually(lambda: str(runs), lambda worker=worker: len(runs) >= 6 and pulses.count(worker) >= 3)
+            eventually(lambda: str(runs), lambda worker=worker: len(runs) >= 8 + worker and pulses.count(worker) >= 3)
             job.close()
-    assert sorted(runs) == ["cron", "date", "interval", "jitter", "now", "twin"] and pulses == sorted(pulses)
+    assert sorted(runs) == [
+        "cron",
+        "date",
+        "interval",
+        "jitter",
+        "moved",
+        "now",
+        "own 0",
+        "own 1",
+        "own 2",
+        "twin",
+    ] and pulses == sorted(pulses)
 
 
 def test_restart_repeats_no_dated_job_and_a_lost_answer_skips_none(zraft_client, monkeypatch):

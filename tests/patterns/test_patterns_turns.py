@@ -175,11 +175,14 @@ def test_exit_inside_once_counts_as_its_exit_code(zraft_client, code, is_success
     assert is_first(zraft_client, "a") != is_success
 
 
-@pytest.mark.parametrize("arguments", ["*_", "number, frame"])
-def test_exit_of_a_signal_handler_records_no_success(zraft_client, arguments):
+@pytest.mark.parametrize("handler", ["end", "functools.partial(lambda *_: sys.exit(0))"])
+def test_exit_of_a_signal_handler_records_no_success(zraft_client, handler):
     program = f"""
-import signal, sys, zraft
-signal.signal(signal.SIGTERM, lambda {arguments}: sys.exit(0))
+import functools, signal, sys, zraft
+def end(number, frame):
+    del number, frame
+    sys.exit(0)
+signal.signal(signal.SIGTERM, {handler})
 with zraft.Client().once("a"):
     signal.raise_signal(signal.SIGTERM)
 """
@@ -226,3 +229,12 @@ def test_attempt_without_time_does_not_wait_for_a_dead_program_to_expire(zraft_c
         note = {"host": "gone", "pid": 1, "kind": "semaphore", "slots": 2}
         zraft_client.kv.put(f"s/{lease.number:x}", json.dumps(note), lease=lease)
         assert not zraft_client.semaphore("s", 2).acquire(blocking=False)
+
+
+def test_release_that_frees_nothing_beside_a_holder_warns_once(zraft_client, caplog):
+    shared = zraft_client.semaphore("s", 1)
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(shared.acquire).result() and not shared.acquire(False)
+    for _ in range(2):
+        shared.release()
+    assert caplog.text.count("has freed nothing") == 1 == len(zraft_client.locks())

@@ -9,7 +9,7 @@ import logging
 import re
 import threading
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import count
 from typing import Any, overload
@@ -34,6 +34,8 @@ KEPT_S = 86_400
 """How long a record outlasts the job's next run and its `misfire_grace_time`. So removed jobs are forgotten."""
 _RANDOM_ID = re.compile(r"[0-9a-f]{12}4[0-9a-f]{3}[89ab][0-9a-f]{15}")
 """What APScheduler gives a job without an id."""
+_ADDRESS = re.compile(r" at 0x\w+")
+_AT_START = timedelta(seconds=10)
 _log = logging.getLogger("zraft.singleton")
 
 
@@ -81,7 +83,11 @@ class _JobNames:
 
     def __init__(self, scheduler: Any) -> None:
         self._scheduler = scheduler
-        self._initial = {job.id for job in scheduler.get_jobs()}
+        now, dated = datetime.now(UTC), [job for job in scheduler.get_jobs() if isinstance(job.trigger, DateTrigger)]
+        self._at_start = {
+            job.id for job in dated if job.trigger.run_date.microsecond and abs(job.trigger.run_date - now) < _AT_START
+        }
+        """The jobs that each process schedules for about its own start."""
         self._numbered: dict[str, tuple[str, int]] = {}
         self._taken: dict[str, set[int]] = {}
 
@@ -90,8 +96,8 @@ class _JobNames:
         if not (is_local and _RANDOM_ID.fullmatch(job.id)):
             return str(job.id)
         if job.id not in self._numbered:
-            is_single = isinstance(job.trigger, DateTrigger) and job.id not in self._initial
-            stem = f"{job.name}{(job.args, job.kwargs) if is_single else ''} {self.trigger(job)}"
+            arguments = _ADDRESS.sub("", f"{job.args} {job.kwargs}") if isinstance(job.trigger, DateTrigger) else ""
+            stem = f"{job.name}{arguments} {self.trigger(job)}"
             taken = self._taken.setdefault(stem, set())
             number = next(each for each in count(0 if len(taken) in taken else len(taken)) if each not in taken)
             taken.add(number)
@@ -101,15 +107,14 @@ class _JobNames:
     def trigger(self, job: Any) -> str:
         """Describe a job's trigger. A time with microseconds comes from ``now()``, and so differs between processes."""
         if isinstance(job.trigger, DateTrigger):
-            is_relative = job.trigger.run_date.microsecond and job.id in self._initial
-            return "date" if is_relative else str(job.trigger.run_date.astimezone(UTC))
+            return "date" if job.id in self._at_start else str(job.trigger.run_date.astimezone(UTC))
         if isinstance(job.trigger, IntervalTrigger) and not job.trigger.start_date.microsecond:
             return f"{job.trigger} from {job.trigger.start_date.astimezone(UTC)}"
-        return re.sub(r" at 0x\w+", "", str(job.trigger))
+        return _ADDRESS.sub("", str(job.trigger))
 
     def forget(self, event: Any) -> None:
         with self._scheduler._jobstores_lock:
-            self._initial.discard(event.job_id)
+            self._at_start.discard(event.job_id)
             if event.job_id in self._numbered:
                 stem, number = self._numbered.pop(event.job_id)
                 self._taken[stem].remove(number)
@@ -160,11 +165,18 @@ class _SharedScheduler:
         stored = {each.key: _decode(each.value) for each in self._client.kv.list(self._prefix)}
         with self._scheduler._jobstores_lock:
             for job, last in [(job, stored.get(self._key(job))) for job in self._scheduler.get_jobs()]:
-                if last is None or job.next_run_time is None or last.trigger != self._names.trigger(job):
+                if last is None or job.next_run_time is None:
                     continue
-                if self.job.was_standby or last.at >= self._created_at:
+                has_run_meanwhile = last.at >= self._created_at
+                if last.trigger == self._names.trigger(job) and (self.job.was_standby or has_run_meanwhile):
                     following = _run_after(job, last.at)
-                    job.remove() if following is None else job.modify(next_run_time=following)
+                elif has_run_meanwhile and not isinstance(
+                    job.trigger, DateTrigger
+                ):  # The other trigger has applied so far.
+                    following = job.trigger.get_next_fire_time(None, datetime.now(job.next_run_time.tzinfo))
+                else:
+                    continue
+                job.remove() if following is None else job.modify(next_run_time=following)
 
     def _intercept(self, alias: str) -> None:
         executor = self._scheduler._executors[alias]

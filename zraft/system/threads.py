@@ -1,6 +1,7 @@
 """Reads from the stacks of a program's threads what they are doing."""
 
 import inspect
+import signal
 import sys
 import threading
 import traceback
@@ -51,6 +52,8 @@ def _jobs_of(thread: threading.Thread, calls: Calls) -> Iterable[object]:
         return list(pending.values())
     if (collector := calls.get(("multiprocessing.pool", "_handle_results"))) is not None:
         return list(collector.f_locals["cache"].values())
+    if ("queue", "get") in calls and calls["queue", "get"].f_locals.get("timeout") is not None:
+        return [(thread, "polls")]  # It will look at a flag soon, and may have more to do then.
     return [] if _IDLE & calls.keys() else [thread]
 
 
@@ -63,9 +66,12 @@ def lives_in_threads() -> bool:
 
 def is_from_signal_handler(error: BaseException) -> bool:
     """Return whether a signal handler has raised an exception. A handler gets the interrupted frame as an argument."""
+    handlers = [getattr(signal.getsignal(each), "__code__", None) for each in signal.valid_signals()]
     for (caller, _), (called, _) in pairwise(traceback.walk_tb(error.__traceback__)):
         names, rest, _, values = inspect.getargvalues(called)
         more = values.get(rest or "")
-        if any(each is caller for each in (*map(values.get, names), *(more if isinstance(more, tuple) else ()))):
+        if called.f_code in handlers or any(
+            each is caller for each in (*map(values.get, names), *(more if isinstance(more, tuple) else ()))
+        ):
             return True
     return False

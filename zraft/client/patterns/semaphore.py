@@ -4,6 +4,7 @@ Programs stand in the line of a lock. Each takes a slot only after the one befor
 holders are at the front of the line, and the next program sees which slots are free.
 """
 
+import logging
 import threading
 from collections.abc import Iterator
 from types import TracebackType
@@ -16,7 +17,7 @@ from zraft.client.lockholders import SEMAPHORE, own_note, read_note
 from zraft.client.locks import Lock, Turn, waiting_time
 from zraft.client.operations import Program, operation, steps
 from zraft.client.patterns import blocks, owners
-from zraft.client.transactions import end_of_prefix
+from zraft.client.transactions import end_of_prefix, raw
 from zraft.client.watches import Watch
 from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import Found, KeyValue, Range, printable
@@ -125,6 +126,7 @@ class Semaphore:
             raise InvalidRequest(f"slots must be a whole number from 1 to {SLOTS_MAX:,}, not {slots!r}")
         self._caller, self._name, self._slots, self._ttl_s = caller, name, slots, ttl_s
         self._last = Slot(caller, name, slots, ttl_s)
+        self._has_warned = False
         self._by_process: dict[int, dict[Slot, None]] = {}
 
     @property
@@ -180,6 +182,13 @@ class Semaphore:
             if self._held.pop(slot, False) is None:  # Otherwise another thread was faster.
                 yield from steps(self.give)(slot)
                 return
+        if is_owner and self._held and not self._has_warned:
+            self._has_warned = True
+            logging.getLogger(f"zraft.{SEMAPHORE}").warning(
+                "semaphore %s: release() has freed nothing, since this thread or task has no slot left; in a pool, acquire and"
+                " release in the same job",
+                printable(raw(self._name)),
+            )
 
     @operation
     def take(self, timeout_s: float | None) -> Program[Slot | None]:
