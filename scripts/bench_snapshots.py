@@ -70,6 +70,7 @@ STATES: dict[str, Callable[[], State]] = {
     "dataclasses": lambda: State(orders=_orders()),
     "the same in a list and an index": lambda: _indexed(_orders()),
     "times and decimals": lambda: State(payments=list(map(_payment, range(COUNT)))),
+    "tuples": lambda: State(untyped=[(number, (number, "a")) for number in range(COUNT)]),
     "dicts without hints": lambda: State(untyped=[{"id": number, "tags": ["new"]} for number in range(COUNT)]),
 }
 

@@ -66,7 +66,7 @@ RAFT_ORDER = [
 ]
 """A module of `raft/` may import those in the rows above its own."""
 
-ROOT_MODULES = {"errors", "text", "files", "keys", "logwriter", "namedfiles", "signals", "system"}
+ROOT_MODULES = {"errors", "text", "files", "keys", "logwriter", "namedfiles", "orderedset", "signals", "system"}
 """Every package may import these; they import nothing of zraft but `errors`, `system` and `namedfiles`."""
 ABOVE_ALL = {"", "__main__", "requests", "events", "linux", "pytest_plugin"}
 """The public names, `python -m zraft`, the plugin of pytest, and the modules kept for programs that import them by their old names."""

@@ -22,7 +22,7 @@ To understand the code, read the packages in this order. Each has a docstring wi
 15. `contrib`: for Celery and other frameworks.
 
 `config` has all options and their defaults. The modules next to this one (`errors`, `text`, `files`, `keys`, `logwriter`,
-`namedfiles`, `signals`) are small tools for all packages. Only `system` knows the operating system.
+`namedfiles`, `orderedset`, `signals`) are small tools for all packages. Only `system` knows the operating system.
 """
 
 import importlib
@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     )
     from zraft.machines.machine import Applied, StateMachine
     from zraft.machines.replicated.base import Replicated, command, query
+    from zraft.orderedset import OrderedSet
 
 __version__ = "0.12.0"
 __all__ = [
@@ -56,6 +57,7 @@ __all__ = [
     "DistDict",
     "InvalidRequest",
     "MachineFailed",
+    "OrderedSet",
     "OutcomeUnknown",
     "Replicated",
     "SessionExpired",
@@ -73,6 +75,7 @@ _HOMES = {
     "AsyncClient": "zraft.client.asynchronous",
     "Client": "zraft.client.client",
     "DistDict": "zraft.client.distdict",
+    "OrderedSet": "zraft.orderedset",
     "run_node": "zraft.cluster.embedded",
     **dict.fromkeys(
         (

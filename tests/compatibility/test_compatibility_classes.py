@@ -13,7 +13,7 @@ import pytest
 from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters
 from tests.compatibility import agenda
-from tests.compatibility.released_versions import NEW, ROOT, SIXTH, old_cluster
+from tests.compatibility.released_versions import NEW, ROOT, SEVENTH, SIXTH, old_cluster
 from zraft import Client
 
 NODES = ("n1", "n2", "n3")
@@ -84,8 +84,8 @@ class Nodes:
 
 
 @contextmanager
-def released_nodes() -> Iterator[Nodes]:
-    with old_cluster("zk", SIXTH) as (cluster, code):
+def released_nodes(commit: str = SIXTH) -> Iterator[Nodes]:
+    with old_cluster("zk", commit) as (cluster, code):
         cluster.run("cluster", "down")
         nodes = Nodes(cluster, code)
         nodes.begin_load()
@@ -97,8 +97,9 @@ def released_nodes() -> Iterator[Nodes]:
 
 @pytest.mark.processes
 @pytest.mark.timeout(400)
-def test_class_is_upgraded_under_load_without_an_alarm() -> None:
-    with released_nodes() as nodes:
+@pytest.mark.parametrize("commit", [SIXTH, SEVENTH])
+def test_class_is_upgraded_under_load_without_an_alarm(commit: str) -> None:
+    with released_nodes(commit) as nodes:
         for node in (*NODES, *NODES):  # To the new version, and once more for the replay.
             nodes.restart(node)
             assert not nodes.warnings()

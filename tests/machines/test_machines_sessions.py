@@ -268,7 +268,9 @@ def test_queries_are_answered_separately(monkeypatch: pytest.MonkeyPatch) -> Non
     node = Node()
     node.batch(node.register(), 1, b"a")
     assert node.machines.query("tally", b"a") == done(b"1")[0]
-    assert node.machines.query("missing", b"a") == invalid("no machine 'missing' is mounted")
+    assert node.machines.query("missing", b"a") == invalid(
+        "no machine 'missing' is mounted; start the nodes with --machine module:Class, or in pytest set zraft_machines"
+    )
     answers = [*done(b"1"), invalid("the machine tally failed: ZeroDivisionError")]
     assert query_all(node.machines, "tally", [b"a", b"break"]).value == answers
     monkeypatch.setattr(state, "REPLY_BYTES_MAX", 3)

@@ -6,13 +6,14 @@ import signal
 import subprocess
 import sys
 from itertools import pairwise
+from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
 from tests.awaiting import PATIENCE_S, eventually
-from tests.manual import ROOT
 from tests.ports import free_port
 
+ROOT = Path(__file__).parents[2]
 RECIPES = ROOT / "scripts/examples/recipes"
 
 

@@ -150,6 +150,12 @@ CHECKS = {
     "callers": Check(
         _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("lifecycle", "model"))), _failed_test
     ),
+    "codec": Check(
+        _pytest(
+            *(f"tests/replicated/test_replicated_{each}.py" for each in ("values", "graphs", "types", "evolution"))
+        ),
+        _failed_test,
+    ),
     "prefixes": Check(_pytest("tests/machines/test_machines_kv_users.py"), _failed_test),
     "display": Check(
         _pytest(

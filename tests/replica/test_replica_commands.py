@@ -144,7 +144,7 @@ def test_invalid_batch_is_refused(cluster: VirtualCluster, leader: VirtualNode, 
 
 def test_command_for_missing_machine_is_refused(cluster: VirtualCluster, leader: VirtualNode, session: int) -> None:
     reply = cluster.call(leader, Commands(0), cluster.batch(session, b"c", machine="other"))
-    assert (reply.outcome, reply.message) == (Outcome.INVALID, "no machine 'other' is mounted")
+    assert reply.outcome == Outcome.INVALID and reply.message.startswith("no machine 'other' is mounted; start")
     reply = cluster.answered(cluster.read(leader, Get(b"k"), machine="other"))
     assert reply.result[0][0] == Answer.INVALID
 

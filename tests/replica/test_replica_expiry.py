@@ -10,8 +10,11 @@ from zraft.machines.kv.commands import (
     KeepAlive,
     Revoke,
     Transaction,
+    User,
     Write,
     decode_times,
+    encode,
+    for_user,
 )
 from zraft.wire.requests import Commands, From, Outcome, Queries, TransferRequest
 
@@ -104,7 +107,12 @@ def test_lease_that_is_granted_again_has_its_own_time(cluster: VirtualCluster) -
 
 @pytest.mark.parametrize("early_ms", [0.5, 1, 2, 3])
 @pytest.mark.parametrize("batches", [1, 3])
-def test_expiry_spares_a_new_lease_of_that_number(cluster: VirtualCluster, early_ms: float, batches: int) -> None:
+@pytest.mark.parametrize(
+    "revoke", [Revoke(LEASE), for_user(User("ann"), encode(Revoke(LEASE)))], ids=["plain", "of a user"]
+)
+def test_expiry_spares_a_new_lease_of_that_number(
+    cluster: VirtualCluster, early_ms: float, batches: int, revoke
+) -> None:
     """The old lease runs out while its revocation and the new grant are in the log."""
     grant(cluster, 2)
     leader = cluster.settled()

@@ -130,5 +130,5 @@ def test_leader_without_machine_refuses_its_commands(
 ) -> None:
     last = leader.replica.raft.log.last_index
     reply = cluster.call(leader, Commands(0), cluster.batch(session, b"1", machine="other"))
-    assert (reply.outcome, reply.message) == (Outcome.INVALID, "no machine 'other' is mounted")
+    assert reply.outcome == Outcome.INVALID and reply.message.startswith("no machine 'other' is mounted; start")
     assert leader.replica.raft.log.last_index == last

@@ -7,12 +7,18 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from ipaddress import IPv4Address, IPv4Network, IPv6Address
+from pathlib import Path, PurePosixPath
 from random import Random
-from typing import Any, NamedTuple, TypedDict
+from typing import Annotated, Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import msgspec
+from pydantic import ConfigDict, Field, PlainValidator, create_model
+from typing_extensions import TypedDict
+
+from zraft import OrderedSet
 
 ZONES = [None, UTC, ZoneInfo("Europe/Berlin"), ZoneInfo("UTC"), timezone(timedelta(hours=-3, seconds=7), "home")]
 ZONES += [timezone(timedelta(hours=1)), timezone(timedelta(0), "UTC")]
@@ -36,7 +42,7 @@ class Right(enum.IntFlag):
 
 SCALARS: dict[Any, list[Any]] = {
     int: [0, -1, 7, 1 << 63, 1 << 64, -(1 << 200), 10**5000],
-    str: ["", "a", "2027-01-01", "é\0\U0001f600"],
+    str: ["", "a", "2027-01-01", "é\0\U0001f600", "long" * 300],
     bytes: [b"", b"\xff"],
     bool: [False, True],
     Decimal: [Decimal("1.10"), Decimal("-0"), Decimal("1E+30"), Decimal("Infinity")],
@@ -45,6 +51,11 @@ SCALARS: dict[Any, list[Any]] = {
     timedelta: [timedelta(0), timedelta(days=-1, microseconds=1), timedelta.max, timedelta.min],
     datetime: [each.replace(tzinfo=zone, fold=fold) for each in MOMENTS for zone in ZONES for fold in (0, 1)],
     time: [time(2, 30, 0, 5, zone, fold=fold) for zone in ZONES for fold in (0, 1)],
+    Path: [Path("/a/b"), Path(), Path("\udcff")],
+    PurePosixPath: [PurePosixPath("a/../b")],
+    IPv4Address: [IPv4Address("192.0.2.1")],
+    IPv6Address: [IPv6Address("fe80::1%eth0"), IPv6Address("::ffff:192.0.2.1")],
+    IPv4Network: [IPv4Network("0.0.0.0/0")],
     float: [0.0, -0.0, 1.0, 0.1, float("inf"), float("nan")],
 }
 OWN_SCALARS: dict[Any, list[Any]] = {Colour: list(Colour), Right: [Right(0), Right.READ, Right.READ | Right.WRITE]}
@@ -71,8 +82,12 @@ class Drawer:
             each.clear()
 
     def draw(self, depth: int = 0, *, has_classes: bool = True) -> Drawn:
-        makers = [self._scalar] if depth > 3 else [self._scalar, self._sequence, self._mapping, self._row]
-        makers += [self._any, self._optional, self._record, self._record] if has_classes and depth <= 3 else []
+        makers = [self._scalar] if depth > 3 else [self._scalar, self._sequence, self._mapping, self._row, self._set]
+        makers += (
+            [self._any, self._optional, self._record, self._record, self._model, self._union, self._graph]
+            if has_classes and depth <= 3
+            else []
+        )
         drawn = self.random.choice(makers)(depth + 1, has_classes)
         held: list[Any] = []
         self._held.append(held)
@@ -97,6 +112,39 @@ class Drawer:
         mixed = Drawn(Any, lambda: self.random.choice(options).value())
         as_list = Drawn(list, lambda: self._several(mixed))
         return self.random.choice([mixed, as_list, Drawn(dict, lambda: dict(enumerate(self._several(mixed))))])
+
+    def _set(self, depth: int, has_classes: bool) -> Drawn:
+        item = self._scalar(depth, has_classes)
+        return Drawn(OrderedSet[item.hint], lambda: OrderedSet(self._several(item)))
+
+    def _union(self, depth: int, has_classes: bool) -> Drawn:
+        a, b = (self.random.choice([self._scalar, self._record, self._model])(depth, has_classes) for _ in range(2))
+        return Drawn(a.hint | b.hint, lambda: self.random.choice([a, b]).value())
+
+    def _model(self, depth: int, has_classes: bool) -> Drawn:
+        a, config = self.draw(depth), ConfigDict(extra="allow", defer_build=True, arbitrary_types_allowed=True)
+        fields = {"z": (int, Field(0, alias="Z")), "a": (Annotated[a.hint, PlainValidator(lambda each: each)], ...)}
+        base = create_model(f"Model{next(_numbers)}", __config__=config, __module__=__name__, **fields)
+        child = create_model(f"{base.__name__}Child", __base__=base, __module__=__name__, b=(list[int], []))
+        more = [{}, {"Z": 1}, {"unknown": Decimal(1)}]
+        return Drawn(base, lambda: self.random.choice([base, child])(a=a.value(), **self.random.choice(more)))
+
+    def _graph(self, depth: int, has_classes: bool) -> Drawn:
+        """Draw records that hold earlier ones."""
+        label = self.draw(depth + 1)
+        kind = dataclasses.make_dataclass(f"Vertex{next(_numbers)}", [("label", label.hint), ("parents", Any)])
+        holder = self.random.choice([list, tuple])
+        kind.__annotations__["parents"] = kind.__dataclass_fields__["parents"].type = (
+            list[kind] if holder is list else tuple[kind, ...]
+        )
+
+        def value() -> Any:
+            made: list[Any] = []
+            for count in range(4):
+                made.append(kind(label.value(), holder(self.random.choices(made, k=min(count, 2)))))
+            return made[-1]
+
+        return Drawn(kind, value)
 
     def _optional(self, depth: int, has_classes: bool) -> Drawn:
         inner = self.draw(depth)

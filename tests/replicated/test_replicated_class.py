@@ -240,7 +240,7 @@ MISTAKES = {
     "tags: set[str] = set()": "Bad.tags: a set has another order on each node; use a list",
     "all: dict[str, list[Tagged]] = {}": "Bad.all.tags: a set has",
     "line: collections.deque[set[int]] | None = None": "Bad.line: a set has",
-    "place: pathlib.Path | None = None": "Bad.place: values of the type Path cannot be stored; use a str",
+    "place: pathlib.PurePath | None = None": "Bad.place: values of the type PurePath cannot be stored; use PurePosixPath",
     "name: str = None": "Bad.name: its default None does not fit its type annotation",
     "n: int = 0\n @zraft.query\n def n(self): ...": "Bad.n: a method has the name of this field",
     "by: dict = msgspec.field(default_factory=lambda: collections.defaultdict(lambda: 1))": "Bad.by: its default holds",

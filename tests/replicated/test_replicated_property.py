@@ -4,6 +4,7 @@ import contextlib
 import os
 from random import Random
 from typing import Any
+from unittest import mock
 
 import msgspec
 import pytest
@@ -14,6 +15,7 @@ from tests.replicated.likeness import picture
 from zraft.errors import InvalidRequest
 from zraft.machines.digest import digest_of
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.replicated.codec import graph, writer
 from zraft.machines.replicated.codec.table import Unreadable
 
 pytestmark = pytest.mark.long
@@ -79,6 +81,17 @@ def through(node: Adapter, name: str) -> Any:
     return call
 
 
+@pytest.fixture(params=[None, 0, 6], ids=["trees", "all in pools", "some in pools"])
+def form(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Have even small values written as graphs."""
+    if request.param is not None:
+        monkeypatch.setattr(writer, "SLACK", -(1 << 40))
+        monkeypatch.setattr(graph, "SMALL_MAX", request.param)
+        monkeypatch.setattr(graph, "CANONICAL_TREE_MAX", 0)
+        monkeypatch.setattr(graph, "SAVING_MIN", 0)
+
+
+@pytest.mark.usefixtures("form")
 @pytest.mark.parametrize("first", range(0, SEEDS, 50))
 def test_class_behind_the_codec_is_the_plain_object(first: int) -> None:
     """All that is drawn is on the page's list of what is kept, so no refusal is accepted."""
@@ -99,9 +112,12 @@ def test_class_behind_the_codec_is_the_plain_object(first: int) -> None:
                 snapshot, node = list(node.snapshot()), Adapter(kind)
                 node.restore(snapshot)
             assert picture(node.state, {}) == picture(plain, {}), f"seed {seed}, step {step}: {drawn.hint}"
-        assert digest_of(node.snapshot()) == digest_of(steady.snapshot()), f"seed {seed}"
+        digest = digest_of(node.snapshot())
+        with mock.patch.object(writer, "SLACK", 1 << 40):
+            assert digest == digest_of(steady.snapshot()), f"seed {seed}"
 
 
+@pytest.mark.usefixtures("form")
 def test_damaged_request_or_snapshot_gets_its_own_error() -> None:
     """Any other exception fails the test."""
     refused = 0

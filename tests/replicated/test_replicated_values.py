@@ -18,6 +18,7 @@ import msgspec
 import pytest
 
 import zraft
+from tests.replicated.holders import AT, call, holding, restarted
 from tests.replicated.likeness import picture
 from zraft.errors import ConfigError, MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
 from zraft.machines.replicated.adapter import Adapter
@@ -29,7 +30,6 @@ from zraft.machines.replicated.codec.table import Refused, Unreadable, encode
 from zraft.machines.replicated.interface import decode_request
 
 BERLIN = ZoneInfo("Europe/Berlin")
-AT = zraft.Applied(1, 1, 0, 1, "n1", None)
 T = TypeVar("T")
 
 
@@ -113,42 +113,6 @@ class Elsewhere(tzinfo):
         return timedelta(0)
 
 
-def holder(hint: Any) -> type:
-    class Holder(zraft.Replicated):
-        held: list[hint] = []
-
-        @zraft.command
-        def echo(self, value: hint) -> hint:
-            return value
-
-        @zraft.command
-        def first(self) -> hint:
-            return self.held[0]
-
-        @zraft.query
-        def look(self) -> hint:
-            return self.held[0]
-
-    return Holder
-
-
-def holding(hint: Any, *values: Any) -> Adapter:
-    node = Adapter(holder(hint))
-    node.state.held += values
-    return node
-
-
-def restarted(node: Adapter) -> Any:
-    node.restore(list(node.snapshot()))
-    return node.state.held[0]
-
-
-def call(node: Adapter, name: str, *arguments: Any, client: Adapter | None = None) -> Any:
-    method = (client or node).interface.methods[name]
-    request = method.encode(arguments, {})
-    return method.read(node.apply(request, AT) if method.is_command else node.query(request))
-
-
 def with_balance(balance: int) -> Account:
     account = Account()
     account.balance = balance
@@ -187,6 +151,7 @@ def test_value_is_kept_as_argument_result_and_state(case: str) -> None:
         (str, Colour.RED, "red"),
         (Colour, "red", Colour.RED),
         (dict[UUID, Decimal], {str(UUID(int=1)): "1.10"}, {UUID(int=1): Decimal("1.10")}),
+        (deque[float], deque([1, 2], 2), deque([1.0, 2.0], 2)),
         (deque[Job], [{"task": "a"}], deque([Job("a")])),
         (dict[str, int], defaultdict(lambda: 1, a=1), {"a": 1}),
         (tuple[datetime], [datetime(2027, 1, 1, tzinfo=BERLIN)], (datetime(2027, 1, 1, tzinfo=BERLIN),)),

@@ -21,10 +21,10 @@ from pickletools import OpcodeInfo, genops, markobject
 
 import msgspec
 
+from zraft.machines.snapshotmarks import BY_VALUE, UNCOMPARED
+
 PICKLE = re.compile(rb"\x80[\x02-\x05]")
 """How the protocols of Python 3 begin."""
-UNCOMPARED = b"\xc1zraft"
-"""MessagePack never uses its first byte."""
 _COMPRESSED = re.compile(rb"\x1f\x8b|\x78[\x01\x5e\x9c\xda]")
 """How the streams of gzip and zlib begin."""
 _EITHER_HEADER = 32 + zlib.MAX_WBITS
@@ -48,6 +48,10 @@ def digest_of(snapshot: Iterable[bytes]) -> bytes:
     """Return 32 bytes that are equal for equal states, wherever the chunks are cut."""
     chunks = iter(snapshot)
     first = next(chunks, b"")
+    if first[: len(BY_VALUE)] == BY_VALUE:
+        from zraft.machines.replicated.snapshots import digest_of_state  # noqa: PLC0415 - most nodes have no class
+
+        return digest_of_state(b"".join([first, *chunks]))
     head = b"" if first[: len(UNCOMPARED)] == UNCOMPARED else bytes(first)
     while len(head) <= 1 and (chunk := next(chunks, None)) is not None:
         head += chunk

@@ -8,7 +8,7 @@ nodes. For that reason `Machines` sets the recursion limit for each command, rel
 import signal
 import sys
 
-from zraft.errors import ZraftError
+from zraft.errors import UnfitMachine, ZraftError
 from zraft.machines.featurelevel import OWN_MACHINES
 from zraft.machines.machine import Errand
 from zraft.text import one_line
@@ -22,6 +22,20 @@ _TIME_MAX_MS = (1 << 63) - 1
 _BEFORE = len("cannot set the recursion limit to 1 at the recursion depth ")
 _AFTER = -len(": the limit is too low")
 _CODES = {error: code for code, error in REFUSALS.items()}
+
+
+class MissingZone(UnfitMachine):
+    """The host lacks a time zone. A node stops rather than answer otherwise than the others."""
+
+    def __init__(self, zone: str, host: str = "this host") -> None:
+        super().__init__(f"{host} lacks the time zone {zone!r:.40}; install tzdata")
+
+
+def no_machine(name: str) -> str:
+    """Return the refusal of a call for a machine that no node has."""
+    return (
+        f"no machine {name!r} is mounted; start the nodes with --machine module:Class, or in pytest set zraft_machines"
+    )
 
 
 def reraise_ctrl_c(error: BaseException) -> None:

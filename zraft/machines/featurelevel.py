@@ -20,7 +20,7 @@ level  version  data format  what begins with it
 4      0.8.0    5            keys of clients and tokens; owners of sessions and leases
 5      0.9.0    6            users' machines come into force; their failures have a code; str and None as results
 6      0.11.0   7            exact codec and `handover` of classes; moves; users of leases; TTLs; increment
-7      0.12.0   8            commands treat a key past its deadline as missing
+7      0.12.0   8            graphs and more types in classes; expired keys are missing for commands
 =====  =======  ===========  ===========================================================================
 
 Data format 8 also adds the commit index and the generation file (`zraft.storage`). They need no level.

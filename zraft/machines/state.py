@@ -23,7 +23,7 @@ from random import Random
 
 import msgspec
 
-from zraft.errors import AccessDenied, AnswerTooLong, InvalidRequest, StoreFull, ZraftError
+from zraft.errors import AccessDenied, AnswerTooLong, InvalidRequest, StoreFull, UnfitMachine, ZraftError
 from zraft.machines import failures, featurelevel, handover
 from zraft.machines.catalog.store import Catalog
 from zraft.machines.digest import digest_of
@@ -376,6 +376,10 @@ class Machines:
                 return failures.refusal_answer(refusal, with_code=at.feature_level >= featurelevel.CODES)
         except MemoryError as error:
             raise _no_memory(at, batch.machine, f"command {len(answers.given) + 1} of {len(batch.commands)}") from error
+        except failures.MissingZone as error:
+            raise UnfitMachine(
+                f"entry {at.index} of the log, for the state machine {batch.machine}: {error}, and start the node again"
+            ) from error
         except BaseException as error:
             failures.reraise_ctrl_c(error)
             if store is not None and isinstance(error, GeneratorExit):
@@ -508,7 +512,7 @@ class Machines:
         """Answer one query of a key from the current state; the answer begins with its `zraft.wire.requests.Answer`."""
         target, store = self._machines.get(machine), self._pausing.get(machine)
         if target is None:
-            return _INVALID + f"no machine {machine!r} is mounted".encode()
+            return _INVALID + failures.no_machine(machine).encode()
         if store is None and self.own.waits(machine, self.feature_level):
             return WAITS
         try:

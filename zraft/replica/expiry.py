@@ -195,7 +195,7 @@ def _revoked_by(entries: Iterable[Entry]) -> Iterator[int]:
     """Yield the numbers of the leases that these entries ask to revoke."""
     batches = (_decoded(_decode_batch, entry.data) for entry in entries)
     commands = (each for batch in batches if batch and batch.machine == MACHINE for each in batch.commands)
-    for command in commands:
+    for _, command in filter(None, (_decoded(without_user, each) for each in commands)):
         if len(command) <= _REVOKE_BYTES_MAX and isinstance(decoded := _decoded(decode_command, command), Revoke):
             yield decoded.lease
 

@@ -6,6 +6,7 @@ import msgspec
 
 from zraft.machines import featurelevel
 from zraft.machines.catalog.commands import NOT_A_SIMPLE_NAME
+from zraft.machines.failures import no_machine
 from zraft.machines.kv import commands as kv
 from zraft.machines.machine import NOT_ENABLED, NOT_IN_FORCE
 from zraft.machines.registry import DESCRIBERS
@@ -138,7 +139,7 @@ class LevelRaiser:
         if rollout is None:
             return Result(Outcome.REFUSED, message="this node does not lead")
         if not rollout.is_known(machine):
-            return Result(Outcome.INVALID, message=f"no machine {machine!r} is mounted")
+            return Result(Outcome.INVALID, message=no_machine(machine))
         self.propose(now)
         if machine in self._coming and self._is_under_way:
             return None  # They follow that entry.

@@ -19,7 +19,7 @@ from typing import Annotated, Any
 
 import msgspec
 
-from zraft.machines.failures import refusal_answer
+from zraft.machines.failures import MissingZone, refusal_answer
 from zraft.machines.keys import commands as keys
 from zraft.machines.keys.commands import Key
 from zraft.machines.kv.commands import CHANGES, LEASE_TIMES
@@ -414,6 +414,11 @@ class PendingRequests:
             return
         if (refusal := self.levels.refusal(batch.machine, now)) is not None:
             self._refuse(client, request.id, Outcome(refusal.outcome), refusal.message)
+            return
+        if batch.machine in (classes := self._machines.own.classes) and (
+            zone := classes[batch.machine].missing_zone(batch.commands)
+        ):
+            self._refuse(client, request.id, Outcome.INVALID, str(MissingZone(zone, "the leader's host")))
             return
         if self.log_limit.is_reached and (full := self._refusal_by_log(batch, len(data))) is not None:
             self._answer(client, request.id, full)

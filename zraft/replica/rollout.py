@@ -1,6 +1,6 @@
 """What the members have of the users' machines, as their leader has heard: what can come into force, and who holds up the rest."""
 
-from zraft.machines.replicated.names import EXACT
+from zraft.machines.replicated.names import EXACT, GRAPHS
 from zraft.machines.user.versions import THE_MACHINE, OwnMachines, common, merged
 from zraft.raft.leader import Leader
 from zraft.raft.types import AS, AS_DEFAULT, Edition, Editions, NodeId
@@ -50,7 +50,7 @@ class Rollout:
         """Return which members hold something up, and the cure."""
         lagging = self.lagging(machine, name)
         silent, old = ([node for node in lagging if node in group] for group in (self.silent, self._old))
-        cure = "upgrade zraft there" if name == EXACT else "restart with the new class there"
+        cure = "upgrade zraft there" if name in (EXACT, GRAPHS) else "restart with the new class there"
         if AS_DEFAULT in name:
             cure += ", or make the default a constant if it is computed at the import"
         groups = {
@@ -68,6 +68,8 @@ class Rollout:
             in_force = self._own.in_force.get(machine)
             if in_force is not None and EXACT not in in_force.details:  # An upgrade of zraft is no change of the class.
                 edition = Edition(edition.version, edition.names)  # noqa: PLW2901
+            elif in_force is not None and GRAPHS not in in_force.extras:
+                edition = Edition(edition.version, edition.names, edition.details, edition.hints)  # noqa: PLW2901
             for name in [THE_MACHINE] if in_force is None else _new_names(edition, in_force):
                 if machine not in found and self.lagging(machine, name):
                     found[machine] = name

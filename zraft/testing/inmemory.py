@@ -34,7 +34,7 @@ class StateChanged(ZraftError, AssertionError):
 def machine(kind: type[Machine]) -> Machine:
     """Return an object with the methods of ``client.machine(kind)``, and a state of its own.
 
-    Beside the errors of a client, its calls raise `StateChanged`, and a `StorageError` if the state has no snapshot. A record that
+    Beside the errors of a client, its calls raise `StateChanged`, and a `StorageError` if a restart may change the state. A record that
     comes back as a dict gets a `UserWarning`.
 
     Raises
@@ -61,6 +61,7 @@ class _Node:
 
     def __init__(self, kind: type[Replicated], name: str) -> None:
         self._name, self._adapter = name, Adapter(kind)
+        self._adapter.refuses_doubts = True
         require_steady_defaults(name, self._adapter, Edition())
         self._at = Applied(1, 1, 0, 1, _NODE, Membership((_NODE,)), FEATURE_LEVEL, version=kind.version)
         self._time_ms = 0.0

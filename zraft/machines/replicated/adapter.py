@@ -5,29 +5,38 @@ until these are in force: it refuses the calls that use them, and leaves the new
 comes into force, it begins with its default on every node, whatever a newer class has written into it before.
 
 The exact codec comes into force in the same way. Until then commands, snapshots and digests follow the `legacy` rules.
+So do graphs and the newer types; until then, they follow the `Rules` of zraft 0.11.
 """
 
+import gc
+import re
 import reprlib
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from copy import copy
 from itertools import chain
 from typing import Any
+from zoneinfo import ZoneInfoNotFoundError
 
 import msgspec
 
-from zraft.errors import InvalidRequest
-from zraft.machines.digest import UNCOMPARED
+from zraft.errors import InvalidRequest, WrongArgument
+from zraft.machines.failures import MissingZone
 from zraft.machines.machine import Applied, not_in_force
-from zraft.machines.replicated import legacy
+from zraft.machines.replicated import legacy, snapshots
 from zraft.machines.replicated.answers import Form, require_subclasses
 from zraft.machines.replicated.base import AT, Replicated
 from zraft.machines.replicated.codec import checked
 from zraft.machines.replicated.codec.compare import Comparer
 from zraft.machines.replicated.codec.convert import Converter
+from zraft.machines.replicated.codec.doubts import CACHE, is_frozen
 from zraft.machines.replicated.codec.reader import read
+from zraft.machines.replicated.codec.scalars import missing_zones, zone_keys
 from zraft.machines.replicated.codec.shapes import shape_of
-from zraft.machines.replicated.codec.table import Column, Links, Refused, Table, encode
-from zraft.machines.replicated.flatwarning import FlatWarning, described
+from zraft.machines.replicated.codec.sharing import require_size, size_of
+from zraft.machines.replicated.codec.table import CURRENT, Refused, Rules, encode
+from zraft.machines.replicated.codec.writer import Writer
+from zraft.machines.replicated.flatwarning import DOUBTED, PLACES_MAX, FlatWarning, described
 from zraft.machines.replicated.hints import PLAIN, copy_defaults, reset
 from zraft.machines.replicated.interface import (
     EXACT_CODEC,
@@ -37,28 +46,36 @@ from zraft.machines.replicated.interface import (
     decode_request,
     interface_of,
 )
-from zraft.machines.replicated.names import EXACT, command_name, error_name
+from zraft.machines.replicated.names import EXACT, GRAPHS, command_name, error_name, record_name
 from zraft.machines.replicated.offer import Offer
 from zraft.machines.replicated.querytime import QueryPlace
 from zraft.raft.types import Edition
 
 CHUNK_BYTES = 100 << 10
-_EXACT_SNAPSHOT = UNCOMPARED + b"\x93" + encode(EXACT_CODEC)
-"""Begins an array of three: the codec, a `_Head`, and the columns of the state. Only these are compared."""
 _PLAIN_FORM = int(Form.PLAIN)
+_ZONE = re.compile(r"[\w+-]+(/[\w+-]+)*", re.ASCII)
+"""No host has a time zone of another form."""
 _SHORT = reprlib.Repr()
 _SHORT.maxstring = _SHORT.maxother = 60
 
+_SHOWN_MAX = 200
+"""An argument with more objects than this is shown by its type: the `repr` of a record has no limit."""
+_OF_COMMANDS, _OF_QUERIES = Rules(is_canonical=True), Rules(names_members=True)
+_FOR_OLD_CLIENTS = Rules(expanded_max=checked.ANSWER_VALUES_MAX)
+_OF_OLD_ANSWERS = Rules(is_current=False, expanded_max=checked.ANSWER_VALUES_MAX)
+_OF_OLD_SNAPSHOTS = Rules(is_current=False, expanded_max=checked.STATE_VALUES_MAX)
 
-class _Head(msgspec.Struct, array_like=True):
-    """The part of a snapshot in which equal states may differ."""
 
-    links: Links
-    flattened: str
-    awaits_handover: bool
-
-
-_decode_snapshot = msgspec.msgpack.Decoder(tuple[int, _Head, list[Column]]).decode
+@contextmanager
+def _without_collector() -> Iterator[None]:
+    """Pause the garbage collector, which would scan a growing state again and again."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 class Adapter:
@@ -76,7 +93,9 @@ class Adapter:
         self.edition = self.offer.edition
         self._kind, self._shape = kind, shape_of(kind)
         self._legacy = legacy.Snapshots(kind, self.offer.hinted)
-        self.flat_warning = FlatWarning()
+        self.flat_warning, self.doubt_warning = FlatWarning(), FlatWarning(DOUBTED)
+        self.refuses_doubts = False
+        """Whether a snapshot fails for what `doubt_warning` would name; for tests and the simulator."""
         self.has_read_time = False
         """Whether the last query has read ``self.at.time_ms``, and was not repeated by a watch."""
         self.awaits_handover = False
@@ -110,6 +129,9 @@ class Adapter:
             raise not_in_force(command_name(request.method))
         for name in request.uses:
             if name not in self._names:
+                raise not_in_force(name)
+        for name in request.further_uses or ():
+            if name not in self._names and record_name(name.partition(".")[0]) in self._names:
                 raise not_in_force(name)
         if AT.get(None) is not at:
             AT.set(at)
@@ -150,12 +172,14 @@ class Adapter:
         except MemoryError:
             raise  # It depends on the node, so it is no answer, even if the class declares Exception.
         except Exception as error:
+            if isinstance(error, ZoneInfoNotFoundError) and self._stops_for_zones(method, request) and not zone_keys():
+                raise MissingZone(str(error.args[0]).rpartition(" ")[2]) from error
             declared = [each for each in type(error).__mro__ if self._is_declared(each, method)]
             if not declared:
                 raise
             if codec == LEGACY_CODEC:
                 return encode((declared[0].__name__, legacy.exception_contents(error)))
-            return self._raised(method, error, declared)
+            return self._raised(method, error, declared, self._rules(method, request))
         if type(result) is QueryPlace:
             result = result.plain()
         if codec == LEGACY_CODEC:
@@ -164,13 +188,40 @@ class Adapter:
             try:
                 return encode((_PLAIN_FORM, result))
             except (OverflowError, UnicodeEncodeError):
-                return self._answer(method, result)  # It keeps a large int, and says what is wrong with a str.
-        return self._answer(method, result)
+                # A table keeps a large int, and says what is wrong with a str.
+                return self._answer(method, result, self._rules(method, request))
+        return self._answer(method, result, self._rules(method, request))
+
+    def _rules(self, method: Method, request: Request) -> Rules:
+        if method.is_command and not self._has_graphs:
+            return _OF_OLD_ANSWERS
+        return _FOR_OLD_CLIENTS if request.further_uses is None else _OF_COMMANDS if method.is_command else _OF_QUERIES
+
+    def _stops_for_zones(self, method: Method, request: Request) -> bool:
+        """Return whether a missing time zone stops this node. The logs of zraft 0.11 replay with their refusals."""
+        return method.is_command and (self._has_graphs or request.further_uses is not None)
+
+    def missing_zone(self, commands: list[bytes]) -> str:
+        """Return a time zone in some commands that this host lacks, or nothing. A leader lets no such command into the log."""
+        for command in commands if b"time" in b"".join(commands) else ():
+            with suppress(InvalidRequest):  # All nodes refuse that command.
+                if zones := _missing_zones(self._request(command)):
+                    return zones[0]
+        return ""
 
     def _exact_arguments(self, method: Method, request: Request) -> dict[str, Any]:
         if request.codec != EXACT_CODEC or request.exact is None:
             raise InvalidRequest(f"the request has codec {request.codec}, which needs a newer zraft on the nodes")
-        arguments = method.decode_exact(request.exact)
+        try:
+            arguments = method.decode_exact(request.exact)
+        except WrongArgument as error:
+            if self._stops_for_zones(method, request) and (
+                zones := list(filter(_ZONE.fullmatch, _missing_zones(request)))
+            ):
+                raise MissingZone(zones[0]) from error
+            raise
+        for name in arguments.keys() & request.exact.doubts:
+            self.doubt_warning.note_call(f"an iterator or function in the argument {name} of {method.name}")
         for name in arguments.keys() & request.exact.flattened:
             self.flat_warning.note_call(f"a record in the argument {name} of {method.name}")
         return arguments
@@ -179,19 +230,24 @@ class Adapter:
         is_known = not method.is_command or error_name(kind) in self._names
         return is_known and self.interface.errors.declared.get(kind.__name__) is kind
 
-    def _raised(self, method: Method, error: Exception, declared: list[type]) -> bytes:
-        limits = (self._names, self._left_out) if method.is_command else (None, ())
-        raised, flattened = self.interface.errors.write(error, declared, *limits)
+    def _raised(self, method: Method, error: Exception, declared: list[type], rules: Rules) -> bytes:
+        names, left_out = (self._names, self._left_out) if method.is_command else (None, ())
+        raised, flattened = self.interface.errors.write(error, declared, names, left_out, rules)
         if flattened:
             self.flat_warning.note_call(described(flattened))
         return encode((Form.RAISED, raised))
 
-    def _answer(self, method: Method, result: Any) -> bytes:
+    def _answer(self, method: Method, result: Any, rules: Rules) -> bytes:
         roots = [(method.result_place, result, method.result_shape)]
         left_out = self._left_out if method.is_command else ()
         try:
             table, writer = checked.write(
-                roots, is_strict=False, takes_sets=not method.is_command, left_out=left_out, has_links=False
+                roots,
+                is_strict=False,
+                takes_sets=not method.is_command,
+                left_out=left_out,
+                has_links=False,
+                rules=rules,
             )
             require_subclasses(writer.records, self._names if method.is_command else None)
         except Refused as refusal:
@@ -203,6 +259,7 @@ class Adapter:
     def _legacy_answer(self, method: Method, result: Any) -> bytes:
         if type(result) is method.result_hint and type(result) in PLAIN:
             return encode(("", result))
+        require_size(method.result_place, result, checked.ANSWER_VALUES_MAX, checked.UPGRADE)
         data = legacy.encode(result)
         try:
             result = method.decode_result(data)  # So 0 for a float is 0.0, as on a node that has restored it.
@@ -221,7 +278,7 @@ class Adapter:
             return self.describe_sizes(command)
         else:
             arguments = method.decode_exact(request.exact)
-        return f"{request.method}({', '.join(f'{name}={_SHORT.repr(value)}' for name, value in arguments.items())})"
+        return f"{request.method}({', '.join(f'{name}={_shown(value)}' for name, value in arguments.items())})"
 
     def describe_sizes(self, command: bytes) -> str:
         """Return a command with the size of each argument in place of its value."""
@@ -242,24 +299,39 @@ class Adapter:
         chunks = (data[start : start + CHUNK_BYTES] for start in range(0, len(data), CHUNK_BYTES))
         return chain([head] if head else [], chunks)
 
+    @_without_collector()
     def _written(self) -> tuple[bytes, bytes]:
         roots = [(self._kind.__name__, self.state, self._shape)]
-        table, writer = checked.write(roots, left_out=self._left_out, always_compares=True)
+        table, writer = checked.write(
+            roots,
+            left_out=self._left_out,
+            always_compares=True,
+            rules=CURRENT if self._has_graphs else _OF_OLD_SNAPSHOTS,
+        )
         require_subclasses(writer.records, self._names)
-        head = _Head(table.links, described(writer.flattened), self.awaits_handover)
-        self.flat_warning.note_state(head.flattened)
-        return _EXACT_SNAPSHOT + encode(head), encode(table.values[0])
+        if writer.doubts and self.refuses_doubts:
+            raise Refused(self._kind.__name__, DOUBTED.format(described(writer.doubts)))
+        head = snapshots.Head(
+            table.links, described(writer.flattened), self.awaits_handover, described(_doubts(writer))
+        )
+        self._note_warnings(head)
+        return snapshots.written(head, table, is_current=self._has_graphs)
 
+    def _note_warnings(self, head: snapshots.Head) -> None:
+        self.flat_warning.note_state(head.flattened)
+        self.doubt_warning.note_state(head.doubted)
+
+    @_without_collector()
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replace the state. Fields that the snapshot lacks get their defaults."""
         data = b"".join(chunks)
-        if not data.startswith(_EXACT_SNAPSHOT):
+        if not snapshots.is_exact(data):
             self.state, self.awaits_handover = self._legacy.read(data) if data else self._first_state(), False
             return
-        _, head, columns = _decode_snapshot(memoryview(data)[len(UNCOMPARED) :])
-        (self.state,) = read(Table([columns], head.links), [(self._kind.__name__, self._shape)])
+        head, table = snapshots.parts_of(data)
+        (self.state,) = read(table, [(self._kind.__name__, self._shape)])
         self.awaits_handover = head.awaits_handover
-        self.flat_warning.note_state(head.flattened)
+        self._note_warnings(head)
 
     def as_compared(self) -> "Adapter":
         """Return the machine whose snapshot gives the digest. Until the handover, nodes are compared by the legacy rules."""
@@ -291,6 +363,29 @@ class Adapter:
 
     def _put_in_force(self, edition: Edition) -> None:
         self._version, self._names = edition.version, edition.all_names
-        self.is_exact = EXACT in self._names
+        self.is_exact, self._has_graphs = EXACT in self._names, GRAPHS in self._names
         self._commands = {each.name: each for each in self.interface.commands if command_name(each.name) in self._names}
         self._left_out = {(record, field.name) for record, field in self.offer.new_fields(edition)}
+
+
+def _missing_zones(request: Request) -> list[str]:
+    if request.exact is None:
+        return []
+    try:
+        return missing_zones(chain(*request.exact.table.values, *request.exact.table.pools))
+    except (msgspec.MsgspecError, ValueError):  # All nodes refuse such a column.
+        return []
+
+
+def _doubts(writer: Writer) -> dict[str, str]:
+    """Return what a restart may change. A cache counts before it is filled, since a query fills it on one node only."""
+    found = {path: what for path, what in writer.doubts.items() if what != CACHE}
+    for record, objects, place in writer.records:
+        if record.layout.caches and len(found) < PLACES_MAX and not all(map(is_frozen, objects)):
+            found |= {f"{place.path}.{name}": CACHE for name in sorted(record.layout.caches)}
+    return found
+
+
+def _shown(value: Any) -> str:
+    is_large = type(value) not in PLAIN and size_of(value).objects > _SHOWN_MAX
+    return f"{type(value).__name__}(...)" if is_large else _SHORT.repr(value)

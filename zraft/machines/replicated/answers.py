@@ -2,26 +2,32 @@
 
 An answer is an array of two. In the `legacy` codec its first item is a text: empty before a result, or the name of an exception
 before ``[args, attributes]``. Otherwise it is a `Form`. A result has no links, since nodes compare its bytes.
+For the same reason, the `Graph` of a command's result has one object for all that are equal.
 """
 
 import sys
 import typing
 from collections.abc import Container, Iterable, Mapping
+from contextlib import suppress
 from enum import IntEnum
 from types import MemberDescriptorType
 from typing import Any
 
 import msgspec
 
-from zraft.machines.replicated import legacy
+from zraft.machines.replicated import legacy, models
 from zraft.machines.replicated.codec import checked
 from zraft.machines.replicated.codec.reader import read
 from zraft.machines.replicated.codec.records import Attribute
 from zraft.machines.replicated.codec.shapes import ANY, Shape, shape_of
-from zraft.machines.replicated.codec.table import Refused, Table
+from zraft.machines.replicated.codec.sharing import require_size
+from zraft.machines.replicated.codec.table import Graph, Refused, Rules, encode
 from zraft.machines.replicated.family import subclasses_of
-from zraft.machines.replicated.hints import HINT_ERRORS, mistakes_in
+from zraft.machines.replicated.hints import mistakes_in
 from zraft.machines.replicated.names import subclass_name
+from zraft.machines.replicated.typeinfo import HINT_ERRORS, fits_msgspec
+
+decode_graph = msgspec.msgpack.Decoder(Graph).decode
 
 
 class Form(IntEnum):
@@ -46,7 +52,8 @@ class Part(msgspec.Struct, array_like=True):
 
     hinted_as: str
     """The name under which its class has a hint for it; empty for `Any`."""
-    value: Table
+    value: msgspec.Raw
+    """A `Table` or a `Graph`."""
 
 
 class Raised(msgspec.Struct, array_like=True):
@@ -66,7 +73,7 @@ class Errors:
     def __init__(self, owner: type, declared: Iterable[type[Exception]]) -> None:
         self.declared = {each.__name__: each for each in declared}
         self._package = _package_of(owner)
-        self._shapes: dict[type, dict[str, Shape]] = {}
+        self._shapes: dict[tuple[type, bool], dict[str, Shape]] = {}
         self._by_name: dict[str, type] = dict(self.declared)
 
     def own_subclasses(self) -> list[type]:
@@ -85,7 +92,12 @@ class Errors:
     # -- on a node -----------------------------------------------------------------------------------------------------
 
     def write(
-        self, error: Exception, declared: list[type], in_force: Container[str] | None, left_out: Container[Attribute]
+        self,
+        error: Exception,
+        declared: list[type],
+        in_force: Container[str] | None,
+        left_out: Container[Attribute],
+        rules: Rules,
     ) -> tuple[Raised, dict[str, type]]:
         """Return an exception of the family of some declared ones, and which of its values do not arrive the same.
 
@@ -94,25 +106,30 @@ class Errors:
         family = [each for each in type(error).__mro__ if issubclass(each, tuple(declared))]
         kinds = [each for each in family if self._is_in_force(each, declared, in_force)]
         raised = Raised([self._name_of(each) for each in kinds], [], {}, [])
-        shapes, flattened = self._shapes_of(kinds[0]), dict[str, type]()
+        shapes, flattened = self._shapes_of(kinds[0], is_current=rules.is_current), dict[str, type]()
 
         def part(name: str, value: Any, hinted: Iterable[str]) -> Part:
             for hint in (*hinted, ""):
                 roots = [(f"{kinds[0].__name__}.{name}", value, shapes.get(hint, ANY))]
                 try:
-                    written, writer = checked.write(roots, left_out=left_out, has_links=False)
+                    written, writer = checked.write(roots, left_out=left_out, has_links=False, rules=rules)
                     require_subclasses(writer.records, in_force)
                 except Refused as why:
                     refusal = why
                     continue
                 flattened.update(writer.flattened)
-                return Part(hint, written)
+                return Part(hint, msgspec.Raw(encode(written)))
             stand_in, flattened[refusal.path] = _stand_in(value), type(value)
             if stand_in != _placeholder(value):
                 raised.notes.append(f"{refusal}; it has arrived in plain types")
-            return Part("", checked.write([(name, stand_in, ANY)], has_links=False)[0])
+            return Part(
+                "", msgspec.Raw(encode(checked.write([(name, stand_in, ANY)], has_links=False, rules=rules)[0]))
+            )
 
-        raised.args = [part("args", each, shapes) for each in error.args]
+        has_details = rules.is_current and models.is_validation_error(type(error))
+        raised.args = [
+            part("args", each, shapes) for each in (models.arguments_of(error) if has_details else error.args)
+        ]
         raised.attributes = {
             name: part(name, each, {name} & shapes.keys()) for name, each in _attributes(error).items()
         }
@@ -122,11 +139,11 @@ class Errors:
         is_foreign = self._name_of(kind) != kind.__name__
         return in_force is None or kind in declared or is_foreign or subclass_name(kind) in in_force
 
-    def _shapes_of(self, kind: type) -> dict[str, Shape]:
-        if kind not in self._shapes:
-            shapes = {name: shape_of(each) for name, each in hints_in(kind).items()}
-            self._shapes[kind] = {name: each for name, each in shapes.items() if not each.is_any}
-        return self._shapes[kind]
+    def _shapes_of(self, kind: type, *, is_current: bool = True) -> dict[str, Shape]:
+        if (kind, is_current) not in self._shapes:
+            shapes = {name: shape_of(each) for name, each in hints_in(kind).items() if is_current or fits_msgspec(each)}
+            self._shapes[kind, is_current] = {name: each for name, each in shapes.items() if not each.is_any}
+        return self._shapes[kind, is_current]
 
     # -- in a client ---------------------------------------------------------------------------------------------------
 
@@ -140,7 +157,7 @@ class Errors:
         shapes = self._shapes_of(self._by_name[name])
 
         def value(part: Part) -> Any:
-            return read(part.value, [(name, shapes.get(part.hinted_as, ANY))])[0]
+            return read(decode_graph(part.value), [(name, shapes.get(part.hinted_as, ANY))])[0]
 
         attributes = {key: value(each) for key, each in raised.attributes.items()}
         error = rebuilt(self._by_name[name], list(map(value, raised.args)), attributes)
@@ -170,15 +187,29 @@ def require_subclasses(records: Iterable[tuple[Any, Any, Any]], in_force: Contai
 
 def rebuilt(kind: Any, args: list[Any], attributes: Mapping[str, Any]) -> Exception:
     """Return an exception without a call of its `__init__`, which may take other arguments."""
-    error: Exception = kind.__new__(kind, *args)
+    if models.is_validation_error(kind):
+        return models.validation_error(*args)
+    try:
+        error: Exception = kind.__new__(kind, *args)
+    except TypeError:  # Its `__new__` takes other arguments too.
+        error = _without_new(kind)
     vars(BaseException)["args"].__set__(error, tuple(args))
-    slots = _slots(kind)
+    slots = _slots(type(error))
     for name, value in attributes.items():
         if name not in slots:
             vars(error)[name] = value
         elif getattr(error, name, None) != value:  # Some cannot be set, and follow from the arguments.
             slots[name].__set__(error, value)
     return error
+
+
+def _without_new(kind: Any) -> Exception:
+    """Return an object of an exception's class without its own `__new__`; otherwise one of its nearest base."""
+    for maker, made in ((base, each) for each in kind.__mro__ for base in each.__mro__):
+        with suppress(TypeError):
+            if isinstance(error := maker.__new__(made), Exception):
+                return error
+    raise AssertionError("Exception itself takes no arguments")
 
 
 def _attributes(error: Exception) -> dict[str, Any]:
@@ -196,6 +227,7 @@ def _slots(kind: type) -> dict[str, Any]:
 def _stand_in(value: Any) -> Any:
     """Return a value in plain types, as the legacy codec does; but nothing whose bytes could differ between nodes."""
     try:
+        require_size("", value, checked.ANSWER_VALUES_MAX, "")
         return legacy.sendable(msgspec.to_builtins(value, builtin_types=(bytes,), order="deterministic"))
     except (TypeError, ValueError, RecursionError):
         return _placeholder(value)

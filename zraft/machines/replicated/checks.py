@@ -10,14 +10,16 @@ import msgspec
 
 from zraft.errors import ConfigError
 from zraft.machines.replicated import legacy
+from zraft.machines.replicated.codec import checked
 from zraft.machines.replicated.codec.convert import Converter, Misfit
 from zraft.machines.replicated.codec.shapes import shape_of
 from zraft.machines.replicated.codec.table import Refused
-from zraft.machines.replicated.codec.writer import Writer
 from zraft.machines.replicated.hints import UNSTORABLE, mistakes_in
 from zraft.machines.replicated.reading import MARK, Mark, attributes_of, declared_in, hints_of, marked_in, parameters_of
+from zraft.machines.replicated.typeinfo import annotations_of
 
 _RESERVED = {"version": "version = 2", "errors": "errors = (QueueEmpty,)", "at": ""}
+_UNREADABLE = "{}: its type annotations cannot be read: {}; define or import that at the top of the module"
 _NAMED = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
 _DATA = (int, float, str, bytes, bytearray, list, tuple, dict, set, frozenset, type(None))
 
@@ -42,7 +44,7 @@ def _mistakes_in_attributes(kind: Any) -> Iterator[str]:
         yield f"{owner}.version is {kind.version!r}; it must be a whole number from 1 on"
     if "errors" not in taken and not all(isinstance(e, type) and issubclass(e, Exception) for e in declared_in(kind)):
         yield f"{owner}.errors must be a tuple of exception classes, such as errors = (KeyError,)"
-    hinted = {name for each in kind.__mro__ for name in inspect.get_annotations(each)}
+    hinted = {name for each in kind.__mro__ for name in annotations_of(each)}
     for name, value in attributes.items():
         if isinstance(value, _DATA) and name not in hinted and not name.startswith("__") and not name.isupper():
             yield (
@@ -70,8 +72,8 @@ def _mistake_in_default(field: msgspec.structs.FieldInfo) -> str:
     shape = shape_of(field.type)
     try:
         if isinstance(default, dict | list) and type(default) not in (dict, list):
-            Writer().write([("its default", default, shape)])  # To convert it would lose what its class does.
-        Writer().write([("its default", Converter(keeps_ints=True).convert(default, shape, field.name), shape)])
+            checked.write([("its default", default, shape)])  # To convert it would lose what its class does.
+        checked.write([("its default", Converter(keeps_ints=True).convert(default, shape, field.name), shape)])
     except Misfit as error:
         return f"its default {default!r:.40} does not fit its type annotation: {error.why}"
     except Refused as error:
@@ -89,7 +91,12 @@ def _has_always_loaded(default: Any, hint: Any) -> bool:
 
 
 def _mistakes_in_method(function: Any, where: str, version: Any) -> Iterator[str]:
-    if not inspect.isfunction(function) or not inspect.signature(function).parameters:
+    try:
+        is_plain = inspect.isfunction(function) and bool(inspect.signature(function).parameters)
+    except NameError as error:  # Python 3.14 evaluates the annotations only now.
+        yield _UNREADABLE.format(where, error)
+        return
+    if not is_plain:
         yield f"{where} must be a plain method, with self"
         return
     mark: Mark = getattr(function, MARK)
@@ -107,7 +114,7 @@ def _mistakes_in_method(function: Any, where: str, version: Any) -> Iterator[str
     try:
         hints, result = hints_of(function)
     except (NameError, TypeError) as error:
-        yield f"{where}: its type annotations cannot be read: {error}; define or import that at the top of the module"
+        yield _UNREADABLE.format(where, error)
         return
     for place, hint in [
         *((f"{where}({name})", each) for name, each in hints.items()),

@@ -1,13 +1,22 @@
-"""Finds a default that differs from call to call. Each node would give another value to a field that begins with it."""
+"""Judges defaults. A constant default belongs to the edition, since a replay uses it. With any other, nodes would diverge."""
 
-from collections.abc import Callable
+import sys
+from collections import deque
+from collections.abc import Callable, Iterator
+from math import isfinite
+from types import FrameType
 from typing import Any
 
 import msgspec
 from msgspec import inspect as types
 
 from zraft.machines.replicated.codec.compare import Comparer
+from zraft.machines.replicated.codec.records import layout_of
+from zraft.machines.replicated.codec.scalars import TEXTUAL
 from zraft.machines.replicated.codec.table import Refused
+from zraft.machines.replicated.hints import SEQUENCE, default_of, shortened
+from zraft.machines.replicated.typeinfo import inner_types, type_info
+from zraft.raft.types import AS_DEFAULT, AS_FIELDS, AS_VARYING
 
 CALLS = 32
 """A factory that draws one of two values goes unnoticed once in two billion times."""
@@ -27,6 +36,80 @@ def varies(field: types.Field) -> bool:
     except Refused:
         return True
     return _reads_clock(factory)
+
+
+def names_of(name: str, field: types.Field) -> Iterator[str]:
+    """Yield the `Edition.extras` for the default of a field or argument, and for those of the named tuples within."""
+    if (kind := _kind_of(field)) is not None:
+        yield name + kind
+    for each in _fields_of_rows(field.type, set()):
+        if (kind := _kind_of(each)) not in (None, AS_VARYING):
+            yield f"{name}{kind} for {each.name}"
+
+
+def _fields_of_rows(info: Any, seen: set[int]) -> Iterator[types.Field]:
+    """Yield the fields within a type that have no name of their own in an edition."""
+    is_row = isinstance(info, types.NamedTupleType | types.TypedDictType) or getattr(info, "array_like", False)
+    fields = info.fields if is_row and id(info) not in seen else ()
+    seen.add(id(info))
+    yield from fields
+    for inner in (*inner_types(info), *(each.type for each in fields)):
+        yield from _fields_of_rows(inner, seen)
+
+
+def _kind_of(field: types.Field) -> str | None:
+    try:
+        if varies(field) or _calls_clock(field):
+            return AS_VARYING
+        records: list[Any] = []
+        text = msgspec.json.encode(_outline(default_of(field), records), order="deterministic").decode()
+    except Exception:  # noqa: BLE001 - no default, a sentinel, or a factory that works only in the caller's program
+        return None
+    return (AS_FIELDS if records else f"{AS_DEFAULT} the default ") + shortened(text)
+
+
+def _outline(value: Any, records: list[Any]) -> Any:
+    """Return a default for JSON, and add its records to a list. Their fields count only if they lack their own default."""
+    kind = type(value)
+    if layout_of(kind) is not None:
+        records.append(value)
+        fields = getattr(type_info(kind), "fields", ())
+        held = {each.name: _outline(getattr(value, each.name), records) for each in fields}
+        return {each.name: held[each.name] for each in fields if held[each.name] != _outline(default_of(each), [])}
+    if isinstance(value, dict):
+        items = {
+            key if isinstance(key, str) else msgspec.json.encode(_outline(key, records)).decode().strip('"'): _outline(
+                each, records
+            )
+            for key, each in value.items()
+        }
+        return (
+            {"factory": factory.__name__, "items": items}
+            if (factory := getattr(value, "default_factory", None))
+            else items
+        )
+    if isinstance(value, SEQUENCE):
+        listed = [_outline(each, records) for each in value]
+        return {"maxlen": value.maxlen, "items": listed} if isinstance(value, deque) else listed
+    return str(value) if kind in TEXTUAL or (kind is float and not isfinite(value)) else value
+
+
+def _calls_clock(field: types.Field) -> bool:
+    """Return whether a factory reads a clock or the environment, also through other functions."""
+    called: set[str] = set()
+
+    def note(frame: FrameType, event: str, function: Any) -> None:
+        is_of_os = frame.f_globals.get("__name__") == "os"
+        called.add("environ" if is_of_os else getattr(function, "__name__", "") if event == "c_call" else "")
+
+    if field.default_factory is msgspec.NODEFAULT or sys.getprofile() is not None:
+        return False
+    sys.setprofile(note)
+    try:
+        field.default_factory()
+    finally:
+        sys.setprofile(None)
+    return not called.isdisjoint({*_CLOCKS, "time", "strftime", "localtime", "gmtime", "environ", "getcwd", "uname"})
 
 
 def _reads_clock(factory: Callable[[], Any]) -> bool:

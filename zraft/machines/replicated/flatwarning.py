@@ -1,15 +1,20 @@
-"""The warning that records of a class have become dicts, because they are held under `Any`."""
+"""Warnings of values that do not come back the same, such as a record under `Any`, which becomes a dict."""
 
 import mmap
 from collections.abc import Mapping
 
 PLACES_MAX = 3
+FLATTENED = "has no type annotation for {}, so that comes back in plain types; name its class in a type annotation"
+DOUBTED = (
+    "holds {}, which a restart makes anew, so nodes may diverge; keep its state in a field, or use a plain property"
+)
 
 
 class FlatWarning:
-    """The places at which one machine has flattened records."""
+    """The places at which one machine has met such values; `wording` has ``{}`` for them."""
 
-    def __init__(self) -> None:
+    def __init__(self, wording: str = FLATTENED) -> None:
+        self._wording = wording
         self._in_state = mmap.mmap(-1, mmap.PAGESIZE)
         """Shared memory, since snapshots are written by forked children. A text up to the first zero."""
         self._in_calls: dict[str, None] = {}
@@ -29,12 +34,11 @@ class FlatWarning:
         """What follows the name of the machine in its warning; empty if there is none."""
         in_state = self._in_state[: self._in_state.find(b"\0", 0)].decode(errors="replace")
         places = ", ".join(filter(None, [in_state, *self._in_calls]))
-        return (
-            places
-            and f"has no type annotation for {places}, so that comes back in plain types; name its class in a type annotation"
-        )
+        return places and self._wording.format(places)
 
 
-def described(flattened: Mapping[str, type]) -> str:
-    """Return the `Writer.flattened` in words."""
-    return ", ".join(f"the {kind.__name__} in {path}" for path, kind in list(flattened.items())[:PLACES_MAX])
+def described(found: Mapping[str, type] | Mapping[str, str]) -> str:
+    """Return the `Writer.flattened` or the `Writer.doubts` in words."""
+    return ", ".join(
+        f"the {getattr(found[path], '__name__', found[path])} in {path}" for path in list(found)[:PLACES_MAX]
+    )

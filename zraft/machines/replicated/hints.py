@@ -3,6 +3,7 @@
 A record is a Struct or a dataclass. It is stored with the names of its fields, so it can gain fields later.
 """
 
+import enum
 import zlib
 from collections import deque
 from collections.abc import Callable, Container, Iterator, Mapping
@@ -12,19 +13,26 @@ from typing import Any, get_origin
 import msgspec
 from msgspec import inspect as types
 
-from zraft.machines.replicated.typeinfo import COLLECTIONS, inner_types, is_collection, parts_of, type_info
+from zraft.machines.replicated import models
+from zraft.machines.replicated.codec.scalars import TEXTUAL
+from zraft.machines.replicated.typeinfo import COLLECTIONS, Unusable, inner_types, is_collection, parts_of, type_info
+from zraft.orderedset import OrderedSet
 
 Records = Mapping[type, tuple[types.Field, ...]]
 UNSTORABLE = (msgspec.MsgspecError, TypeError, ValueError, OverflowError)
 """What msgspec raises for a value that it cannot encode, or that is not of the type."""
-HINT_ERRORS = (TypeError, ValueError, NameError)
-"""What msgspec raises for a hint that it cannot use."""
-SEQUENCE = (list, tuple, deque)
+SEQUENCE = (list, tuple, deque, OrderedSet)
 NO_SET = "a set has another order on each node; use a list, or a dict with None as its values"
+"""Answers in the codec of zraft 0.11 have this text; `OR_ORDERED_SET` follows it elsewhere."""
+OR_ORDERED_SET = ", or zraft.OrderedSet"
 PLAIN = frozenset({int, float, bool, str, bytes, type(None)})
 """Values of these types contain nothing, and are the same when they are decoded."""
 DEFAULT_SHOWN_MAX = 40
-_INSTEAD = {"Path": "a str"}
+_INSTEAD = dict.fromkeys(("HttpUrl", "AnyUrl", "AnyHttpUrl", "Url", "SecretStr"), "a str") | {
+    "PurePath": "PurePosixPath",
+    "Self": "the name of the class",
+    "Fraction": "a Decimal, or two ints",
+}
 _KINDS: Mapping[type, tuple[str, ...]] = {
     **dict.fromkeys((types.UnionType, types.Metadata), ()),
     **dict.fromkeys((types.StructType, types.DataclassType), ("a record",)),
@@ -34,25 +42,33 @@ _KINDS: Mapping[type, tuple[str, ...]] = {
     types.NoneType: ("None",),
 }
 """The kinds of value of each type that is not named after them."""
-_STORABLE = "numbers, str, bytes, list, tuple, dict, a datetime, an Enum, a dataclass or a msgspec.Struct"
+_STORABLE = (
+    "numbers, str, bytes, list, tuple, dict, a datetime, an Enum, a dataclass, a pydantic model or a msgspec.Struct"
+)
 
 
 def mistakes_in(hint: Any, where: str, *, is_replicated: bool = True, is_state: bool = False) -> Iterator[str]:
     """Yield why values of a type cannot be stored, each with the cure; sets are wrong only in what `is_replicated`."""
-    try:
-        parts = list(parts_of(type_info(hint), where))
-        msgspec.msgpack.Decoder(hint)
-    except HINT_ERRORS as error:
-        yield f"{where}: the hint cannot be used: {error}"
-        return
+    parts = list(parts_of(type_info(hint), where))
     for place, part in parts:
         if not is_state or part is not parts[0][1]:  # The state gets copies of its defaults.
             yield from _shared_defaults(part, place)
         if is_replicated and isinstance(part, types.SetType | types.FrozenSetType):
-            yield f"{place}: {NO_SET}"
-        elif isinstance(part, types.CustomType) and part.cls is not object:
+            yield f"{place}: {NO_SET}{OR_ORDERED_SET}"
+        elif isinstance(part, Unusable):
+            yield f"{place}{part.field and '.'}{part.field}: the hint cannot be used: {part.why}"
+        elif isinstance(part, types.CustomType) and part.cls is not object and part.cls not in TEXTUAL:
             name = getattr(part.cls, "__name__", str(part.cls))
             yield f"{place}: values of the type {name} cannot be stored; use {_INSTEAD.get(name, _STORABLE)}"
+
+
+def conversion_for(kind: type) -> str:
+    """Return the end of a refusal, which says how to convert a value that resembles a kept one; or nothing."""
+    if kind.__module__.partition(".")[0] == "numpy":
+        return f"; convert numpy's {kind.__name__} with {'.tolist()' if kind.__name__ == 'ndarray' else '.item()'}"
+    base = next((each for each in kind.__mro__[1:] if each in PLAIN), None)
+    is_kept = base is None or kind in PLAIN or issubclass(kind, enum.Enum)
+    return "" if is_kept else f"; convert it with {getattr(base, '__name__', '')}(value)"
 
 
 def _shared_defaults(part: types.Type, place: str) -> Iterator[str]:
@@ -103,8 +119,12 @@ def default_kinds(default: Any) -> set[str]:
         text = msgspec.json.encode(default, order="deterministic").decode()
     except UNSTORABLE:  # As a sentinel, which stands for no value.
         return set()
-    short = text if len(text) <= DEFAULT_SHOWN_MAX else f"{text[:DEFAULT_SHOWN_MAX]}... ({zlib.crc32(text.encode()):x})"
-    return {f"optional with the default {short}"}
+    return {f"optional with the default {shortened(text)}"}
+
+
+def shortened(text: str) -> str:
+    """Return the beginning of a long text, with its checksum."""
+    return text if len(text) <= DEFAULT_SHOWN_MAX else f"{text[:DEFAULT_SHOWN_MAX]}... ({zlib.crc32(text.encode()):x})"
 
 
 def default_of(field: types.Field) -> Any:
@@ -119,7 +139,9 @@ def default_of(field: types.Field) -> Any:
 def _is_shared(default: Any) -> bool:
     """Return whether a default can change, and msgspec hands it out as it is. It copies only an empty list or dict."""
     options = getattr(type(default), "__dataclass_params__", None)
-    return type(default) in COLLECTIONS or (options is not None and not options.frozen)
+    return (
+        type(default) in COLLECTIONS or models.is_model(type(default)) or (options is not None and not options.frozen)
+    )
 
 
 def copy_defaults(record: msgspec.Struct) -> None:
@@ -131,7 +153,7 @@ def copy_defaults(record: msgspec.Struct) -> None:
 
 def is_default(field: types.Field, value: Any) -> bool:
     """Return whether a field has the value that it would get if it were left out."""
-    if field.default_factory in (list, dict, bytearray):
+    if field.default_factory in (list, dict, bytearray, OrderedSet):
         return bool(value == field.default_factory())
     return field.default is not msgspec.NODEFAULT and bool(value == field.default)
 
@@ -155,18 +177,28 @@ def without(value: Any, records: Records, is_left_out: Callable[[type, types.Fie
 def reset(whole: Any, records: Records, fields: Container[tuple[type, str]]) -> None:
     """Give some fields their defaults, in all records within a value. That may contain itself, or ignore its hints."""
     waiting, seen = [whole], set[int]()
+    changes: list[tuple[Any, types.Field]] = []
+    hashed: list[tuple[Any, list[Any]]] = []
     while waiting:
         value = waiting.pop()
         if not (isinstance(value, (*SEQUENCE, dict)) or type(value) in records) or id(value) in seen:
             continue
         seen.add(id(value))
         if isinstance(value, (*SEQUENCE, dict)):
-            waiting += value.values() if isinstance(value, dict) else value
+            waiting += (*value, *value.values()) if isinstance(value, dict) else value
+        if isinstance(value, dict | OrderedSet) and not PLAIN.issuperset(map(type, value)):
+            hashed.append((value, list(value.items() if isinstance(value, dict) else value)))
         for field in records.get(type(value), ()):
             if (type(value), field.name) not in fields:
                 waiting.append(getattr(value, field.name, None))
             else:
-                set_field(value, field.name, default_of(field))
+                changes.append((value, field))
+    for record, field in changes:
+        set_field(record, field.name, default_of(field))
+        getattr(record, models.FIELDS_SET, set()).discard(field.name)
+    for container, contents in hashed:  # The hash of a key may have changed.
+        container.clear()
+        container.update(dict(contents) if isinstance(container, dict) else contents)
 
 
 def set_field(record: Any, name: str, value: Any) -> None:

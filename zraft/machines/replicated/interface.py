@@ -6,36 +6,49 @@ not. If the legacy codec would change them, it leaves these out, and an older cl
 """
 
 import functools
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 import msgspec
 from msgspec import UNSET
-from msgspec import inspect as types
 from msgspec.structs import asdict
 
 from zraft.errors import ConfigError, InvalidRequest, MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
 from zraft.machines.replicated import legacy
-from zraft.machines.replicated.answers import Errors, Form, Raised, rebuilt
+from zraft.machines.replicated.answers import Errors, Form, Raised, decode_graph, rebuilt
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.checks import check
 from zraft.machines.replicated.codec import checked
 from zraft.machines.replicated.codec.compare import Comparer
 from zraft.machines.replicated.codec.convert import Converter, Misfit
+from zraft.machines.replicated.codec.doubts import CACHE
 from zraft.machines.replicated.codec.reader import read
-from zraft.machines.replicated.codec.shapes import shape_of
-from zraft.machines.replicated.codec.table import Refused, Table, Unreadable, encode
-from zraft.machines.replicated.codec.writer import Writer
-from zraft.machines.replicated.hints import PLAIN, UNSTORABLE, is_default, records_in, without
-from zraft.machines.replicated.names import EXACT, argument_name, field_name, subclass_name
+from zraft.machines.replicated.codec.shapes import Record, shape_of
+from zraft.machines.replicated.codec.sharing import size_of
+from zraft.machines.replicated.codec.table import Graph, Refused, Rules, Unreadable, encode
+from zraft.machines.replicated.hints import PLAIN, UNSTORABLE, Records, is_default, records_in
+from zraft.machines.replicated.names import (
+    EXACT,
+    GRAPHS,
+    argument_name,
+    field_name,
+    record_name,
+    subclass_name,
+    titles_of_namesakes,
+)
 from zraft.machines.replicated.reading import MARK, Mark, declared_in, hints_of, marked_in, parameters_of
+from zraft.machines.replicated.typeinfo import fits_msgspec
 
 LEGACY_CODEC, EXACT_CODEC = 1, 2
 _decode_answer = msgspec.msgpack.Decoder(tuple[str | int, msgspec.Raw]).decode
 _decode_exception = msgspec.msgpack.Decoder(tuple[list[Any], dict[str, Any]]).decode
 _decode_raised = msgspec.msgpack.Decoder(Raised).decode
-_decode_table = msgspec.msgpack.Decoder(Table).decode
 _decode_plain = msgspec.msgpack.Decoder().decode
+NESTING_MAX = 1_000
+"""How many lists, tuples and dicts of an argument may lie directly within each other. Only clients check this."""
+_UNSHARED_MAX, _OBJECT_COST = 5_000_000, 30
+"""A result of up to so many values, with that many more for each object, is copied into a tree; that takes a moment."""
+_OF_ARGUMENTS = Rules(names_members=True)
 _PLAIN_FORM = int(Form.PLAIN)
 _NO_LEGACY_ARGUMENTS = {EXACT: None}
 """An older node refuses this unknown argument, and names it."""
@@ -45,9 +58,11 @@ class Exact(msgspec.Struct, array_like=True, gc=False):
     """The arguments of a call in the exact codec."""
 
     names: list[str]
-    table: Table
+    table: Graph
     flattened: list[str]
     """The arguments in which a record has become a dict, for the warning."""
+    doubts: list[str] = []
+    """The arguments with an iterator or function that the node makes anew, for the warning."""
 
 
 class Request(msgspec.Struct, array_like=True, gc=False):
@@ -62,6 +77,8 @@ class Request(msgspec.Struct, array_like=True, gc=False):
     exact: Exact | None = None
     is_watched: bool = False
     """Whether a watch repeats this query, which then makes no time pass."""
+    further_uses: tuple[str, ...] | None = None
+    """As `uses`, for the `Edition.extras`. None from a client before zraft 0.12, which reads no graph."""
 
 
 decode_request = msgspec.msgpack.Decoder(Request).decode
@@ -75,7 +92,8 @@ def as_watched(request: bytes) -> bytes:
 class Method:
     """A command or a query whose hints have no mistakes."""
 
-    def __init__(self, name: str, function: Callable[..., Any], errors: Errors) -> None:
+    def __init__(self, name: str, function: Callable[..., Any], errors: Errors, namesakes: Mapping[type, str]) -> None:
+        self._namesakes = namesakes
         self.name, self.function, self._errors = name, function, errors
         mark: Mark = getattr(function, MARK)
         self.is_command, self.since = mark
@@ -92,10 +110,9 @@ class Method:
         arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True, gc=False)
         self._decode_arguments = legacy.decoder(arguments)
         self.decode_result = legacy.decoder(self.result_hint)
-        self.records = {kind: each for hint in self.hints.values() for kind, each in records_in(hint).items()}
-        """The records in its arguments."""
+        self._fits_msgspec = fits_msgspec(arguments)
         self._has_options = len(self.required) < len(self.hints)
-        self._is_plain = all(
+        self._is_plain = self._fits_msgspec and all(
             not each.is_any and each.scalars <= PLAIN and len(each.scalar_hints) == len(each.names)
             for each in self._shapes.values()
         )
@@ -103,10 +120,8 @@ class Method:
 
     # -- arguments, in a client ----------------------------------------------------------------------------------------
 
-    def encode(
-        self, arguments: tuple[Any, ...], options: Mapping[str, Any], digits: Mapping[int, str] | None = None
-    ) -> bytes:
-        """Return the request for a call; raises `WrongArgument`. For `digits`, see `Converter`."""
+    def encode(self, arguments: tuple[Any, ...], options: Mapping[str, Any]) -> bytes:
+        """Return the request for a call; raises `WrongArgument`."""
         if len(arguments) > self._positional:
             raise self._wrong("it has too many arguments")
         try:
@@ -120,26 +135,36 @@ class Method:
                 return self._encode_any(asdict(given))  # It keeps a large int, and says what is wrong with the rest.
             values = self.decode_legacy(data)
             if self._has_options:
-                return encode((self.name, values, self._uses(values), EXACT_CODEC))
-            return encode((self.name, msgspec.Raw(data), (), EXACT_CODEC))
-        return self._encode_any(asdict(given), digits)
+                return encode((self.name, values, self._uses(values, ())[0], EXACT_CODEC, None, False, ()))
+            return encode((self.name, msgspec.Raw(data), (), EXACT_CODEC, None, False, ()))
+        return self._encode_any(asdict(given))
 
-    def _encode_any(self, given: dict[str, Any], digits: Mapping[int, str] | None = None) -> bytes:
-        converter = Converter(digits=digits)
+    def _encode_any(self, given: dict[str, Any]) -> bytes:
+        converter = Converter()
         values = self._converted(given, converter)
-        if converter.is_simple and (data := _legacy_bytes(values)) is not None:
-            return encode((self.name, data, self._uses(values), EXACT_CODEC))
+        if converter.is_simple and self._fits_msgspec and (data := _legacy_bytes(values)) is not None:
+            uses, further = self._uses(values, converter.records)
+            return encode((self.name, data, uses, EXACT_CODEC, None, False, further))
         try:
             roots = [(name, value, self._shapes[name]) for name, value in values.items()]
-            table, writer = checked.write(roots, takes_sets=not self.is_command)
+            table, writer = checked.write(roots, takes_sets=not self.is_command, rules=_OF_ARGUMENTS)
         except Refused as error:
             raise self._wrong(str(error)) from None
-        flattened = sorted({path.partition(".")[0] for path in writer.flattened})
-        uses, data = self._uses(values, writer), self._same_in_legacy(values)
-        rest = EXACT_CODEC, Exact(list(values), table, flattened)
+        for (name, value), columns in zip(values.items(), table.values, strict=True):
+            if (len(columns) > NESTING_MAX or isinstance(table, Graph)) and size_of(value).nesting > NESTING_MAX:
+                raise self._wrong(
+                    f"{name} is nested more than {NESTING_MAX:,} deep; use a flat list, or a chain of records"
+                )
+        needs_current = writer.needs_current or not self._fits_msgspec
+        (uses, further), data = (
+            self._uses(values, writer.records),
+            None if needs_current else self._same_in_legacy(values),
+        )
+        doubts = [path for path, what in writer.doubts.items() if what != CACHE]
+        exact = list(values), table, _arguments_of(writer.flattened), _arguments_of(doubts)
         if data is None:
-            return encode((self.name, _NO_LEGACY_ARGUMENTS, [EXACT, *uses], *rest))
-        return encode((self.name, data, uses, *rest))
+            uses = [GRAPHS if needs_current else EXACT, *uses]
+        return encode((self.name, data or _NO_LEGACY_ARGUMENTS, uses, EXACT_CODEC, exact, False, further))
 
     def _converted(self, given: dict[str, Any], converter: Converter) -> dict[str, Any]:
         values = {name: value for name, value in given.items() if value is not UNSET}
@@ -147,8 +172,8 @@ class Method:
             raise self._wrong(f"Object missing required argument `{min(missing)}`")
         try:
             return {name: converter.convert(value, self._shapes[name], name) for name, value in values.items()}
-        except (Misfit, RecursionError) as error:
-            raise self._wrong(str(error)) from None
+        except Misfit as error:
+            raise self._wrong(str(error)) from error.__cause__
 
     def _same_in_legacy(self, values: dict[str, Any]) -> msgspec.Raw | None:
         """Return the arguments in the legacy codec; None if they would not come back the same."""
@@ -156,28 +181,28 @@ class Method:
         try:
             copies = {} if data is None else asdict(self._decode_arguments(data))
             pairs = [(name, value, copies.get(name, UNSET)) for name, value in values.items()]
-            return None if Comparer(takes_flattened=True).compare(pairs) else data
+            return None if Comparer(takes_flattened=True, is_tree=True).compare(pairs) else data
         except MemoryError:
             raise
         except Exception:  # noqa: BLE001 - a difference, or any error of a __post_init__ that runs a second time
             return None
 
-    def _uses(self, values: dict[str, Any], writer: Writer | None = None) -> list[str]:
-        uses = {argument_name(self.name, name) for name in values.keys() - self.required}
-
-        def note(record: type, field: types.Field, value: Any) -> bool:
-            if not field.required and not is_default(field, value):
-                uses.add(field_name(record, field))
-            return False
-
-        if writer is None and self.records:
-            without(values, self.records, note)
-        for record, objects, _ in () if writer is None else writer.records:
-            uses.update([subclass_name(record.kind)] if record.is_subclass else [])
+    def _uses(
+        self, values: dict[str, Any], records: Iterable[tuple[Record, Sequence[Any], Any]]
+    ) -> tuple[list[str], list[str]]:
+        """Return the `uses` and the `further_uses` of a request."""
+        uses, further = {argument_name(self.name, name) for name in values.keys() - self.required}, set()
+        for record, objects, job in records:
+            if record.is_subclass:
+                uses.add(subclass_name(record.kind))
+            elif job is not None and not record.is_array and job.shape.is_later(record):
+                uses.add(record_name(record.kind.__name__))
             for field in () if record.is_array else record.fields.values():
-                for each in objects:
-                    note(record.kind, field, getattr(each, field.name, UNSET))
-        return sorted(uses)
+                if not (field.required or all(is_default(field, getattr(each, field.name, UNSET)) for each in objects)):
+                    uses.add(field_name(record.kind, field))
+                    if record.kind in self._namesakes:
+                        further.add(f"{self._namesakes[record.kind]}.{field.encode_name}")
+        return sorted(uses), sorted(further)
 
     # -- arguments, on a node ------------------------------------------------------------------------------------------
 
@@ -220,8 +245,7 @@ class Method:
             if form == _PLAIN_FORM:
                 return _decode_plain(value)
             if form == Form.TABLE:
-                roots = [(self.result_place, self.result_shape)]
-                return read(_decode_table(value), roots, takes_sets=not self.is_command)[0]
+                return self._result(decode_graph(value))
             if not form:
                 return self._legacy_result(value)
             error = self._exception(form, value)
@@ -229,6 +253,17 @@ class Method:
             kind = OutcomeUnknown if self.is_command else Unavailable
             raise kind(f"{self._carried_out}, but its answer cannot be read: {failure}") from failure
         raise error
+
+    def _result(self, written: Graph) -> Any:
+        roots = [(self.result_place, self.result_shape)]
+        (result,) = read(written, roots, takes_sets=not self.is_command)
+        if not (written.pools and self.is_command):
+            return result
+        size = size_of(result)  # The graph has joined equal objects, which the caller may want to change one by one.
+        if size.values + _OBJECT_COST * size.objects > _UNSHARED_MAX:
+            return result
+        rules, root = Rules(expanded_max=_UNSHARED_MAX), (self.result_place, result, self.result_shape)
+        return read(checked.write([root], is_strict=False, has_links=False, rules=rules)[0], roots)[0]
 
     @property
     def _carried_out(self) -> str:
@@ -259,6 +294,10 @@ class Method:
         return rebuilt(self._errors.declared[form], args, attributes)
 
 
+def _arguments_of(paths: Iterable[str]) -> list[str]:
+    return sorted({path.partition(".")[0] for path in paths})
+
+
 def _legacy_bytes(values: dict[str, Any]) -> msgspec.Raw | None:
     try:
         return msgspec.Raw(encode(values))
@@ -273,7 +312,12 @@ class Interface:
         self.name = kind.__name__.lower()
         """The name of the machine, unless the configuration gives another."""
         self.errors = Errors(kind, declared_in(kind))
-        self.methods = {name: Method(name, function, self.errors) for name, function in marked_in(kind).items()}
+        signatures = [hints_of(each) for each in marked_in(kind).values() if getattr(each, MARK).is_command]
+        self.hints = [kind, *(hint for arguments, result in signatures for hint in (result, *arguments.values()))]
+        """The class, and the hints of its commands."""
+        self.records: Records = {record: each for hint in self.hints for record, each in records_in(hint).items()}
+        self.namesakes = titles_of_namesakes(self.records)
+        self.methods = {name: Method(name, each, self.errors, self.namesakes) for name, each in marked_in(kind).items()}
 
     @property
     def commands(self) -> Iterable[Method]:

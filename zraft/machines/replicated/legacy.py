@@ -5,14 +5,19 @@ Released clients speak it, logs hold requests in it, and all snapshots and diges
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Container, Iterator
+from functools import partial
 from typing import Any, get_origin
 
 import msgspec
 
-from zraft.machines.digest import UNCOMPARED
+from zraft.machines.replicated.codec.checked import ANSWER_VALUES_MAX, STATE_VALUES_MAX, UPGRADE
+from zraft.machines.replicated.codec.convert import Converter, Misfit
+from zraft.machines.replicated.codec.shapes import Shape, shape_of
+from zraft.machines.replicated.codec.sharing import require_size
 from zraft.machines.replicated.hints import UNSTORABLE, Records, copy_defaults, without
 from zraft.machines.replicated.legacysharing import Links, Sharing
-from zraft.machines.replicated.typeinfo import COLLECTIONS, plain_hint
+from zraft.machines.replicated.typeinfo import COLLECTIONS, fits_msgspec, plain_hint
+from zraft.machines.snapshotmarks import UNCOMPARED
 
 LINKED = UNCOMPARED + b"\x92"
 """Begins a snapshot with shared objects: an array of two, their `Links` and the state."""
@@ -22,7 +27,17 @@ _decode_links = msgspec.msgpack.Decoder(tuple[Links, msgspec.Raw]).decode
 
 def decoder(hint: Any) -> Callable[[bytes | msgspec.Raw], Any]:
     """Return the function that decodes a value by its hint."""
+    if not fits_msgspec(hint):
+        return partial(_converted, shape_of(hint))
     return msgspec.msgpack.Decoder(hint, dec_hook=_collection).decode
+
+
+def _converted(shape: Shape, data: bytes | msgspec.Raw) -> Any:
+    """Decode a value whose hint has gained a union or a newer type since its client or its snapshot."""
+    try:
+        return Converter(is_wire=True).convert(msgspec.msgpack.decode(data), shape, "$")
+    except Misfit as error:
+        raise msgspec.ValidationError(str(error)) from error
 
 
 def _collection(hint: Any, value: Any) -> Any:
@@ -52,6 +67,7 @@ def exception_contents(error: BaseException) -> tuple[list[Any], dict[str, Any]]
 def sendable(value: Any) -> Any:
     """Return a value in plain types; of what cannot be sent, only the name of the type."""
     try:
+        require_size("", value, ANSWER_VALUES_MAX, "")
         return msgspec.msgpack.decode(_encode(value))
     except UNSTORABLE:
         return f"<{type(value).__name__}>"
@@ -93,6 +109,7 @@ class Snapshots:
 
     def write(self, state: Any, left_out: Container[tuple[type, str]]) -> Iterator[bytes]:
         """Yield the part of a snapshot that is not compared, which may be empty, and then the rest."""
+        require_size(self._kind.__name__, state, STATE_VALUES_MAX, UPGRADE)
         data = _encode(self.in_force(self.restored(state, left_out), left_out))
         links = Sharing(self._records, left_out).find(state)
         yield LINKED + _encode(links) if links else b""

@@ -1,11 +1,17 @@
 """The words by which an `Edition` names the parts of a class. They are replicated, and must never change."""
 
+from collections import Counter
+
 from msgspec import inspect as types
 
 from zraft.machines.replicated.base import Replicated
+from zraft.machines.replicated.hints import Records
+from zraft.machines.replicated.typeinfo import inner_types
 
 EXACT = "the codec of zraft 0.11"
 """Is in the edition of each class from feature level 6 on. Until it is in force, the `legacy` codec is used."""
+GRAPHS = "the codec of zraft 0.12"
+"""The same from feature level 7 on; see `Rules.is_current`."""
 
 
 def command_name(method: str) -> str:
@@ -32,3 +38,28 @@ def field_name(record: type, field: types.Field) -> str:
     """Return the name of a field: one of the state, or one of a record."""
     is_state = issubclass(record, Replicated)
     return f"the field {field.encode_name}" if is_state else f"{record.__name__}.{field.encode_name}"
+
+
+def record_name(title: str) -> str:
+    """Return the name of a record as a whole, which may have no field. It has the form of a field's name."""
+    return f"{title}.__class__"
+
+
+def titles_of_namesakes(records: Records) -> dict[type, str]:
+    """Return a title of its own, without a dot, for each record that has the name of another."""
+    names, places = Counter(each.__name__ for each in records), Counter(map(_place_of, records))
+    titles = {each: f"{each.__name__} of {_place_of(each)}" for each in records if names[each.__name__] > 1}
+    for kind in [each for each in titles if places[_place_of(each)] > 1]:  # One function has made them.
+        fields = (field for each in records.values() for field in each)
+        titles[kind] += " in " + min(
+            (each.name for each in fields if _names_class(each.type, kind)), default="a command"
+        )
+    return titles
+
+
+def _place_of(kind: type) -> str:
+    return f"{kind.__module__}:{kind.__qualname__}".replace(".", "/")
+
+
+def _names_class(info: types.Type, kind: type) -> bool:
+    return getattr(info, "cls", None) is kind or any(_names_class(each, kind) for each in inner_types(info))

@@ -4,6 +4,7 @@ A hint is taken apart into facts: at this place it takes this kind of value, wit
 covered by a fact of the new class.
 """
 
+import re
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator
 from math import inf
@@ -12,10 +13,15 @@ from typing import Any, NamedTuple, get_origin
 import msgspec
 from msgspec import inspect as types
 
-from zraft.machines.replicated.codec.shapes import SCALAR_TYPES, SEQUENCE_TYPES, is_any, limits_of, members_of
+from zraft.machines.replicated.codec.shapes import SEQUENCE_TYPES, is_any, limits_of, scalar_type, wire_type
+from zraft.machines.replicated.typeinfo import members_of
+from zraft.raft.types import wider_kind
 
 ANYTHING = "anything"
-_KEPT_WITHOUT_HINT = frozenset({ANYTHING, "None", "bool", "int", "float", "str", "bytes", "list", "dict"})
+LATER = ", later in a union"
+"""Follows a kind that stored data tells from an earlier member only by a name. Data without a name is of the first."""
+_STEP = re.compile(r"""\[(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\w+)\]""")
+_KEPT_WITHOUT_HINT = frozenset({ANYTHING, "None", "bool", "int", "float", "str", "bytes", "list", "dict", "TypedDict"})
 """The kinds that the legacy codec also brings back under `Any`. Old requests and snapshots stay in that codec."""
 
 
@@ -47,15 +53,29 @@ def unpacked(data: bytes) -> set[Fact]:
 
 def facts_of(name: str, info: types.Type, place: str = "", within: tuple[Any, ...] = ()) -> Iterator[Fact]:
     """Yield the facts of a field or argument. The fields of a record have their own."""
+    firsts: dict[object, object] = {}
     for member, collection in members_of(info):
+        family, own = _family(member)
+        later = LATER * (firsts.setdefault(family, own) != own)
         limits = limits_of(member)
         if isinstance(member, types.StructType | types.DataclassType):
             limits = {"class": (get_origin(member.cls) or member.cls).__name__}
         for kind in _kinds(member, collection):
-            yield Fact(name, place, kind, msgspec.json.encode(limits).decode())
+            yield Fact(name, place, kind + later, msgspec.json.encode(limits).decode())
         owner = getattr(member, "cls", None)
         for step, inner in () if owner is not None and owner in within else _inner(member):
             yield from facts_of(name, inner, place + step, (*within, owner))
+
+
+def _family(info: Any) -> tuple[object, object]:
+    """Return how plain MessagePack has the values of a member of a union, and their own type."""
+    if isinstance(info, types.StructType | types.DataclassType):
+        return getattr(info, "tag", None) or (list if getattr(info, "array_like", False) else dict), info.cls
+    if isinstance(info, types.DictType | types.TypedDictType):
+        return dict, dict
+    kind = type(info.values[-1]) if isinstance(info, types.LiteralType) else scalar_type(info)
+    kind = info.cls if isinstance(info, types.EnumType) else kind
+    return (id(info), None) if kind is None else (wire_type(kind), kind)
 
 
 def _kinds(info: Any, collection: type | None) -> list[str]:
@@ -68,7 +88,7 @@ def _kinds(info: Any, collection: type | None) -> list[str]:
         return ["a record" if tag is None else f"a record with the tag {tag!r}"]
     if isinstance(info, types.TupleType):
         return [f"a tuple of {len(info.item_types)}"]
-    kind = collection or SCALAR_TYPES.get(type(info)) or SEQUENCE_TYPES.get(type(info))
+    kind = collection or scalar_type(info) or SEQUENCE_TYPES.get(type(info))
     name = (kind or type(info)).__name__.removesuffix("Type")
     return [ANYTHING if is_any(info) else "dict" if name == "Dict" else name]
 
@@ -90,18 +110,29 @@ def uncovered(in_force: set[Fact], own: set[Fact], classes: Container[str]) -> l
     by_name = defaultdict(list)
     for each in own:
         by_name[each.name].append(each)
-    known = [each for each in in_force if each.name in by_name]
+    known = [each for each in in_force if each.name in by_name and each.kind != "Custom"]  # No data has that kind.
+    dicts = {(each.name, each.place) for each in own if each.kind == "dict"}
+    known += [
+        Fact(name, f"{place}[key]", "str")
+        for name, place, kind, _ in known
+        if kind == "TypedDict" and (name, place) in dicts
+    ]
     return sorted(old for old in known if not any(_covers(new, old, classes) for new in by_name[old.name]))
 
 
 def _covers(new: Fact, old: Fact, classes: Container[str]) -> bool:
+    own_steps, old_steps = _STEP.findall(new.place), _STEP.findall(old.place)
+    if len(own_steps) > len(old_steps) or not all(map(_includes, own_steps, old_steps)):
+        return False
     if new.kind == ANYTHING:
-        return old.place.startswith(new.place) and old.kind in _KEPT_WITHOUT_HINT
-    if (new.place, new.kind) != (old.place, old.kind):
+        return not _KEPT_WITHOUT_HINT.isdisjoint((old.kind, _wider(old.kind)))
+    if len(own_steps) < len(old_steps) or new.kind not in (old.kind, _wider(old.kind)):
         return False
     ours, theirs = msgspec.json.decode(new.limits), msgspec.json.decode(old.limits)
     if "class" in theirs:  # A class may be renamed. If it is still there, the hint names another one.
-        return bool(ours["class"] == theirs["class"] or theirs["class"] not in classes)
+        return bool(
+            ours["class"] == theirs["class"] or (theirs["class"] not in classes and not old.kind.endswith(LATER))
+        )
     step, old_step = ours.get("multiple_of"), theirs.get("multiple_of")
     return bool(
         _lowest(ours) <= _lowest(theirs)
@@ -109,6 +140,18 @@ def _covers(new: Fact, old: Fact, classes: Container[str]) -> bool:
         and (step is None or (old_step is not None and old_step % step == 0))
         and all(ours[name] == theirs.get(name) for name in ("pattern", "tz") if name in ours)
     )
+
+
+def _includes(step: str, old: str) -> bool:
+    """Return whether a step of a place includes another: all items include a position, and all values a key."""
+    return step == old or (step == "[item]" and old[1].isdigit()) or (step == "[value]" and old[1] in "'\"")
+
+
+def _wider(kind: str) -> str:
+    """Return the kind that includes a literal, a tuple of fixed length or a TypedDict."""
+    if kind.endswith(LATER):
+        return _wider(kind.removesuffix(LATER)) + LATER
+    return "dict" if kind == "TypedDict" else "tuple" if kind.startswith("a tuple of") else wider_kind(kind)
 
 
 def _lowest(limits: dict[str, Any]) -> tuple[float, int]:

@@ -10,11 +10,20 @@ from zraft.machines.replicated import defaults, narrowing
 from zraft.machines.replicated.answers import hints_in
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.family import subclasses_of
-from zraft.machines.replicated.hints import HINT_ERRORS, Records, default_kinds, default_of, kinds_in, records_in
+from zraft.machines.replicated.hints import Records, default_kinds, default_of, kinds_in, records_in
 from zraft.machines.replicated.interface import interface_of
-from zraft.machines.replicated.names import EXACT, argument_name, command_name, error_name, field_name, subclass_name
+from zraft.machines.replicated.names import (
+    EXACT,
+    GRAPHS,
+    argument_name,
+    command_name,
+    error_name,
+    field_name,
+    record_name,
+    subclass_name,
+)
 from zraft.machines.replicated.reading import parameters_of
-from zraft.machines.replicated.typeinfo import is_collection, parts_of, type_info
+from zraft.machines.replicated.typeinfo import is_collection, parts_of, type_info, usable_info
 from zraft.raft.types import AS, AS_ANYTHING, Edition
 
 _Slot = tuple[types.Type, Any]
@@ -27,8 +36,8 @@ class Offer:
     def __init__(self, kind: type[Replicated]) -> None:
         self._kind, self._interface = kind, interface_of(kind)
         commands = self._interface.commands
-        hints = [kind, *(hint for each in commands for hint in (each.result_hint, *each.hints.values()))]
-        self.hinted: Records = {record: each for hint in hints for record, each in records_in(hint).items()}
+        hints = self._interface.hints
+        self.hinted = self._interface.records
         """The class itself, and the records in its fields and commands."""
         errors = self._interface.errors
         raised = errors.own_subclasses()
@@ -49,7 +58,34 @@ class Offer:
         }
         details.update(each.name + AS_ANYTHING for each in self._facts if each.kind == narrowing.ANYTHING)
         ordered = tuple(sorted(names)), tuple(sorted(details - names))
-        self.edition = Edition(kind.version, *ordered, narrowing.packed(self._facts))
+        self._facts.update(self._further_facts())
+        extras = tuple(sorted(set(self._extras()) - names - details))
+        self.edition = Edition(kind.version, *ordered, narrowing.packed(self._facts), extras)
+
+    def _further_facts(self) -> Iterator[narrowing.Fact]:
+        """Yield the facts of records that share a name, and those of results whose union has an order."""
+        for record in self._interface.namesakes:
+            for field in self.records[record]:
+                yield from narrowing.facts_of(field_name(record, field), field.type)
+        for method in self._interface.commands:
+            facts = [
+                each
+                for each in narrowing.facts_of(method.result_place, type_info(method.result_hint))
+                if each.kind.startswith("a record")
+            ]
+            yield from facts if any(each.kind.endswith(narrowing.LATER) for each in facts) else ()
+
+    def _extras(self) -> Iterator[str]:
+        yield GRAPHS
+        for record, fields in self.records.items():
+            yield from _with_kinds(_fields_of({record: fields})) if record in self._interface.namesakes else ()
+            title = self._interface.namesakes.get(record)
+            yield from map(record_name, {record.__name__, title or record.__name__} if record is not self._kind else ())
+            for field in fields:
+                yield from [f"{title}.{field.encode_name}"] if title else []
+                yield from defaults.names_of(field_name(record, field), field)
+        for name, (info, default) in self._arguments():
+            yield from defaults.names_of(name, types.Field(name, name, info, default=default))
 
     def _arguments(self) -> Iterator[tuple[str, _Slot]]:
         for method in self._interface.commands:
@@ -59,10 +95,8 @@ class Offer:
 
     def new_fields(self, edition: Edition) -> list[tuple[type, types.Field]]:
         """Return the fields that an edition lacks. A record that it lacks altogether is new as a whole, or has a new name."""
-        names, found = edition.all_names, list[tuple[type, types.Field]]()
-        for record, fields in self.records.items():
-            new = [field for field in fields if field_name(record, field) not in names]
-            found += [(record, field) for field in new if record is self._kind or len(new) < len(fields)]
+        names = edition.all_names
+        found = [(record, field) for record in self.records for field in self._new_in(record, edition, names)]
         inherited = [
             (record, field)
             for record, fields in self.records.items()
@@ -71,6 +105,26 @@ class Offer:
             if record not in self.hinted and base in record.__mro__[1:] and field.name == new.name
         ]
         return found + inherited
+
+    def _new_in(self, record: type, edition: Edition, names: frozenset[str]) -> list[types.Field]:
+        fields, title = self.records[record], self._interface.namesakes.get(record)
+        if title and record_name(title) in names:
+            return [each for each in fields if f"{title}.{each.encode_name}" not in names]
+        if title and GRAPHS in names and not self._is_elder(record, names):
+            return []
+        new = [each for each in fields if field_name(record, each) not in names]
+        if record is self._kind or len(new) < len(fields) or record_name(record.__name__) in names:
+            return new
+        # An edition of zraft 0.11 names a record without fields only as a subclass, or in its hints.
+        is_known = subclass_name(record) in names or f'{{"class":"{record.__name__}"}}'.encode() in edition.hints
+        return new if is_known and not any(each.required for each in new) else []
+
+    def _is_elder(self, record: type, names: frozenset[str]) -> bool:
+        """Return whether a record is the one that had its name alone: of its namesakes, it has changed least."""
+        old = {each for each in names if each.startswith(f"{record.__name__}.") and AS not in each}
+        titles = {kind: title for kind, title in self._interface.namesakes.items() if kind.__name__ == record.__name__}
+        changes = {kind: len(old ^ {field_name(kind, each) for each in self.records[kind]}) for kind in titles}
+        return names.isdisjoint(map(record_name, titles.values())) and changes[record] == min(changes.values())
 
     def without_default(self, edition: Edition) -> list[str]:
         """Return what is new since an edition and has no default, so that calls and snapshots of that edition lack it."""
@@ -115,16 +169,7 @@ def _subclasses_in(hints: list[Any]) -> list[type]:
                 continue
             base = get_origin(part.cls) or part.cls
             for kind in () if issubclass(base, Replicated) else subclasses_of(base).values():
-                if kind not in found and (info := _usable(kind)) is not None:
+                if kind not in found and (info := usable_info(kind)) is not None:
                     found[kind] = None
                     waiting.append(info)
     return list(found)
-
-
-def _usable(kind: type) -> types.Type | None:
-    """Return the description of a subclass; None if its hints cannot be used. That is said where its objects are refused."""
-    try:
-        msgspec.msgpack.Decoder(kind)
-        return type_info(kind)
-    except HINT_ERRORS:
-        return None

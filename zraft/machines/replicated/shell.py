@@ -7,14 +7,23 @@ the answer into JSON. The call itself is an ordinary one.
 import inspect
 import json
 from collections.abc import Iterable
+from decimal import Decimal
+from typing import Any
 
 import msgspec
 
 from zraft.errors import InvalidRequest, WrongArgument, ZraftError
+from zraft.machines.replicated import models
+from zraft.machines.replicated.codec.records import flattened
+from zraft.machines.replicated.codec.scalars import TEXTUAL
+from zraft.machines.replicated.codec.shapes import ANY, Shape, shape_of
+from zraft.machines.replicated.codec.sharing import require_size
 from zraft.machines.replicated.interface import Interface, Method
 
 MARK = b"\xc1zraft/shell"
 """Begins each of these queries. No msgpack begins so."""
+_SHOWN_MAX = 6 << 20
+"""So many values fill the largest answer, as JSON."""
 
 
 class ListMethods(msgspec.Struct, array_like=True, tag=0):
@@ -84,17 +93,37 @@ def _signature(method: Method) -> Signature:
 
 
 def _request(method: Method, text: str) -> bytes:
-    numbers: list[tuple[float, str]] = []
-
-    def parse_float(digits: str) -> float:
-        numbers.append((float(digits), digits))
-        return numbers[-1][0]
-
     try:
-        arguments = dict(json.loads(text, parse_float=parse_float))
-    except (ValueError, TypeError, RecursionError) as error:
+        given = dict(json.loads(text, parse_float=Decimal))
+        arguments = {name: _with_floats(each, [shape_of(method.hints.get(name, Any))]) for name, each in given.items()}
+    except (ValueError, TypeError) as error:
         raise WrongArgument(f"the arguments are no JSON object: {error}") from None
-    return method.encode((), arguments, {id(number): digits for number, digits in numbers})
+    except RecursionError:
+        raise WrongArgument("the arguments are nested too deep for JSON; call the method from Python") from None
+    return method.encode((), arguments)
+
+
+def _with_floats(value: Any, shapes: list[Shape]) -> Any:
+    """Return parsed JSON with floats, except where a hint takes a Decimal and no float."""
+    records = list({id(each): each for shape in shapes for each in shape.records}.values())
+    shapes = [*shapes, *(each.shapes["root"] for each in records if each.is_root)]
+    if isinstance(value, Decimal):
+        return value if any(Decimal in each.scalars and float not in each.scalars for each in shapes) else float(value)
+    if isinstance(value, list):
+        rows = [list(each.row or ()) for each in shapes]
+        rows += [[ANY] * (each.tag is not None) + [*each.shapes.values()] for each in records if each.is_array]
+        items = [each.item for each in shapes]
+        return [_with_floats(item, items + [row[at] for row in rows if at < len(row)]) for at, item in enumerate(value)]
+    if not isinstance(value, dict):
+        return value
+    return {
+        key: _with_floats(
+            item,
+            [(each.keyed or {}).get(key, each.value) for each in shapes]
+            + [each.shapes.get(each.aliases.get(key) or key, ANY) for each in records],
+        )
+        for key, item in value.items()
+    }
 
 
 def _outcome(method: Method, data: bytes) -> Outcome:
@@ -105,12 +134,19 @@ def _outcome(method: Method, data: bytes) -> Outcome:
     except Exception as error:  # noqa: BLE001 - the class declares it, and the caller gets it
         return Outcome(f"{method.name} raised {type(error).__name__}: {error}", has_raised=True)
     try:
-        return Outcome(json.dumps(msgspec.to_builtins(result, str_keys=True, enc_hook=_as_list), allow_nan=False))
+        require_size("it", result, _SHOWN_MAX, "call the method from Python")
+        return Outcome(json.dumps(msgspec.to_builtins(result, str_keys=True, enc_hook=_for_json), allow_nan=False))
+    except RecursionError:
+        return Outcome(f"{method.name} was carried out, but its result is nested too deep for JSON", has_raised=True)
     except (TypeError, ValueError) as error:
         return Outcome(f"{method.name} was carried out, but JSON cannot show its result: {error}", has_raised=True)
 
 
-def _as_list(value: object) -> list[object]:
+def _for_json(value: Any) -> object:
+    if type(value) in TEXTUAL:
+        return str(value)
+    if models.is_model(type(value)):
+        return value.root if value.__pydantic_root_model__ else flattened(value)
     if not isinstance(value, Iterable):
         raise TypeError(f"it has a {type(value).__name__}")
     return list(value)

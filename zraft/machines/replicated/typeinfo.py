@@ -1,22 +1,41 @@
-"""Describes a hint as `msgspec.inspect` does, also within the containers of `collections`, whose items msgspec leaves out."""
+"""Describes a hint as `msgspec.inspect` does, also where msgspec cannot decode it: collections, models and most unions."""
 
-import typing
+import enum
+import importlib
+import inspect
+import re
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterator
-from types import UnionType
-from typing import Annotated, Any, Literal, get_args, get_origin
+from pathlib import Path, PosixPath
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 import msgspec
 from msgspec import inspect as types
 
-COLLECTIONS: dict[type, type] = {deque: list, Counter: dict, OrderedDict: dict, defaultdict: dict}
+from zraft.machines.replicated import models
+from zraft.machines.replicated.codec.scalars import SCALARS, TEXTUAL, Real
+from zraft.orderedset import OrderedSet
+
+COLLECTIONS: dict[type, type] = {deque: list, OrderedSet: list, Counter: dict, OrderedDict: dict, defaultdict: dict}
 """Each is described as the plain container beside it, within a `Metadata` that `collection_of` reads."""
+HINT_ERRORS = (TypeError, ValueError, NameError, NotImplementedError)
+"""What msgspec raises for a hint that it cannot use."""
+_ALIASES_MAX = 8
+"""How often an alias may stand within itself, as in ``Pair[Pair[int]]``."""
 _EXTRA = "zraft collection"
 
 
+class Unusable(types.CustomType):
+    """A hint that cannot be described."""
+
+    why: str = ""
+    field: str = ""
+    """The field of `cls` that is at fault, if known."""
+
+
 def type_info(hint: Any) -> types.Type:
-    """Return the description of a hint; raises as `msgspec.inspect.type_info` does."""
-    return _described(hint, {})
+    """Return the description of a hint; its mistakes are parts of the type `Unusable`."""
+    return _Translator(()).translate(hint)  # type: ignore[no-untyped-call]
 
 
 def collection_of(info: types.Type) -> type | None:
@@ -57,51 +76,150 @@ def parts_of(info: types.Type, where: str = "", seen: set[int] | None = None) ->
         yield from parts_of(each, where, seen)
 
 
-def _described(hint: Any, known: dict[tuple[Any, str], types.Field]) -> types.Type:
-    """Describe a hint. `known` has the fields that are described again already, since a record may contain itself."""
-    info = types.type_info(_rewritten(hint))
-    owners: list[Any] = [part for _, part in parts_of(info) if hasattr(part, "fields")]
-    for owner in owners:
-        fields = []
-        for field in owner.fields:
-            if _has_collection(field.type) and known.setdefault((owner.cls, field.name), field) is field:
-                field.type = _described(_hint_of(owner.cls, field.name), known)
-            fields.append(known.get((owner.cls, field.name), field))
-        owner.fields = tuple(fields)
+def usable_info(kind: type) -> types.Type | None:
+    """Return the description of a subclass; None if it has a mistake. That is said where its objects are refused."""
+    info = type_info(kind)
+    return None if any(isinstance(part, Unusable) for _, part in parts_of(info)) else info
+
+
+def fits_msgspec(hint: Any) -> bool:
+    """Return whether msgspec can decode a hint with the help of `legacy`. zraft 0.11 has no other hints."""
+    translator = _Translator(())  # type: ignore[no-untyped-call]
+    translator.translate(hint)
+    return translator.fits_msgspec and _is_decodable(hint)
+
+
+def members_of(info: types.Type, collection: type | None = None) -> list[tuple[Any, type | None]]:
+    """Return the members of a union, or else the type itself, each with the container of `collections` that it stands for."""
+    if isinstance(info, types.Metadata):
+        return members_of(info.type, collection_of(info) or collection)
+    if isinstance(info, types.UnionType):
+        return [member for each in info.types for member in members_of(each)]
+    return [(info, collection)]
+
+
+def _is_decodable(hint: Any) -> bool:
+    try:
+        msgspec.msgpack.Decoder(hint)
+    except (*HINT_ERRORS, RecursionError):
+        return False
+    return True
+
+
+class _Translator(types._Translator):
+    """The translator of msgspec, without the check that msgspec can decode the whole hint."""
+
+    fits_msgspec = True
+    _aliases: tuple[Any, ...] = ()
+    """The aliases around the present hint, within its class."""
+
+    def translate(self, typ: Any) -> types.Type:
+        around, alias = self._aliases, get_origin(typ) or typ
+        try:
+            if (meant := models.meant_by(typ)) is not typ or type(alias).__name__ != "TypeAliasType":
+                self.fits_msgspec &= meant is typ
+                return super().translate(meant)  # type: ignore[no-any-return, no-untyped-call]
+            if around.count(alias) > _ALIASES_MAX:
+                raise RecursionError
+            self._aliases += (alias,)
+            self.fits_msgspec &= type(alias).__module__ == "typing"
+            return self.translate(alias.__value__[get_args(typ)] if get_args(typ) else alias.__value__)
+        except RecursionError:
+            if around:
+                raise
+            return Unusable(object, f"the alias {typ} contains itself; use a dataclass that holds itself, or Any")
+        except HINT_ERRORS as error:
+            return _unusable(object, error)
+        finally:
+            self._aliases = around
+
+    def _translate_inner(self, t: Any, args: Any, **limits: Any) -> types.Type:  # type: ignore[override]
+        if type(t).__name__ == "TypeAliasType" or models.meant_by(t) is not t:
+            return self.translate(t[args] if args else t)
+        kind: Any = PosixPath if t is Path else t.__base__ if getattr(t, "__module__", "") == "freezegun.api" else t
+        if kind is not t or kind is OrderedSet or kind in TEXTUAL or models.is_model(kind):
+            self.fits_msgspec = False
+        if limits:
+            msgspec.msgpack.Decoder(
+                Annotated[object if t is Union else COLLECTIONS.get(kind, kind), msgspec.Meta(**limits)]
+            )
+        if kind in COLLECTIONS:
+            inner = get_args(plain_hint(kind[args] if args else kind))
+            return types.Metadata(self._translate_inner(COLLECTIONS[kind], inner, **limits), extra={_EXTRA: kind})
+        if kind in (Real.date, Real.datetime):
+            return SCALARS[kind].described_as(**limits)  # type: ignore[no-any-return]
+        if kind is Literal and len(enums := {*map(type, args)}) == 1 and isinstance(args[0], enum.Enum):
+            return self.translate(enums.pop())
+        if kind is Literal or isinstance(kind, enum.EnumType):
+            msgspec.msgpack.Decoder(Literal[args] if args else kind)
+        info = self._described(kind, args, limits)
+        if kind is Union and isinstance(info, types.UnionType) and not _is_decodable(Union[args]):  # noqa: UP007
+            self.fits_msgspec = False
+            return _checked_union(info)
+        return info  # type: ignore[no-any-return]
+
+    def _described(self, kind: Any, args: Any, limits: dict[str, Any]) -> Any:
+        if isinstance(kind, type) and kind.__module__ != "builtins" and kind is not Union:
+            self._aliases = ()
+        known = len(self.cache)
+        try:
+            if models.is_model(kind):
+                if kind not in self.cache:
+                    self.cache[kind] = types.DataclassType(kind, ())
+                    self.cache[kind].fields = tuple(models.fields_of(kind, self.translate))
+                return self.cache[kind]
+            info = super()._translate_inner(kind, args, **limits)  # type: ignore[no-untyped-call]
+        except HINT_ERRORS as error:
+            return _unusable(kind, error)
+        if len(self.cache) > known and models.validates(kind):
+            declared = models.declared(kind)
+            info.fields = tuple(
+                models.with_default(each, declared[each.name]) if hasattr(each.default, "is_required") else each
+                for each in info.fields
+            )
+        return info
+
+
+def _checked_union(info: types.UnionType) -> types.Type:
+    members = [each for each, _ in members_of(info)]
+    sequences = sum(isinstance(each, types.CollectionType | types.TupleType | types.NamedTupleType) for each in members)
+    if max(sequences, sum(isinstance(each, types.DictType | types.TypedDictType) for each in members)) > 1:
+        return Unusable(object, "a union may have one list or tuple, and one dict; wrap the others in dataclasses")
+    names = [
+        each.cls.__name__
+        for each in members
+        if isinstance(each, types.StructType | types.DataclassType | types.EnumType)
+    ]
+    if len(set(names)) < len(names):
+        return Unusable(object, "two classes of this union have the same name; rename one")
     return info
 
 
-def _has_collection(info: types.Type) -> bool:
-    is_one = isinstance(info, types.CustomType) and info.cls in COLLECTIONS
-    return is_one or any(map(_has_collection, inner_types(info)))
+def _unusable(kind: Any, error: BaseException) -> Unusable:
+    """Return the error of a class in our words, with the field at fault."""
+    if isinstance(error, NameError):
+        written = {
+            name: str(hint) for base in getattr(kind, "__mro__", ()) for name, hint in annotations_of(base).items()
+        }
+        field = next((name for name, text in written.items() if re.search(rf"\b{error.name}\b", text)), "")
+        return Unusable(
+            kind,
+            f"{error.name} is not defined; define or import it at the top of the module, outside TYPE_CHECKING",
+            field,
+        )
+    for each in getattr(kind, "__attrs_attrs__", ()):
+        if getattr(each.default, "takes_self", False):
+            return Unusable(kind, "its default reads the object (takes_self); set it in __attrs_post_init__", each.name)
+    for name, each in getattr(kind, "__dataclass_fields__", {}).items():
+        if "InitVar" in str(each.type):
+            return Unusable(kind, "an InitVar is not stored; make it a field", name)
+    return Unusable(kind, str(error))
 
 
-def _hint_of(owner: Any, name: str) -> Any:
-    """Return the hint of a field, with the arguments of a generic class filled in."""
-    kind = get_origin(owner) or owner
-    hint = typing.get_type_hints(kind, include_extras=True)[name]
-    given = dict(zip(getattr(kind, "__parameters__", ()), get_args(owner), strict=False))
-    if isinstance(hint, typing.TypeVar):
-        return given.get(hint, hint)
-    variables = getattr(hint, "__parameters__", ()) if get_origin(hint) else ()
-    return hint[tuple(given.get(each, each) for each in variables)] if variables else hint
-
-
-def _rewritten(hint: Any) -> Any:
-    """Return a hint in which the `COLLECTIONS` are plain containers with a mark, except within fields."""
-    origin, arguments = get_origin(hint), get_args(hint)
-    if isinstance(kind := origin or hint, type) and kind in COLLECTIONS:
-        msgspec.msgpack.Decoder(plain_hint(hint))  # Raises for a union within that msgspec does not allow.
-        return Annotated[_rewritten(plain_hint(hint)), msgspec.Meta(extra={_EXTRA: kind})]
-    if origin is None:  # A NewType or an alias stands for another hint.
-        meant = getattr(hint, "__supertype__", None) or getattr(hint, "__value__", None)
-        is_collection = (get_origin(meant) or meant) in tuple(COLLECTIONS)
-        return _rewritten(meant) if is_collection else hint
-    if origin is Literal:
-        return hint
-    hints = arguments[:1] if origin is Annotated else arguments
-    rewritten = tuple(map(_rewritten, hints))
-    if all(new is old for new, old in zip(rewritten, hints, strict=True)):
-        return hint
-    whole = (*rewritten, *arguments[len(hints) :])
-    return (typing.Union if origin is UnionType else origin)[whole if len(whole) > 1 else whole[0]]
+def annotations_of(kind: type) -> dict[str, Any]:
+    """Return a class's own annotations; as text if Python 3.14 cannot evaluate them."""
+    try:
+        return inspect.get_annotations(kind)
+    except NameError:
+        library = importlib.import_module("annotationlib")
+        return dict(library.get_annotations(kind, format=library.Format.STRING))

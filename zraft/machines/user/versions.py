@@ -55,10 +55,11 @@ def common(editions: Iterable[Edition], in_force: Edition | None = None) -> Edit
     }
     owners = {name.partition(AS)[0].rpartition(".")[0] for name in in_force.all_names}
     held = {name for name in disputed - in_force.all_names if name.rpartition(".")[0] in owners}
-    names, details = (
-        tuple(n for n in each if n.partition(AS)[0] not in held) for each in (shared.names, shared.details)
+    names, details, extras = (
+        tuple(n for n in each if n.partition(AS)[0] not in held)
+        for each in (shared.names, shared.details, shared.extras)
     )
-    return msgspec.structs.replace(shared, names=names, details=details)
+    return msgspec.structs.replace(shared, names=names, details=details, extras=extras)
 
 
 def merged(known: Editions, more: Editions) -> Editions:
@@ -71,7 +72,9 @@ def _combined(editions: list[Edition], pick: Callable[[list[int]], int], join: C
         return editions[0]
     names, all_names = join(*(set(e.names) for e in editions)), join(*(set(e.all_names) for e in editions))
     hints = packed(join(*(unpacked(each.hints) for each in editions)))
-    return Edition(pick([e.version for e in editions]), tuple(sorted(names)), tuple(sorted(all_names - names)), hints)
+    older = join(*(set(each.names + each.details) for each in editions))
+    first, details, extras = (tuple(sorted(each)) for each in (names, older - names, all_names - older))
+    return Edition(pick([each.version for each in editions]), first, details, hints, extras)
 
 
 def listed(names: list[str]) -> str:
@@ -176,16 +179,18 @@ class OwnMachines:
             require_steady_defaults(name, machine, known.get(name, Edition()))
 
     def warnings(self) -> list[str]:
-        """Return which classes hold records that come back as dicts."""
-        texts = {name: machine.flat_warning.text for name, machine in self.classes.items()}
-        return [one_line(f"the state machine {name} {text}") for name, text in texts.items() if text]
+        """Return which classes hold values that do not come back the same."""
+        texts = [
+            (name, each.text) for name, own in self.classes.items() for each in (own.flat_warning, own.doubt_warning)
+        ]
+        return [one_line(f"the state machine {name} {text}") for name, text in texts if text]
 
 
 def _require_fit(name: str, machine: Adapter, edition: Edition) -> None:
     if narrowed := machine.offer.narrowed(edition):
         raise UnfitMachine(
             f"the class of the state machine {name} has a narrower type annotation, or another type: it lacks {listed(narrowed)}, which "
-            f"the cluster's data may need; keep the old annotation, and add a new field or argument. {_AFRESH}"
+            f"the cluster's data may need; keep the old annotation, or keep it first in a union, or add a new field or argument. {_AFRESH}"
         )
     if required := machine.offer.without_default(edition):
         raise UnfitMachine(

@@ -8,9 +8,11 @@ from types import ModuleType
 from zraft.machines.failures import describe_error
 from zraft.machines.machine import StateMachine
 from zraft.machines.replicated.adapter import Adapter
+from zraft.machines.replicated.codec.sharing import size_of
 
 FIELD = "the field "
 """How the name of a variable of the object itself begins."""
+_SHOWN_MAX = 100_000
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")
 
 
@@ -43,6 +45,8 @@ def _shown(value: object) -> str:
     try:
         if isinstance(value, set | frozenset) and value:
             return "{" + ", ".join(sorted(map(repr, value))) + "}"
+        if (count := size_of(value).values) > _SHOWN_MAX:
+            return f"<{count:,} values>"
         is_plain = type(value).__repr__ is object.__repr__ and hasattr(value, "__dict__")
         return _ADDRESS.sub("", repr(vars(value) if is_plain else value))
     except Exception as error:  # noqa: BLE001 - a __repr__ of the user's

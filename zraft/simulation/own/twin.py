@@ -18,6 +18,7 @@ import msgspec
 from zraft.errors import ConfigError
 from zraft.machines.digest import digest_of
 from zraft.machines.machine import Applied, StateMachine
+from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.user import chunks
 from zraft.machines.user.tracebacks import locate_error
 from zraft.machines.user.versions import edition_of
@@ -190,6 +191,8 @@ def _play(path: str, job: Play, done: Done) -> None:
         for step in job.steps:
             perform(first, step)
     machine = create_own_machine(path)
+    if isinstance(machine, Adapter):
+        machine.refuses_doubts = True
     if job.snapshot is not None:
         chunks.restore(USER_MACHINE, machine, job.snapshot)
     _note_state(machine, job, done)

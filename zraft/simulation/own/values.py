@@ -12,6 +12,10 @@ from uuid import UUID
 import msgspec
 from msgspec import inspect as types
 
+from zraft.machines.replicated import models
+from zraft.machines.replicated.codec.records import layout_of
+from zraft.machines.replicated.codec.scalars import SCALARS, TEXTUAL
+from zraft.orderedset import OrderedSet
 from zraft.simulation.own.patterns import matching
 from zraft.simulation.timeline import chance
 
@@ -44,6 +48,8 @@ ITEMS_MAX = 4
 DEPTH_MAX = 4
 """From this depth on, values are as small as their types allow."""
 TRIES_MAX = 20
+_LOOKED_AT_MAX = 2_000
+"""How much of a value is learned. Its shared objects may have countless paths."""
 
 
 class Values:
@@ -54,12 +60,18 @@ class Values:
 
     def learn(self, value: Any) -> None:
         """Remember the numbers, strings and ids in a value."""
+        waiting = [value]
+        for _ in range(_LOOKED_AT_MAX):
+            if not waiting:
+                return
+            self._remember(part := waiting.pop())
+            waiting += reversed(_parts(part)[-KEPT_MAX:])
+
+    def _remember(self, value: Any) -> None:
         if type(value) in _LEARNED.values():
             seen = self._seen[type(value)]
             if value not in seen and (not isinstance(value, str | bytes) or len(value) <= SMALL_MAX):
                 seen.append(value)
-        for part in _parts(value)[-KEPT_MAX:]:
-            self.learn(part)
 
     def draw(self, kind: types.Type, name: str, random: Random, depth: int = 0) -> Any:
         """Return a value for the argument or field `name`. It may miss a constraint that is hard to meet.
@@ -94,7 +106,13 @@ class Values:
         if dataclasses.is_dataclass(kind.cls):
             computed = {each.name for each in dataclasses.fields(kind.cls) if not each.init}
             fields = [each for each in fields if each.name not in computed]
-        return kind.cls(**{each.name: self.draw(each.type, each.name, random, depth) for each in fields})
+        drawn = {each.name: self.draw(each.type, each.name, random, depth) for each in fields}
+        if models.validates(kind.cls):
+            return models.validated(
+                kind.cls, drawn["root"] if getattr(kind.cls, "__pydantic_root_model__", False) else drawn
+            )
+        is_of_attrs = hasattr(kind.cls, "__attrs_attrs__")
+        return kind.cls(**{name.lstrip("_" * is_of_attrs): value for name, value in drawn.items()})
 
     def _collection(self, kind: Any, name: str, random: Random, depth: int) -> Any:
         if isinstance(kind, types.TupleType):
@@ -111,11 +129,10 @@ class Values:
 def _parts(value: Any) -> list[Any]:
     if isinstance(value, dict):
         return [each for pair in value.items() for each in pair]
-    if isinstance(value, list | tuple):
+    if isinstance(value, list | tuple | OrderedSet):
         return list(value)
-    if isinstance(value, msgspec.Struct):
-        return list(msgspec.structs.astuple(value))
-    return [getattr(value, each.name) for each in dataclasses.fields(value)] if dataclasses.is_dataclass(value) else []
+    layout = layout_of(type(value))
+    return [] if layout is None else [getattr(value, name, None) for name in layout.fields.values()]
 
 
 def _plain(kind: Any, random: Random) -> Any:
@@ -129,8 +146,8 @@ def _plain(kind: Any, random: Random) -> Any:
     if isinstance(kind, types.DateTimeType | types.TimeType):
         moment = random.choice(_MOMENTS).replace(tzinfo=None if kind.tz is False else UTC)
         return moment if isinstance(kind, types.DateTimeType) else moment.timetz()
-    if isinstance(kind, types.EnumType):
-        return random.choice(list(kind.cls))
+    if isinstance(kind, types.EnumType) or getattr(kind, "cls", None) in TEXTUAL:
+        return random.choice(list(map(kind.cls, SCALARS[kind.cls].examples) if kind.cls in TEXTUAL else kind.cls))
     return random.choice(kind.values if isinstance(kind, types.LiteralType) else _POOLS[type(kind)])
 
 

@@ -10,6 +10,7 @@ one of its subclasses by name. So received data imports nothing. Under `Any` the
 
 **Shared objects** are written at each of their places, and `Links` say which of the copies are one object. The links stay out of
 digests, since a restart changes whether a value is one object with a constant of the module.
+If the copies would be most of the table, `graph` writes each large object once. `merkle` gives both forms one digest.
 
 **`__post_init__`** runs when a record is read, for the attributes that it derives. Then all fields get their values again. An
 attribute that it does not derive as it was is stored like a field.
@@ -18,6 +19,6 @@ Reading order:
 
 1. `shapes`: what a hint takes. `table`: the format. `scalars`: the columns of values that contain nothing.
 2. `convert`: makes arguments fit their hints.
-3. `writer` and `reader`.
-4. `compare`: the backstop, which knows neither hints nor format. `checked` joins the three.
+3. `writer` and `graph`; `columns`, on which `reader` and `merkle` build.
+4. `compare`: the backstop, which knows neither hints nor format. `checked` joins the three. `doubts` names what no comparison can judge.
 """

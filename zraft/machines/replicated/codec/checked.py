@@ -1,12 +1,19 @@
 """Writes values, reads them back, and compares."""
 
 from collections.abc import Container, Sequence
+from typing import Any
 
 from zraft.machines.replicated.codec.compare import Comparer
+from zraft.machines.replicated.codec.graph import GraphWriter
 from zraft.machines.replicated.codec.reader import read
 from zraft.machines.replicated.codec.records import Attribute
-from zraft.machines.replicated.codec.table import Refused, Table, Unreadable
-from zraft.machines.replicated.codec.writer import Root, Writer
+from zraft.machines.replicated.codec.sharing import require_size
+from zraft.machines.replicated.codec.table import CURRENT, Graph, Refused, Rules, Table, Unreadable
+from zraft.machines.replicated.codec.writer import Expands, Root, Writer
+
+ANSWER_VALUES_MAX, STATE_VALUES_MAX = 18 << 20, 64 << 20
+"""How many values a tree may have for readers before zraft 0.12. An answer may have no more bytes than that."""
+UPGRADE = "upgrade all nodes and programs to zraft 0.12, or refer to shared objects by a key"
 
 
 def write(
@@ -17,6 +24,7 @@ def write(
     left_out: Container[Attribute] = (),
     has_links: bool = True,
     always_compares: bool = False,
+    rules: Rules = CURRENT,
 ) -> tuple[Table, Writer]:
     """Return the table of some values, and the writer with its notes; raises `Refused`.
 
@@ -25,8 +33,14 @@ def write(
     """
     stored: set[Attribute] = set()
     while True:
-        writer = Writer(is_strict=is_strict, takes_sets=takes_sets, left_out=left_out, stored=stored)
-        written = writer.write(roots, has_links=has_links)
+        writer = Writer(is_strict=is_strict, takes_sets=takes_sets, left_out=left_out, stored=stored, rules=rules)
+        try:
+            written = writer.write(roots, has_links=has_links)
+        except Expands:
+            writer = _second_writer(
+                roots, rules, is_strict=is_strict, takes_sets=takes_sets, left_out=left_out, stored=stored
+            )
+            written = writer.write(roots, has_links=has_links)
         if not always_compares and not any(each.layout.attributes_in(values) for each, values, _ in writer.records):
             return written, writer
         try:
@@ -34,11 +48,22 @@ def write(
         except Unreadable as error:
             path, _, why = str(error).partition(": ")
             raise Refused(path, f"holds a value that cannot be read back: {why}") from error
-        is_flat = bool(writer.flattened)
-        comparer = Comparer(left_out, takes_flattened=is_flat, checks_sharing=bool(written.links) and not is_flat)
+        is_flat, is_tree = bool(writer.flattened), not isinstance(written, Graph)
+        checks_sharing = has_links and not is_flat and (bool(written.links) or not is_tree)
+        comparer = Comparer(left_out, takes_flattened=is_flat, checks_sharing=checks_sharing, is_tree=is_tree)
         differing = comparer.compare((name, value, copy) for (name, value, _), copy in zip(roots, copies, strict=True))
         if not differing:
+            writer.doubts = comparer.doubts
             return written, writer
         if differing.keys() <= stored:
             raise next(iter(differing.values()))
         stored = stored | differing.keys()
+
+
+def _second_writer(roots: Sequence[Root], rules: Rules, **options: Any) -> Writer:
+    """Return the writer for values whose tree may be too large."""
+    if not rules.expanded_max:
+        return GraphWriter(rules=rules, **options)
+    for name, value, _ in roots:
+        require_size(name, value, rules.expanded_max, UPGRADE)
+    return Writer(rules=rules, may_expand=True, **options)

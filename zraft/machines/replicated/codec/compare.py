@@ -8,13 +8,15 @@ import re
 from array import array
 from collections import defaultdict, deque
 from collections.abc import Callable, Container, Iterable, Sequence
-from datetime import datetime, time
+from datetime import time, timezone
 from decimal import Decimal
 from itertools import compress, repeat
 from operator import attrgetter, is_, is_not
 from typing import Any
 
-from zraft.machines.replicated.codec.records import Attribute, flattened, layout_of, values_of
+from zraft.machines.replicated.codec.doubts import CACHE, doubt_about, is_frozen
+from zraft.machines.replicated.codec.records import Attribute, Layout, flattened, layout_of, values_of
+from zraft.machines.replicated.codec.scalars import Real, is_pydantic_zone
 from zraft.machines.replicated.codec.table import MAPPINGS, Place, Refused, encode, joined
 from zraft.machines.replicated.hints import PLAIN, SEQUENCE
 
@@ -22,10 +24,14 @@ _EQUAL_IS_SAME = PLAIN - {float}
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")
 
 
+def _zone_name(zone: Any) -> str:
+    return getattr(zone, "key", None) or repr(timezone(zone.utcoffset(None)) if is_pydantic_zone(zone) else zone)
+
+
 def _zones(values: Sequence[Any]) -> list[str]:
     zones = list(map(attrgetter("tzinfo"), values))
     distinct = dict(zip(map(id, zones), zones, strict=True))
-    names = {number: getattr(each, "key", None) or repr(each) for number, each in distinct.items()}
+    names = {number: _zone_name(each) for number, each in distinct.items()}
     return list(map(names.__getitem__, map(id, zones)))
 
 
@@ -33,9 +39,9 @@ _KEYS: dict[type, Callable[[Sequence[Any]], object]] = {
     float: lambda values: array("d", values).tobytes(),
     Decimal: lambda values: list(map(str, values)),
     time: lambda values: (list(map(str, values)), list(map(attrgetter("fold"), values)), _zones(values)),
-    datetime: lambda values: (
-        list(map(datetime.date, values)),
-        list(map(datetime.time, values)),
+    Real.datetime: lambda values: (
+        list(map(Real.datetime.date, values)),
+        list(map(Real.datetime.time, values)),
         list(map(attrgetter("fold"), values)),
         _zones(values),
     ),
@@ -72,11 +78,25 @@ class Comparer:
         Whether a record counts as the dict of its fields, where the other side has one.
     checks_sharing
         Whether the copies of one object must be one object.
+    is_tree
+        Whether the values are known to repeat little, so that a shared object may be compared at each of its places.
     """
 
     def __init__(
-        self, left_out: Container[Attribute] = (), *, takes_flattened: bool = False, checks_sharing: bool = False
+        self,
+        left_out: Container[Attribute] = (),
+        *,
+        takes_flattened: bool = False,
+        checks_sharing: bool = False,
+        is_tree: bool = False,
     ) -> None:
+        self._compared: dict[tuple[int, int], object] | None = None if is_tree else {}
+        """The pairs of objects so far, by their ids."""
+        self._flat: dict[int, Any] = {}
+        """By the id of a record: what it is flattened to."""
+        self._opaque: list[_Pair] = []
+        self.doubts: dict[str, str] = {}
+        """By path: what is neither shown to be the same in the copy, nor to differ."""
         self._left_out, self._takes_flattened, self._checks_sharing = left_out, takes_flattened, checks_sharing
         self._waiting: deque[_Pair] = deque()
         self._objects: list[_Pair] = []
@@ -100,15 +120,22 @@ class Comparer:
         self._is_in_fields, differing = False, {}
         for attribute, pair in self._attributes:
             try:
+                self._compared = {}
                 self._walk(pair)
             except Refused as refusal:
                 differing[attribute] = refusal
+        for pair in self._opaque:
+            if what := next(filter(None, map(doubt_about, pair.values, pair.copies, repeat(self._copy_of))), ""):
+                self.doubts[pair.path] = what
         return differing
 
     def _walk(self, *pairs: _Pair) -> None:
         self._waiting = deque(pairs)
         while self._waiting:
             pair = self._waiting.popleft()
+            if self._compared is not None and len(pair.values) > 1:
+                distinct = dict(zip(_ids(pair), zip(pair.values, pair.copies, strict=True), strict=True))
+                pair.values, pair.copies = map(list, zip(*distinct.values(), strict=True))
             given = [pair.kind] if pair.kind is not None else list(map(type, pair.values))
             if pair.kind is None and given != list(map(type, pair.copies)):
                 self._flatten(pair)
@@ -128,7 +155,9 @@ class Comparer:
         for position, (value, copy) in enumerate(zip(pair.values, pair.copies, strict=True)):
             for side, one, other in ((pair.values, value, copy), (pair.copies, copy, value)):
                 if self._takes_flattened and type(other) in (dict, list) and layout_of(type(one)) is not None:
-                    side[position] = flattened(one, self._left_out)
+                    side[position] = self._flat.get(id(one)) or self._flat.setdefault(
+                        id(one), flattened(one, self._left_out)
+                    )
             if type(pair.values[position]) is not type(pair.copies[position]):
                 names = type(value).__name__, type(copy).__name__
                 raise Refused(pair.path, "holds a {}, which would come back as a {}".format(*names))
@@ -145,20 +174,35 @@ class Comparer:
             return
         if not issubclass(kind, tuple):
             pair = self._note_objects(pair)
+        if (compared := self._compared) is not None:
+            before = len(compared)
+            firsts = list(map(compared.setdefault, _ids(pair), repeat(pair)))
+            if len(compared) == before:
+                return
+            if len(compared) - before < len(firsts):
+                pair = pair.where(map(is_, firsts, repeat(pair)))
         if is_container:
             self._containers(pair, kind)
         elif layout is None:
             self._others(pair)
         else:
-            for name in layout.fields.values():
-                if (kind, name) not in self._left_out:
-                    self._waiting.append(_attribute(pair, name))
-            for name in sorted(layout.attributes_in(pair.values) | layout.attributes_in(pair.copies)):
-                holders = pair.where(name in vars(each) for each in pair.values) if name in layout.caches else pair
-                if self._is_in_fields:
-                    self._attributes.append(((kind, name), _attribute(holders, name)))
-                else:
-                    self._waiting.append(_attribute(holders, name))
+            self._records(pair, kind, layout)
+
+    def _records(self, pair: _Pair, kind: type, layout: Layout) -> None:
+        for name in layout.fields.values():
+            if (kind, name) not in self._left_out:
+                self._waiting.append(_attribute(pair, name))
+        for name in layout.always_stored:
+            values, copies = (layout.held(each, name, self._left_out) for each in (pair.values, pair.copies))
+            self._waiting.append(_Pair(pair, values, copies, name))
+        for name in sorted(layout.attributes_in(pair.values) | layout.attributes_in(pair.copies)):
+            holders = pair.where(name in vars(each) for each in pair.values) if name in layout.caches else pair
+            if name in layout.caches and not all(name in vars(each) or is_frozen(each) for each in holders.copies):
+                self.doubts[Place(pair, name).path] = CACHE
+            if self._is_in_fields:
+                self._attributes.append(((kind, name), _attribute(holders, name)))
+            else:
+                self._waiting.append(_attribute(holders, name))
 
     def _note_objects(self, pair: _Pair) -> _Pair:
         """Return the objects that are still to compare. An attribute may lead to any object, also back to its own."""
@@ -185,9 +229,14 @@ class Comparer:
     def _others(self, pair: _Pair) -> None:
         """Compare objects that have no ``==``, such as a lock, by all that they show."""
         pair = pair.where(map(is_not, pair.values, pair.copies))
+        self._opaque.append(pair)
         pair = pair.where(not callable(each) for each in pair.values)
         values, copies = ([_shown(each) for each in side] for side in (pair.values, pair.copies))
         self._waiting.append(_Pair(pair, values, copies))
+
+
+def _ids(pair: _Pair) -> Iterable[tuple[int, int]]:
+    return zip(map(id, pair.values), map(id, pair.copies), strict=True)
 
 
 def _shown(value: object) -> tuple[str, object]:

@@ -4,21 +4,33 @@ What fits its hint stays as it is, the very same object. So nothing is lost on t
 """
 
 import copy
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
-from datetime import datetime, time
-from decimal import Decimal
+from collections import defaultdict, deque
+from collections.abc import Iterable, Sequence
+from datetime import time
+from itertools import count, repeat
 from operator import is_
-from typing import Any
+from typing import Any, Literal, get_args, get_origin
 
 import msgspec
 
+from zraft.machines.replicated import models
 from zraft.machines.replicated.codec import table
 from zraft.machines.replicated.codec.records import flattened, layout_of
+from zraft.machines.replicated.codec.scalars import Real
 from zraft.machines.replicated.codec.shapes import ANY, Record, Shape
-from zraft.machines.replicated.hints import PLAIN, SEQUENCE, default_of, set_field
+from zraft.machines.replicated.codec.sharing import long_texts
+from zraft.machines.replicated.codec.trampoline import Call, run
+from zraft.machines.replicated.hints import PLAIN, SEQUENCE, conversion_for, default_of, set_field
+from zraft.orderedset import OrderedSet
 
-_SEQUENCES = (*SEQUENCE, *table.SETS)
+_CONTAINERS = (*SEQUENCE, *table.SETS, dict)
+_SIMPLE_DEPTH_MAX = 100
+"""msgspec recurses, and a node has only so much room for that."""
+_STEPS_SHOWN_MAX = 20
+_FEW = 8
+"""So few values need no search for a long text that they share."""
+_ENTERED = object()
+"""Stands for an object while its parts are converted."""
 
 
 class Misfit(ValueError):
@@ -32,117 +44,165 @@ class Misfit(ValueError):
 
 
 class Converter:
-    """Converts the values of one call. With `keeps_ints`, an int stays an int under the hint float.
+    """Converts the values of one call.
 
-    `digits` has the text of each float that came from JSON, by the float's id. A Decimal is made from that text.
+    Parameters
+    ----------
+    keeps_ints
+        Whether an int stays an int under the hint float.
+    is_wire
+        Whether the values come from the legacy codec. Such a value was written before its hint became a union, so it is of
+        the first member that fits. Unknown fields are those of a newer class, and nothing is validated again.
     """
 
-    def __init__(self, *, keeps_ints: bool = False, digits: Mapping[int, str] | None = None) -> None:
-        self._keeps_ints, self._digits = keeps_ints, digits or {}
+    def __init__(self, *, keeps_ints: bool = False, is_wire: bool = False) -> None:
+        self._keeps_ints, self._is_wire = keeps_ints, is_wire
         self.is_simple = True
         """Whether msgspec alone would bring all results back the same, given their hints."""
-        self._done: dict[tuple[int, int], tuple[Any, Any]] = {}
-        """By the ids of an object and its shape: the object, and what it has become."""
-        self._seen: set[int] = set()
+        self.records: list[tuple[Record, Sequence[Any], None]] = []
+        """The records in the results, as `Writer.records` has them."""
+        self._done: dict[tuple[int, int], Any] = {}
+        """By the ids of an object and its shape: what the object has become."""
+        self._seen: dict[int, Any] = {}
+        self._steps: list[str | int] = []
 
     def convert(self, value: Any, shape: Shape, step: str) -> Any:
         """Return a value as its shape takes it; raises `Misfit`, with `step` in front of its path."""
-        kind = type(value)
-        if kind in shape.unlimited and kind in PLAIN or kind in PLAIN and shape.is_any or kind in shape.enums:
+        if type(value) in PLAIN and (type(value) in shape.unlimited or shape.is_any) and not self._is_wire:
             return value
         try:
-            if not isinstance(value, (*_SEQUENCES, dict)) and layout_of(kind) is None or msgspec.Raw in shape.scalars:
-                return self._scalar(value, shape)
-            self.is_simple &= id(value) not in self._seen or isinstance(value, tuple) and not value
-            self._seen.add(id(value))
-            if (key := (id(value), id(shape))) not in self._done:
-                self._done[key] = value, self._object(value, shape)
-            return self._done[key][1]
+            return run(self._each([(value, shape, step)]))[0]
         except Misfit as misfit:
-            misfit.path = step + misfit.path
+            steps = [f"[{each}]" if type(each) is int else f".{each}" for each in self._steps[1:]]
+            misfit.path = step + "…" * (len(steps) > _STEPS_SHOWN_MAX) + "".join(steps[-_STEPS_SHOWN_MAX:])
             raise
 
+    def _each(self, parts: Iterable[tuple[Any, Shape, str | int]]) -> Call:
+        """Convert some values, each with its shape and its step; return a list."""
+        results = []
+        for value, shape, step in parts:
+            kind = type(value)
+            if kind in PLAIN and (kind in shape.unlimited or shape.is_any) and not self._is_wire or kind in shape.enums:
+                if (kind is str or kind is bytes) and len(value) >= table.LONG_TEXT:
+                    self._note(value)
+                results.append(value)
+                continue
+            self._steps.append(step)
+            if not isinstance(value, _CONTAINERS) and layout_of(kind) is None or msgspec.Raw in shape.scalars:
+                results.append(self._scalar(value, shape))
+            else:
+                self._note(value)
+                if (key := (id(value), id(shape))) not in self._done:
+                    self._done[key] = _ENTERED
+                    self._done[key] = yield self._object(value, shape)
+                if self._done[key] is _ENTERED:
+                    raise Misfit("An object contains itself; refer to it by a key or a number")
+                results.append(self._done[key])
+            self._steps.pop()
+        return results
+
+    def _note(self, value: Any) -> None:
+        if (id(value) in self._seen and not (isinstance(value, tuple) and not value)) or len(
+            self._steps
+        ) > _SIMPLE_DEPTH_MAX:
+            self.is_simple = False
+        self._seen[id(value)] = value
+
     def _scalar(self, value: Any, shape: Shape) -> Any:
-        kind = type(value)
+        if (kind := type(value)).__module__ == "freezegun.api":
+            kind = kind.__mro__[1]
+            value = kind(*value.__reduce_ex__(4)[1])
         if shape.is_any or value is msgspec.UNSET:
             self.is_simple = False
             return value
-        if kind not in shape.unlimited:
+        if not shape.scalar_hints and len(shape.records) == 1 and shape.records[0].validates:  # As a RootModel.
+            return self._validated(value, shape.records[0])
+        is_time = isinstance(value, (Real.datetime, time))
+        if kind not in shape.unlimited or self._is_wire:
             try:
-                (converted,) = shape.converted([value])
+                (converted,) = shape.converted([value], is_wire=self._is_wire)
             except ValueError as error:
-                raise Misfit(str(error)) from None
-            if type(converted) is Decimal and id(value) in self._digits:
-                converted = Decimal(self._digits[id(value)])
-            is_kept = kind in shape.scalars or isinstance(value, datetime | time) and type(converted) is not str
+                raise Misfit(f"{error}{conversion_for(kind)}") from None
+            is_kept = (kind in shape.scalars or is_time and type(converted) is not str) and not self._is_wire
             if not is_kept and not (self._keeps_ints and kind is int and type(converted) is float):
-                value = converted
-        is_zoned = isinstance(value, datetime | time) and (value.tzinfo is not None or value.fold)
-        self.is_simple &= not is_zoned and type(value) is not bytearray
+                value, is_time = converted, isinstance(converted, (Real.datetime, time))
+        self.is_simple &= not (is_time and (value.tzinfo is not None or value.fold)) and type(value) is not bytearray
         return value
 
-    def _object(self, value: Any, shape: Shape) -> Any:
+    def _object(self, value: Any, shape: Shape) -> Call:
         kind = type(value)
         if shape.is_any:
-            self.is_simple &= kind in (list, dict)
-            if self.is_simple:  # The items are only looked at.
-                self._all(value, ANY)
-                self._all(value.values() if kind is dict else (), ANY)
-            return value
+            return self._unconverted(value, is_simple=kind in (list, dict))
         if layout_of(kind) is not None:
             record = shape.record_of(kind)
-            if record is not None:
+            if record is not None and not record.layout.always_stored:
                 return self._record(value, record)
             if any(issubclass(kind, each.kind) for each in shape.records):
-                self.is_simple = False
-                return value  # The writer says why this subclass is refused.
+                # pydantic has converted the fields of a model. The writer says why another subclass is refused.
+                return self._unconverted(value, is_simple=False)
             value = flattened(value)
         is_mapping = isinstance(value, dict)
-        records = [each for each in shape.records if each.is_array != is_mapping]
-        if records:
+        container = shape.mapping if is_mapping else shape.sequence
+        records = [each for each in shape.records if each.is_array != is_mapping or each.is_root]
+        if records and (container is None or (self._is_wire and shape.begins_with_record)):
             return self._new_record(value, records)
-        if (shape.mapping if is_mapping else shape.sequence) is None:
+        if container is None:
             raise Misfit(shape.expected(value))
         if len(value) not in shape.lengths.get(is_mapping, (len(value),)):
             raise Misfit(f"Expected `{' | '.join(shape.names)}` of another length than {len(value)}")
         return self._mapping(value, shape) if is_mapping else self._sequence(value, shape)
 
-    def _all(self, values: Iterable[Any], shape: Shape) -> list[Any]:
-        given = list(values)
-        if set(map(type, given)) <= (PLAIN if shape.is_any else PLAIN & shape.unlimited):
-            return given
-        return [self.convert(each, shape, f"[{position}]") for position, each in enumerate(given)]
+    def _unconverted(self, value: Any, *, is_simple: bool) -> Call:
+        self.is_simple &= is_simple
+        if self.is_simple:  # The items are only looked at.
+            yield from self._all(value, ANY)
+            if type(value) is dict:
+                yield from self._all(value.values(), ANY)
+        return value
 
-    def _sequence(self, value: Any, shape: Shape) -> Any:
+    def _all(self, values: Iterable[Any], shape: Shape) -> Call:
+        given = list(values)
+        is_plain = set(map(type, given)) <= (PLAIN if shape.is_any else PLAIN & shape.unlimited)
+        if is_plain and not self._is_wire and (len(given) + len(self._seen) < _FEW or not long_texts(given)):
+            return given
+        return (yield from self._each(zip(given, repeat(shape), count())))
+
+    def _sequence(self, value: Any, shape: Shape) -> Call:
         kind = shape.sequence
         if shape.row is None:
-            items = self._all(value, shape.item)
+            is_unordered = kind is OrderedSet and isinstance(value, table.SETS)
+            items = yield from self._all(OrderedSet(value) if is_unordered else value, shape.item)
         else:
             defaults = list(getattr(kind, "_field_defaults", {}).values())
             if not len(shape.row) - len(defaults) <= len(value) <= len(shape.row):
                 raise Misfit(f"Expected `{kind.__name__}` of length {len(shape.row)}, got {len(value)}")
             given = [*value, *defaults[len(defaults) + len(value) - len(shape.row) :]]
-            items = [self.convert(each, shape.row[position], f"[{position}]") for position, each in enumerate(given)]
-        self.is_simple &= table.SEQUENCES.get(kind) != "deque"
+            items = yield from self._each(zip(given, shape.row, count()))
+        self.is_simple &= kind is not deque
         if type(value) is kind and len(items) == len(value) and all(map(is_, items, value)):
             return value
-        if table.SEQUENCES.get(kind) == "deque":
+        if kind is deque:
             return kind(items, getattr(value, "maxlen", None))
-        return kind(items) if kind in table.SEQUENCES else kind(*items)
+        try:
+            return kind(items) if kind in table.SEQUENCES else kind(*items)
+        except TypeError as error:  # An item of a set has no hash.
+            raise Misfit(str(error)) from None
 
-    def _mapping(self, value: Any, shape: Shape) -> Any:
-        keys = self._all(value, shape.key)
+    def _mapping(self, value: Any, shape: Shape) -> Call:
+        keys = yield from self._all(value, shape.key)
         if shape.keyed is None:
-            items = self._all(value.values(), shape.value)
+            items = yield from self._all(value.values(), shape.value)
         else:
             if missing := sorted(shape.required - value.keys()):
                 raise Misfit(f"Object missing required field `{missing[0]}`")
             self.is_simple &= value.keys() <= shape.keyed.keys()
-            items = [self.convert(each, shape.keyed.get(key, ANY), f".{key}") for key, each in value.items()]
+            items = yield from self._each((each, shape.keyed.get(key, ANY), str(key)) for key, each in value.items())
         factory = getattr(value, "default_factory", None)
         is_kept = type(value) in table.MAPPINGS and isinstance(value, shape.mapping)
         # Under the hint dict, any factory has always been dropped. One that cannot be sent still is.
-        is_kept &= shape.mapping is defaultdict or any(factory is each for each in table.FACTORIES.values())
+        is_kept &= (
+            factory is None or shape.mapping is defaultdict or any(factory is each for each in table.FACTORIES.values())
+        )
         kind = type(value) if is_kept else shape.mapping
         self.is_simple &= kind is dict
         if is_kept and all(map(is_, keys, value)) and all(map(is_, items, value.values())):
@@ -150,40 +210,88 @@ class Converter:
         converted = dict(zip(keys, items, strict=True))
         if len(converted) < len(value):
             raise Misfit("Two keys are converted to the same one")
-        return (
-            kind(factory, converted)
-            if kind is defaultdict
-            else Counter(converted)
-            if kind is Counter
-            else kind(converted)
-        )
+        return kind(factory, converted) if kind is defaultdict else kind(converted)
 
-    def _record(self, value: Any, record: Record) -> Any:
+    def _record(self, value: Any, record: Record) -> Call:
         layout, result = record.layout, value
-        self.is_simple &= not (record.is_subclass or layout.post_init or layout.attributes_in([value]))
-        for name, field in record.fields.items():
-            given = getattr(value, field.name, msgspec.UNSET)
-            if (converted := self.convert(given, record.shapes[name], f".{field.name}")) is not given:
+        if self.is_simple:
+            self.is_simple = not (
+                record.is_subclass or layout.post_init or layout.has_private_fields or layout.attributes_in([value])
+            )
+        parts = [
+            (getattr(value, each.name, msgspec.UNSET), record.shapes[name], each.name)
+            for name, each in record.fields.items()
+        ]
+        for (given, _, name), converted in zip(parts, (yield from self._each(parts)), strict=True):
+            if converted is not given:
                 result = copy.copy(value) if result is value else result
-                set_field(result, field.name, converted)
+                set_field(result, name, converted)
+        self.records.append((record, (result,), None))
         return result
 
-    def _new_record(self, value: Any, records: list[Record]) -> Any:
+    def _new_record(self, value: Any, records: list[Record]) -> Call:
         """Return the record for a dict of its fields, or for a list of them. Its ``__post_init__`` runs, once."""
+        if len(records) > 1 and any(each.tag is None for each in records):
+            records = records[:1] if self._is_wire else [_member_for(value, records)]
+        if records[0].validates and not self._is_wire:
+            return self._validated(value, records[0])
         record, given = _fields_for(value, records)
-        if unknown := [key for key in given if key not in record.fields]:
+        if not self._is_wire and (unknown := [key for key in given if key not in record.fields]):
             raise Misfit(f"{record.kind.__name__} has no field {unknown[0]!r}")
         fields = {}
         for name, field in record.fields.items():
             if name not in given and field.required:
                 raise Misfit(f"Object missing required field `{name}`")
-            each = given[name] if name in given else default_of(field)
-            fields[field.name] = self.convert(each, record.shapes[name], f".{field.name}")
-        self.is_simple &= record.layout.post_init is None
+            each = fields[field.name] = given[name] if name in given else default_of(field)
+            if name in given or not self._is_wire:
+                (fields[field.name],) = yield from self._each([(each, record.shapes[name], field.name)])
+        self.is_simple &= record.layout.post_init is None and not record.layout.has_private_fields
         try:
-            return _create(record, fields)
+            made = _create(record, fields)
         except (TypeError, ValueError) as error:
             raise Misfit(str(error)) from error
+        self.records.append((record, (made,), None))
+        return made
+
+    def _validated(self, value: Any, record: Record) -> Any:
+        self.is_simple = False
+        try:
+            return models.validated(record.kind, value)
+        except ValueError as error:
+            raise Misfit(str(error)) from error
+
+
+def _member_for(value: Any, records: list[Record]) -> Record:
+    """Return the member of a union that a dict stands for: the only one that fits, or that has just its keys."""
+    fitting = [each for each in records if not isinstance(value, dict) or _takes(each, value)]
+    exact = [each for each in fitting if len(each.fields) == len(value)]
+    if len(exact or fitting) == 1:
+        return (exact or fitting)[0]
+    names = " | ".join(each.kind.__name__ for each in fitting or records)
+    if fitting:
+        raise Misfit(
+            f"The value fits several of `{names}`; pass an object, or give each class a field with its own Literal"
+        )
+    raise Misfit(f"The keys and values fit none of `{names}`")
+
+
+def _takes(record: Record, value: dict[Any, Any]) -> bool:
+    given = {record.aliases.get(key, key): each for key, each in value.items()}
+    if record.tag is not None:
+        return bool(given.get(record.kind.__struct_config__.tag_field) == record.tag)
+    if not {name for name, each in record.fields.items() if each.required} <= given.keys() <= record.fields.keys():
+        return False
+    declared = models.declared(record.kind) if record.validates else {}
+    for name, each in given.items():
+        hint, shape = getattr(declared.get(name), "annotation", None), record.shapes[name]
+        if get_origin(hint) is Literal and not any(each in (one, getattr(one, "value", one)) for one in get_args(hint)):
+            return False
+        try:
+            if type(each) in PLAIN and not shape.is_any and not record.validates:
+                shape.converted([each])
+        except ValueError:
+            return False
+    return True
 
 
 def _fields_for(value: Any, records: list[Record]) -> tuple[Record, dict[Any, Any]]:
@@ -207,7 +315,7 @@ def _fields_for(value: Any, records: list[Record]) -> tuple[Record, dict[Any, An
 def _create(record: Record, fields: dict[str, Any]) -> Any:
     if record.layout.is_struct:
         return record.kind(**fields)
-    made = object.__new__(record.kind)
+    (made,) = record.layout.blank(1)
     for name, value in fields.items():
         set_field(made, name, value)
     if record.layout.post_init is not None:

@@ -1,4 +1,4 @@
-"""What the codec needs to know of the class of a record, whatever its hints: a Struct, a dataclass or a class of attrs."""
+"""What the codec needs to know of the class of a record, whatever its hints: a Struct, a dataclass, attrs or a model."""
 
 import dataclasses
 import functools
@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.table import ABSENT
 
 Attribute = tuple[type, str]
@@ -18,6 +19,9 @@ Attribute = tuple[type, str]
 
 class Layout:
     """The fields of one class, and the room that it has for other attributes."""
+
+    always_stored: tuple[str, ...] = ()
+    """The attributes that each record has beside its fields."""
 
     def __init__(self, kind: Any, fields: dict[str, str]) -> None:
         self.fields = fields
@@ -29,6 +33,9 @@ class Layout:
         members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
         self.caches = {name for name, each in members.items() if isinstance(each, functools.cached_property)}
         """A read fills these, on one node. So they count only if they differ from what a new read gives."""
+        self.has_private_fields = not self.is_struct and any(name.startswith("_") for name in fields)
+        """msgspec leaves these out."""
+        self._kind = kind
         self._known = frozenset(fields.values())
         self._has_dict = bool(kind.__dictoffset__)
         self._slots = [name for name, each in members.items() if isinstance(each, MemberDescriptorType)]
@@ -44,12 +51,70 @@ class Layout:
         names.update(name for name in self._slots if any(map(hasattr, records, repeat(name))))
         return set(filter(self.may_store, names))
 
-    def held(self, records: Sequence[Any], name: str) -> list[Any]:
+    def held(self, records: Sequence[Any], name: str, left_out: Container[Attribute] = ()) -> list[Any]:
         """Return one attribute of each record, without filling a cache; `ABSENT` where it is not set."""
         return [vars(each).get(name, ABSENT) for each in records] if name in self.caches else values_of(records, name)
 
+    def blank(self, count: int) -> list[Any]:
+        """Return objects without fields; not for a Struct."""
+        return list(map(object.__new__, repeat(self._kind, count)))
+
+    def setter(self, name: str) -> Callable[[Any, str, Any], None]:
+        """Return what sets an attribute without a ``__setattr__`` of the class, and also if that is frozen."""
+        if self.is_struct:
+            return msgspec.structs.force_setattr if name in self._kind.__struct_fields__ else _put_into_dict
+        return setattr if self._kind.__setattr__ is object.__setattr__ else object.__setattr__
+
+
+class ModelLayout(Layout):
+    """The layout of a pydantic model. Private attributes count as attributes, which `model_post_init` derives."""
+
+    def __init__(self, kind: Any) -> None:
+        super().__init__(kind, {name: name for name in models.declared(kind)})
+        self.post_init = (lambda model: model.model_post_init(None)) if kind.__pydantic_post_init__ else None
+        self._private = frozenset(kind.__private_attributes__)
+        self._empty_slots = () if kind.__pydantic_root_model__ else (models.EXTRA, models.PRIVATE)
+        self.always_stored = (models.FIELDS_SET, *self._empty_slots[:1])
+
+    def attributes_in(self, records: Sequence[Any]) -> set[str]:
+        """Return the names of the private and other attributes."""
+        return super().attributes_in(records) | self._private
+
+    def held(self, records: Sequence[Any], name: str, left_out: Container[Attribute] = ()) -> list[Any]:
+        """Return one attribute of each model; the fields that were set as one text."""
+        values = super().held(records, name)
+        if name != models.FIELDS_SET:
+            return values
+        new = {each for each in self.fields if (self._kind, each) in left_out}
+        return ["\0".join(sorted(each - new)) for each in values]
+
+    def blank(self, count: int) -> list[Any]:
+        """Return models without fields."""
+        for each in (made := super().blank(count)):
+            object.__setattr__(each, models.FIELDS_SET, set())
+            for slot in self._empty_slots:
+                object.__setattr__(each, slot, None)
+        return made
+
+    def setter(self, name: str) -> Callable[[Any, str, Any], None]:
+        """Return what sets an attribute without a validation."""
+        if name == models.FIELDS_SET:
+            return lambda model, _, text: object.__setattr__(model, name, set(text.split("\0") if text else ()))
+        return object.__setattr__ if name == models.EXTRA else _put_private if name in self._private else _put_into_dict
+
+
+def _put_into_dict(record: Any, name: str, value: Any) -> None:
+    record.__dict__[name] = value
+
+
+def _put_private(model: Any, name: str, value: Any) -> None:
+    held = (getattr(model, models.PRIVATE) or {}) | {name: value}
+    object.__setattr__(model, models.PRIVATE, {key: each for key, each in held.items() if each is not ABSENT})
+
 
 def _layout_of(kind: Any) -> Layout | None:
+    if models.is_model(kind):
+        return ModelLayout(kind)
     if issubclass(kind, msgspec.Struct):
         return Layout(kind, dict(zip(kind.__struct_encode_fields__, kind.__struct_fields__, strict=True)))
     if dataclasses.is_dataclass(kind):
@@ -81,4 +146,5 @@ def flattened(record: Any, left_out: Container[Attribute] = ()) -> dict[str, Any
         value = getattr(record, name, msgspec.UNSET)
         if value is not msgspec.UNSET and (kind, name) not in left_out:
             fields[stored] = value
+    fields |= (getattr(record, models.EXTRA) or {}) if layout.always_stored else {}
     return list(fields.values()) if config is not None and config.array_like else fields

@@ -2,22 +2,27 @@
 
 import functools
 import zoneinfo
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
-from itertools import compress, count
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, IPv6Network
+from itertools import compress, count, repeat
 from operator import attrgetter
+from pathlib import PosixPath, PurePosixPath
 from typing import Any, NamedTuple
 from uuid import UUID
 
 import msgspec
+from msgspec import inspect as types
 from msgspec.msgpack import Decoder, Ext
 
-from zraft.machines.replicated.codec.table import ABSENT, Absent, Unreadable, encode
+from zraft.machines.failures import MissingZone
+from zraft.machines.replicated.codec.table import ABSENT, Absent, Column, Unreadable, encode
 
 PLAIN_KIND, LARGE_KIND = "plain", "large"
 """The kinds of a column of `PLAIN` values; the second has an int beyond 64 bits."""
 ABSENT_KIND = "absent"
+TIMES = ("datetime", "time")
 Zone = str | tuple[timedelta, str | None] | None
 """The key of a ZoneInfo, or the offset and name of a timezone."""
 
@@ -28,6 +33,17 @@ class Scalar(NamedTuple):
     kind: str
     write: Callable[[Sequence[Any]], bytes]
     read: Callable[[msgspec.Raw], list[Any]]
+    described_as: type = types.CustomType
+    """The class in `msgspec.inspect`."""
+    examples: tuple[str, ...] = ()
+    """Only for a type that msgspec and zraft 0.11 lack. Its `str` keeps a value, and its constructor reads that."""
+
+
+class Real:
+    """The classes of `datetime` that freezegun replaces among the globals of each module."""
+
+    datetime: Any = next(each for each in datetime.__mro__ if each.__module__ == "datetime")
+    date: Any = datetime.__base__
 
 
 class _Times(msgspec.Struct, array_like=True, gc=False):
@@ -38,7 +54,7 @@ class _Times(msgspec.Struct, array_like=True, gc=False):
     """The positions of those with ``fold=1``."""
     zones: list[Zone]
     zone_numbers: list[int]
-    dates: list[date] = []
+    dates: list[Real.date] = []
 
 
 def write_plain(values: Sequence[Any]) -> tuple[str, bytes]:
@@ -63,21 +79,40 @@ def zone_of(zone: tzinfo | None) -> Zone:
     if type(zone) is timezone:
         offset, *name = zone.__getinitargs__()  # type: ignore[attr-defined]
         return offset, name[0] if name else None
-    if type(zone) is zoneinfo.ZoneInfo and zone.key in _zone_keys():
+    if type(zone) is zoneinfo.ZoneInfo and zone.key in zone_keys():
         return zone.key
-    raise ValueError(f"a time in the zone {zone!r:.40}; use zoneinfo.ZoneInfo with an IANA name, or datetime.timezone")
+    if is_pydantic_zone(zone):
+        return zone.utcoffset(None) or timedelta(0), None
+    raise foreign_zone(zone)
+
+
+def is_pydantic_zone(zone: object) -> bool:
+    """Return whether a zone is the fixed offset of a time that pydantic has parsed."""
+    return type(zone).__module__.startswith("pydantic_core")
+
+
+def foreign_zone(zone: object) -> ValueError:
+    """Return the error for a zone that is not kept."""
+    return ValueError(f"a time in the zone {zone!r:.40}; use zoneinfo.ZoneInfo with an IANA name, or datetime.timezone")
+
+
+def missing_zones(columns: Iterable[Column]) -> list[str]:
+    """Return the zones in some columns that this host lacks."""
+    zones = (zone for each in columns if each.kind in TIMES for zone in _decode_times(each.data).zones)
+    return [each for each in zones if isinstance(each, str) and each not in zone_keys()]
 
 
 def _zone(zone: Zone) -> tzinfo | None:
     if isinstance(zone, tuple):
         return timezone(zone[0]) if zone[1] is None else timezone(zone[0], zone[1])
-    if zone is not None and zone not in _zone_keys():  # Otherwise the name would pick a module of tzdata to import.
-        raise Unreadable(f"this host lacks the time zone {zone!r:.40}; install tzdata")
+    if zone is not None and zone not in zone_keys():  # Otherwise the name would pick a module of tzdata to import.
+        raise Unreadable(str(MissingZone(zone)))
     return None if zone is None else zoneinfo.ZoneInfo(zone)
 
 
 @functools.cache
-def _zone_keys() -> frozenset[str]:
+def zone_keys() -> frozenset[str]:
+    """Return the names of this host's time zones."""
     return frozenset(zoneinfo.available_timezones())
 
 
@@ -96,18 +131,40 @@ def _read_times(data: msgspec.Raw, *, has_dates: bool) -> list[Any]:
         column.times[position] = column.times[position].replace(fold=1)
     zones = map([_zone(each) for each in column.zones].__getitem__, column.zone_numbers)
     if has_dates:
-        return list(map(datetime.combine, column.dates, column.times, zones))
+        return list(map(Real.datetime.combine, column.dates, column.times, zones))
     return [each.replace(tzinfo=zone) for each, zone in zip(column.times, zones, strict=True)]
 
 
-def _native(kind: Any) -> Scalar:
+def time_rows(data: msgspec.Raw) -> Iterable[tuple[Any, ...]]:
+    """Return time, date, fold and zone of each value in a column of times."""
+    column = _decode_times(data)
+    folds, zones = map(set(column.folded).__contains__, count()), map(column.zones.__getitem__, column.zone_numbers)
+    return zip(column.times, column.dates or repeat(None), folds, zones, strict=False)
+
+
+def _native(kind: Any, described_as: type) -> Scalar:
     """Return the column of a type that msgspec keeps, given its hint."""
-    return Scalar(kind.__name__, encode, Decoder(list[kind]).decode)
+    return Scalar(kind.__name__, encode, Decoder(list[kind]).decode, described_as)
 
 
-def _as_bytes(kind: Any) -> Scalar:
+def _as_bytes(kind: Any, described_as: type) -> Scalar:
     read = Decoder(list[bytes]).decode
-    return Scalar(kind.__name__, lambda values: encode(list(map(bytes, values))), lambda data: [*map(kind, read(data))])
+    return Scalar(
+        kind.__name__,
+        lambda values: encode(list(map(bytes, values))),
+        lambda data: [*map(kind, read(data))],
+        described_as,
+    )
+
+
+def _as_text(kind: Any, *examples: str) -> Scalar:
+    read = Decoder(list[bytes]).decode
+    return Scalar(
+        kind.__name__,
+        lambda values: encode([str(each).encode(errors="surrogatepass") for each in values]),
+        lambda data: [kind(each.decode(errors="surrogatepass")) for each in read(data)],
+        examples=examples,
+    )
 
 
 def _single(kind: str, value: object) -> Scalar:
@@ -118,21 +175,40 @@ def _single(kind: str, value: object) -> Scalar:
 _read_plain = Decoder(list).decode
 _decode_times = Decoder(_Times).decode
 SCALARS: dict[type, Scalar] = {
-    **{kind: _native(kind) for kind in (bytearray, Decimal, UUID, date, timedelta, Ext)},
-    **{kind: _as_bytes(kind) for kind in (memoryview, msgspec.Raw)},
+    bytearray: _native(bytearray, types.ByteArrayType),
+    Decimal: _native(Decimal, types.DecimalType),
+    UUID: _native(UUID, types.UUIDType),
+    Real.date: _native(Real.date, types.DateType),
+    timedelta: _native(timedelta, types.TimeDeltaType),
+    Ext: _native(Ext, types.ExtType),
+    memoryview: _as_bytes(memoryview, types.MemoryViewType),
+    msgspec.Raw: _as_bytes(msgspec.Raw, types.RawType),
+    PurePosixPath: _as_text(PurePosixPath, "a", "a/b.txt", "/c"),
+    PosixPath: _as_text(PosixPath, "a", "a/b.txt", "/c"),
+    IPv4Address: _as_text(IPv4Address, "192.0.2.1", "192.0.2.2", "198.51.100.1"),
+    IPv6Address: _as_text(IPv6Address, "2001:db8::1", "2001:db8::2", "::1"),
+    IPv4Network: _as_text(IPv4Network, "192.0.2.0/30", "198.51.100.0/28"),
+    IPv6Network: _as_text(IPv6Network, "2001:db8::/126", "::/127"),
+    IPv4Interface: _as_text(IPv4Interface, "192.0.2.1/30", "198.51.100.1/28"),
+    IPv6Interface: _as_text(IPv6Interface, "2001:db8::1/126", "::1/127"),
     msgspec.UnsetType: _single("unset", msgspec.UNSET),
     Absent: _single(ABSENT_KIND, ABSENT),
-    datetime: Scalar(
+    Real.datetime: Scalar(
         "datetime",
-        lambda values: _write_times(values, list(map(datetime.time, values)), list(map(datetime.date, values))),
+        lambda values: _write_times(
+            values, list(map(Real.datetime.time, values)), list(map(Real.datetime.date, values))
+        ),
         functools.partial(_read_times, has_dates=True),
+        types.DateTimeType,
     ),
     time: Scalar(
         "time",
         lambda values: _write_times(values, [each.replace(tzinfo=None) for each in values], []),
         functools.partial(_read_times, has_dates=False),
+        types.TimeType,
     ),
 }
 """By type, for all but the `PLAIN` ones."""
+TEXTUAL = frozenset(kind for kind, each in SCALARS.items() if each.examples)
 READERS = {each.kind: each.read for each in SCALARS.values()} | {PLAIN_KIND: _read_plain, LARGE_KIND: _read_large}
 """By the kind of a column."""

@@ -1,20 +1,21 @@
 """What a hint takes, in the form in which the codec asks for it."""
 
-import datetime
 import enum
 from collections.abc import Sequence
-from decimal import Decimal
+from contextlib import suppress
+from pathlib import PurePath
 from typing import Annotated, Any, Literal, Union, get_origin
-from uuid import UUID
 
 import msgspec
 from msgspec import inspect as types
 
+from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.records import Layout, layout_of
+from zraft.machines.replicated.codec.scalars import SCALARS, TEXTUAL
 from zraft.machines.replicated.codec.table import encode
 from zraft.machines.replicated.family import subclasses_of
-from zraft.machines.replicated.hints import HINT_ERRORS, PLAIN
-from zraft.machines.replicated.typeinfo import collection_of, type_info
+from zraft.machines.replicated.hints import PLAIN
+from zraft.machines.replicated.typeinfo import members_of, parts_of, type_info, usable_info
 
 SCALAR_TYPES: dict[type, type] = {
     types.NoneType: type(None),
@@ -23,16 +24,7 @@ SCALAR_TYPES: dict[type, type] = {
     types.FloatType: float,
     types.StrType: str,
     types.BytesType: bytes,
-    types.ByteArrayType: bytearray,
-    types.MemoryViewType: memoryview,
-    types.DateTimeType: datetime.datetime,
-    types.TimeType: datetime.time,
-    types.DateType: datetime.date,
-    types.TimeDeltaType: datetime.timedelta,
-    types.UUIDType: UUID,
-    types.DecimalType: Decimal,
-    types.ExtType: msgspec.msgpack.Ext,
-    types.RawType: msgspec.Raw,
+    **{each.described_as: kind for kind, each in SCALARS.items() if each.described_as is not types.CustomType},
 }
 SEQUENCE_TYPES: dict[type, type] = {
     types.ListType: list,
@@ -43,7 +35,7 @@ SEQUENCE_TYPES: dict[type, type] = {
 
 
 class Shape:
-    """What one hint takes. msgspec lets a union have one sequence and one mapping at most."""
+    """What one hint takes. A union has one sequence and one mapping at most."""
 
     is_any = False
     """Whether it takes all built-in types, and has no class of the user's."""
@@ -54,6 +46,10 @@ class Shape:
     """The positions of a tuple of fixed length."""
     keyed: "dict[str, Shape] | None" = None
     """The keys of a TypedDict; `required` are those that it must have."""
+    common: "Shape | None" = None
+    """A shape for all positions or keys at once, as a wider hint has it; None if their classes differ."""
+    begins_with_record = False
+    """Whether a union names a record before its dict."""
     required: frozenset[str] = frozenset()
     item: "Shape"
     key: "Shape"
@@ -71,12 +67,21 @@ class Shape:
         """All that it takes, for a message."""
         self.scalar_hints: list[Any] = []
         self._decoder: msgspec.msgpack.Decoder[Any] | None = None
+        self._members: list[Shape] = []
+        """A shape for each of the `scalar_hints`, if msgspec refuses their union."""
 
-    def converted(self, values: Sequence[Any]) -> list[Any]:
-        """Return values as the hinted scalars, by the rules of msgspec; raise ValueError if any does not fit."""
+    def converted(self, values: Sequence[Any], *, is_wire: bool = False) -> list[Any]:
+        """Return values as the hinted scalars, by the rules of msgspec; raise ValueError if any does not fit.
+
+        In a union a value keeps its own type if it can. With `is_wire`, the legacy codec may have lost that type, and the
+        first member that fits is taken.
+        """
         if not self.scalar_hints:
             raise ValueError(self.expected(values[0]))
-        self._decoder = self._decoder or msgspec.msgpack.Decoder(list[Union[tuple(self.scalar_hints)]])  # type: ignore[misc]  # noqa: UP007
+        if self._decoder is None and not self._members:
+            self._prepare()
+        if self._decoder is None:
+            return [self._converted_by_member(each, is_wire=is_wire) for each in values]
         try:
             try:
                 return list(self._decoder.decode(encode(values)))
@@ -88,6 +93,33 @@ class Shape:
             is_other = kind not in self.scalars and (is_union or kind not in PLAIN)
             raise ValueError(self.expected(values[0]) if is_other else str(error).partition(" - at `$")[0]) from None
 
+    def _prepare(self) -> None:
+        if TEXTUAL.isdisjoint(self.scalars):
+            with suppress(TypeError):  # msgspec refuses this union.
+                self._decoder = msgspec.msgpack.Decoder(list[Union[tuple(self.scalar_hints)]])  # type: ignore[misc]  # noqa: UP007
+                return
+        members = [Shape() for _ in self.scalar_hints]
+        for member, hint in zip(members, self.scalar_hints, strict=True):
+            member.scalar_hints = [hint]
+        self._members = members
+
+    def _converted_by_member(self, value: Any, *, is_wire: bool) -> Any:
+        found = []
+        for member in self._members:
+            with suppress(ValueError):
+                if (kind := member.scalar_hints[0]) not in TEXTUAL:
+                    found += member.converted([value])
+                elif isinstance(value, str | PurePath | kind):
+                    found.append(value if type(value) in TEXTUAL and isinstance(value, kind) else kind(str(value)))
+        if not found:
+            raise ValueError(self.expected(value))
+        kind_of = wire_type if is_wire else lambda kind: kind
+        return next((each for each in found if kind_of(type(each)) is kind_of(type(value))), found[0])
+
+    def is_later(self, record: "Record") -> bool:
+        """Return whether only its name tells a hinted record from an earlier member of the union."""
+        return next((each for each in self.records if each.tag == record.tag), record) is not record
+
     def expected(self, value: object) -> str:
         """Return that a value is of another type, in the words of msgspec."""
         return f"Expected `{' | '.join(self.names)}`, got `{type(value).__name__}`"
@@ -98,6 +130,13 @@ class Shape:
             if each.kind is kind:
                 return each
         return next(filter(None, (each.subclass(kind) for each in self.records if issubclass(kind, each.kind))), None)
+
+
+def wire_type(kind: type) -> type:
+    """Return the type as which plain MessagePack has the values of a scalar type."""
+    if issubclass(kind, enum.Enum):
+        return next((type(each.value) for each in kind), str)
+    return kind if kind in PLAIN else bytes if kind in (bytearray, memoryview) else str
 
 
 def _any_shape() -> Shape:
@@ -127,6 +166,11 @@ class Record:
         self.fields: dict[str, types.Field] = {each.encode_name: each for each in info.fields}
         self.shapes: dict[str, Shape] = {}
         """These two are by the name under which a field is stored."""
+        self.by_name = dict(sorted(self.fields.items()))
+        """The fields in an order that a change of the class keeps."""
+        self.validates = models.validates(self.kind)
+        self.is_root: bool = getattr(self.kind, "__pydantic_root_model__", False)
+        self.aliases = models.aliases(self.kind)
         self._is_generic = self.kind is not info.cls
         self._subclasses: dict[str, Record] = {}
 
@@ -144,11 +188,9 @@ class Record:
     def _look_up(self, name: str) -> "Record | None":
         if (kind := subclasses_of(self.kind).get(name)) is None:
             return None
-        try:
-            msgspec.msgpack.Decoder(kind)
-            record = _Builder().record(type_info(kind), is_subclass=True)
-        except HINT_ERRORS:
+        if (info := usable_info(kind)) is None:
             return None
+        record = _Builder().record(info, is_subclass=True)
         if self._is_generic:  # Only the hint of the base says what its type variables stand for.
             own = {name for each in kind.__mro__ if each not in self.kind.__mro__ for name in _annotated(each)}
             record.shapes |= {key: self.shapes[key] for key, each in self.fields.items() if each.name not in own}
@@ -171,18 +213,14 @@ def limits_of(info: types.Type) -> dict[str, Any]:
     return {name: value for name in names if (value := getattr(info, name, None)) is not None}
 
 
+def scalar_type(info: types.Type) -> type | None:
+    """Return the type of a scalar's description; None for other descriptions."""
+    return info.cls if isinstance(info, types.CustomType) and info.cls in TEXTUAL else SCALAR_TYPES.get(type(info))
+
+
 def is_any(info: types.Type) -> bool:
     """Return whether a type is `Any` or `object`."""
-    return isinstance(info, types.AnyType) or (isinstance(info, types.CustomType) and info.cls is object)
-
-
-def members_of(info: types.Type, collection: type | None = None) -> list[tuple[Any, type | None]]:
-    """Return the members of a union, or else the type itself, each with the container of `collections` that it stands for."""
-    if isinstance(info, types.Metadata):
-        return members_of(info.type, collection_of(info) or collection)
-    if isinstance(info, types.UnionType):
-        return [member for each in info.types for member in members_of(each)]
-    return [(info, collection)]
+    return isinstance(info, types.AnyType) or (type(info) is types.CustomType and info.cls is object)
 
 
 class _Builder:
@@ -215,7 +253,7 @@ class _Builder:
     def _add(self, shape: Shape, info: Any, collection: type | None) -> Any:
         """Let a shape take one more type, and return that."""
         limits = limits_of(info)
-        if (scalar := SCALAR_TYPES.get(type(info))) is not None:
+        if (scalar := scalar_type(info)) is not None:
             shape.scalars.add(scalar)
             shape.unlimited |= set() if limits else {scalar}
             shape.scalar_hints.append(Annotated[scalar, msgspec.Meta(**limits)] if limits else scalar)
@@ -228,6 +266,7 @@ class _Builder:
             shape.enums.append(info.cls)
             shape.scalar_hints.append(info.cls)
         elif isinstance(info, types.StructType | types.DataclassType):
+            shape.begins_with_record |= shape.mapping is None
             shape.records.append(self.record(info))
         elif not isinstance(info, types.CustomType):
             if limits:
@@ -236,10 +275,22 @@ class _Builder:
             return self._add_container(shape, info, collection)
         return get_origin(info.cls) or info.cls
 
+    def _common(self, infos: Sequence[types.Type]) -> Shape | None:
+        typed = [
+            each
+            for each in infos
+            if any(hasattr(part, "cls") and not is_any(part) and not scalar_type(part) for _, part in parts_of(each))
+        ]
+        outlines = [[getattr(part, "cls", type(part)) for _, part in parts_of(each)] for each in typed]
+        if not typed:
+            return ANY
+        return self.shape(typed[0]) if len(typed) == len(infos) == outlines.count(outlines[0]) else None
+
     def _add_container(self, shape: Shape, info: Any, collection: type | None) -> Any:
         if isinstance(info, types.TypedDictType):
             shape.mapping, shape.keyed = dict, {each.name: self.shape(each.type) for each in info.fields}
             shape.required = frozenset(each.name for each in info.fields if each.required)
+            shape.common = self._common([each.type for each in info.fields])
             return dict
         if hasattr(info, "key_type"):
             shape.mapping = collection or dict
@@ -247,6 +298,7 @@ class _Builder:
             return shape.mapping
         if isinstance(info, types.TupleType):
             shape.sequence, shape.row = tuple, tuple(map(self.shape, info.item_types))
+            shape.common = self._common(info.item_types)
         elif isinstance(info, types.NamedTupleType):
             shape.sequence = get_origin(info.cls) or info.cls
             shape.row = tuple(self.shape(each.type) for each in info.fields)

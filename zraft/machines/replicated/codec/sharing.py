@@ -3,11 +3,16 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
-from typing import Any
+from operator import length_hint
+from typing import Any, NamedTuple
 
 from zraft.machines.replicated.codec.records import layout_of
-from zraft.machines.replicated.codec.table import MAPPINGS, Links
+from zraft.machines.replicated.codec.table import LONG_TEXT, MAPPINGS, TEXT_PER_VALUE, Links, Refused
 from zraft.machines.replicated.hints import PLAIN, SEQUENCE
+
+SIZE_MAX = 1 << 60
+"""Sizes stop here, so that their sums stay cheap."""
+_SAMPLED_FROM = 512
 
 
 class SharedObjects:
@@ -19,13 +24,14 @@ class SharedObjects:
         self._ids: set[int] = set()
         self._count = 0
 
-    def add(self, number: int, values: Sequence[Any]) -> bool:
-        """Note the values of a column; return whether any of them was seen before."""
+    def add(self, number: int, values: Sequence[Any], *, skips_empty: bool = False) -> int:
+        """Note the values of a column; return how many of them were seen before."""
         self._columns[number] = values
+        values = list(filter(None, values)) if skips_empty else values
         before = len(self._ids)
         self._ids.update(map(id, values))
         self._count += len(values)
-        return len(self._ids) - before < len(values)
+        return len(values) - (len(self._ids) - before)
 
     def links(self, with_flattened: set[int]) -> Links:
         """Return the links. In the columns `with_flattened` records, an object that has one is no copy of the original."""
@@ -65,10 +71,58 @@ def contains_itself(values: Iterable[Any]) -> bool:
     return False
 
 
+class Size(NamedTuple):
+    """How large a value is as a tree, with a copy for each path to a shared object. Equal values have equal sizes."""
+
+    values: int
+    objects: int
+    """How many of the values are containers or records."""
+    nesting: int
+    """How many containers lie directly within each other at most."""
+
+
+def size_of(value: Any) -> Size:
+    """Return the size of a value, in a time that is linear in its distinct objects. A cycle counts once."""
+    sizes: dict[int, tuple[int, int, int]] = {}
+    waiting: list[tuple[Any, list[Any] | None, int]] = [(value, None, 0)]
+    deepest = 0
+    while waiting:
+        each, inner, count = waiting.pop()
+        if inner is not None:
+            values, objects, depths = zip((count, 1, 0), *(sizes[id(part)] for part in inner), strict=True)
+            depth = 1 + max(depths) if isinstance(each, (*SEQUENCE, dict)) else 0
+            sizes[id(each)], deepest = (
+                (min(sum(values), SIZE_MAX), min(sum(objects), SIZE_MAX), depth),
+                max(deepest, depth),
+            )
+        elif id(each) not in sizes:
+            sizes[id(each)], parts = (1, 0, 0), list(_parts(each))
+            inner = [part for part in parts if type(part) not in PLAIN]
+            texts = (len(part) // TEXT_PER_VALUE for part in parts if type(part) in (str, bytes, bytearray))
+            waiting += (each, inner, 1 + len(parts) - len(inner) + sum(texts)), *((part, None, 0) for part in inner)
+    return Size(*sizes[id(value)][:2], deepest)
+
+
+def require_size(name: str, value: Any, values_max: int, fix: str) -> None:
+    """Raise `Refused` if a value has more than so many values as a tree."""
+    if type(value) not in PLAIN and size_of(value).values > values_max:
+        raise Refused(name, f"has more than {values_max:,} values with a copy for each path to a shared object; {fix}")
+
+
+def long_texts(values: Sequence[Any]) -> list[Any]:
+    """Return the long texts among plain values. A large column is searched only if a sample has such a text."""
+    sample = values if len(values) < _SAMPLED_FROM else [*values[::17], *values[::23]]
+    if max(map(length_hint, sample), default=0) < LONG_TEXT:
+        return []
+    return [each for each in values if length_hint(each) >= LONG_TEXT]
+
+
 def _has_record(value: Any) -> bool:
-    waiting = [value]
+    waiting, seen = [value], set[int]()
     while waiting and layout_of(type(waiting[-1])) is None:
-        waiting += _parts(waiting.pop())
+        if id(last := waiting.pop()) not in seen:
+            seen.add(id(last))
+            waiting += _parts(last)
     return bool(waiting)
 
 

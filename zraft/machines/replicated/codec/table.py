@@ -11,6 +11,7 @@ a sequence    the length of each            `SequenceInfo`                  all 
 a mapping     the length of each            the factory of a defaultdict    all keys, all values
 record        a zero for each               `RecordInfo`                    one for each field and stored attribute
 mixed         the group of each value       `MixedInfo`                     one for each group
+reference     the position of each          the number of their pool
 ============  ============================  ==============================  =========================================
 
 Each value takes a byte at least, so a short table cannot ask for much memory.
@@ -20,19 +21,25 @@ from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from itertools import chain
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
-ENUM, RECORD, MIXED, NAMED_TUPLE = "enum", "record", "mixed", "NamedTuple"
+from zraft.orderedset import OrderedSet
+
+ENUM, RECORD, MIXED, NAMED_TUPLE, REFERENCE = "enum", "record", "mixed", "NamedTuple", "reference"
 SETS = (set, frozenset)
-SEQUENCES: dict[type, str] = {each: each.__name__ for each in (list, tuple, deque, *SETS)}
+SEQUENCES: dict[type, str] = {each: each.__name__ for each in (list, tuple, deque, OrderedSet, *SETS)}
 MAPPINGS: dict[type, str] = {each: each.__name__ for each in (dict, Counter, OrderedDict, defaultdict)}
 FACTORIES: dict[str, Any] = {"": None} | {
     each.__name__: each for each in (bool, int, float, str, bytes, bytearray, Decimal, *SEQUENCES, *MAPPINGS)
 }
 """What a defaultdict may have as its factory."""
 PATH_STEPS_MAX = 8
+TEXT_PER_VALUE = 16
+"""So many characters or bytes count as one value, where sizes are counted."""
+LONG_TEXT = 1_024
+"""From this length on, a str or bytes counts as an object that may be shared."""
 encode = msgspec.msgpack.Encoder().encode
 _NIL = msgspec.Raw(encode(None))
 
@@ -58,6 +65,7 @@ class RecordInfo(msgspec.Struct, array_like=True, gc=False):
     """The class of some records. The hinted class has no name here, so it can be renamed."""
 
     subclass: str
+    """Also names a later member of a union."""
     tag: str | int | None
     """Picks a Struct from a union."""
     fields: list[str]
@@ -83,6 +91,31 @@ class Table(msgspec.Struct, array_like=True, gc=False):
     values: list[list[Column]]
     """The columns of each. They are numbered through."""
     links: Links = {}
+
+
+class Graph(Table):
+    """A table whose large objects are written once, in pools. Without pools it is a plain table."""
+
+    pools: list[list[Column]] = []
+    """The columns of each pool, numbered on from those of `values`."""
+    order: list[tuple[int, int]] = []
+    """The steps of a reader: a pool, and how many of its next objects refer only to objects that are made."""
+
+
+class Rules(NamedTuple):
+    """What all readers of a table know, and how nodes compare it."""
+
+    is_current: bool = True
+    """False gives the bytes and the refusals of zraft 0.11."""
+    expanded_max: int = 0
+    """If a reader may lack `Graph`: how many values a tree may have."""
+    is_canonical: bool = False
+    """Whether equal values must give equal bytes, as in the answer to a command."""
+    names_members: bool = False
+    """Whether to name the first member of a union too. A node whose hint is no union yet would write other bytes."""
+
+
+CURRENT = Rules()
 
 
 class Absent:

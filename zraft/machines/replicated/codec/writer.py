@@ -10,30 +10,54 @@ from typing import Any
 from msgspec import Raw, UnsetType
 
 from zraft.machines.replicated.codec import table
-from zraft.machines.replicated.codec.records import Attribute, flattened, layout_of, values_of
-from zraft.machines.replicated.codec.scalars import SCALARS, write_plain
-from zraft.machines.replicated.codec.shapes import ANY, BUILT_IN, Record, Shape
-from zraft.machines.replicated.codec.sharing import SharedObjects, contains_itself
-from zraft.machines.replicated.codec.table import Column, Place, Refused, Table, encode
-from zraft.machines.replicated.hints import NO_SET, PLAIN
+from zraft.machines.replicated.codec.records import Attribute, Layout, flattened, layout_of, values_of
+from zraft.machines.replicated.codec.scalars import (
+    SCALARS,
+    TEXTUAL,
+    TIMES,
+    Real,
+    foreign_zone,
+    is_pydantic_zone,
+    write_plain,
+)
+from zraft.machines.replicated.codec.shapes import ANY, BUILT_IN, Record, Shape, wire_type
+from zraft.machines.replicated.codec.sharing import SIZE_MAX, SharedObjects, contains_itself, long_texts
+from zraft.machines.replicated.codec.table import CURRENT, TEXT_PER_VALUE, Column, Place, Refused, Rules, Table, encode
+from zraft.machines.replicated.hints import NO_SET, OR_ORDERED_SET, PLAIN, conversion_for
+from zraft.orderedset import OrderedSet
 
 Root = tuple[str, Any, Shape]
 """A value with its name, for messages, and its shape."""
 _FACTORY_NAMES = {id(factory): name for name, factory in table.FACTORIES.items()}
+_LEAVES = PLAIN.union(SCALARS)
 _NO_VALUE = frozenset({UnsetType, table.Absent})
 
+SLACK = 10_000
+"""A tree may repeat so many values, and beyond that three for each other value."""
+CANONICAL_TREE_MAX = 100_000
+"""Under canonical rules, a value of up to this size is always a tree."""
+CYCLE = "holds an object that contains itself; refer to it by a key or a number"
+_FLAT_TUPLE_MAX = 8
+"""A tuple of up to so many plain values need not stay one object."""
 
-class _Job(Place):
+
+class Expands(Exception):
+    """The tree may grow much larger than its distinct objects."""
+
+
+class Job(Place):
     """A column to write."""
 
-    __slots__ = ("keys", "kinds_above", "number", "shape", "values")
+    __slots__ = ("keys", "kinds", "kinds_above", "number", "shape", "values")
 
-    def __init__(self, parent: "_Job | None", values: Sequence[Any], shape: Shape, step: str = "") -> None:
+    def __init__(self, parent: "Job | None", values: Sequence[Any], shape: Shape, step: str = "") -> None:
         self.parent, self.step, self.values, self.shape = parent, step, values, shape
         self.kinds_above: frozenset[type] = frozenset() if parent is None else parent.kinds_above
         """The types of the objects that hold these values."""
         self.keys: list[Any] | None = None
         """The key of each value, if a TypedDict holds them."""
+        self.kinds: set[type] | None = None
+        """The types of the values, if known."""
         self.number = 0
 
 
@@ -50,6 +74,10 @@ class Writer:
         The fields that are not written.
     stored
         The attributes that are written although they are no fields.
+    rules
+        What its readers know.
+    may_expand
+        Whether to go on where `Expands` would be raised.
     """
 
     def __init__(
@@ -59,13 +87,24 @@ class Writer:
         takes_sets: bool = False,
         left_out: Container[Attribute] = (),
         stored: Collection[Attribute] = (),
+        rules: Rules = CURRENT,
+        may_expand: bool = False,
     ) -> None:
+        self._rules, self._may_expand = rules, may_expand
+        self._size_max = (CANONICAL_TREE_MAX if rules.is_canonical else rules.expanded_max or SIZE_MAX) // 2
+        self._size = self._repeated = self._number = 0
+        """Estimates of the values so far, and of the copies among them; and the number of the next column."""
+        self.needs_current = False
+        """Whether zraft 0.11 could not read the table."""
+        self.doubts: dict[str, str] = {}
+        """See `Comparer.doubts`; set by `checked`."""
+        self._texts: set[int] = set()
         self._is_strict, self._takes_sets, self._left_out, self._stored = is_strict, takes_sets, left_out, stored
         self.flattened: dict[str, type] = {}
         """By path: a class whose objects have become dicts there."""
         self.records: list[tuple[Record, Sequence[Any], Place]] = []
         """The columns of records."""
-        self._waiting: deque[_Job] = deque()
+        self._waiting: deque[Job] = deque()
         self._shared = SharedObjects()
         self._unchecked: list[Any] = []
         """The whole values, until they are known not to contain themselves."""
@@ -74,23 +113,25 @@ class Writer:
         self._with_flattened: set[int] = set()
 
     def write(self, roots: Sequence[Root], *, has_links: bool = True) -> Table:
-        """Return the table of some values; raises `Refused`."""
+        """Return the table of some values; raises `Refused` or `Expands`."""
         self._unchecked = [value for _, value, _ in roots]
-        number, written = 0, []
-        for name, value, shape in roots:
-            columns = []
-            self._waiting.append(_Job(None, [value], shape, name))
-            while self._waiting:
-                job = self._waiting.popleft()
-                job.number, number = number, number + 1
-                columns.append(self._column(job))
-            written.append(columns)
+        written = [self._columns(Job(None, [value], shape, name)) for name, value, shape in roots]
+        self._grow(0, 0)
         return Table(written, self._shared.links(self._with_flattened) if has_links else {})
 
-    def _column(self, job: _Job) -> Column:
+    def _columns(self, top: Job) -> list[Column]:
+        columns = []
+        self._waiting.append(top)
+        while self._waiting:
+            job = self._waiting.popleft()
+            job.number, self._number = self._number, self._number + 1
+            columns.append(self._column(job))
+        return columns
+
+    def _column(self, job: Job) -> Column:
         if job.keys is not None:
             return self._split(job, job.keys, {})
-        kinds = set(map(type, job.values))
+        kinds = job.kinds or set(map(type, job.values))
         if kinds <= PLAIN:
             return self._scalars(job, kinds)
         if job.shape is ANY and any(map(layout_of, kinds)):
@@ -99,7 +140,9 @@ class Writer:
             return self._split(job, list(map(type, job.values)), dict.fromkeys(PLAIN))
         return self._column_of(job, kinds.pop())
 
-    def _column_of(self, job: _Job, kind: type) -> Column:
+    def _column_of(self, job: Job, kind: type) -> Column:
+        if kind in TEXTUAL or kind is OrderedSet:
+            self._require_current(job, kind)
         if kind in SCALARS:
             return self._scalars(job, {kind})
         if kind in table.SEQUENCES or kind is job.shape.sequence:
@@ -107,20 +150,39 @@ class Writer:
         if kind in table.MAPPINGS:
             return self._mappings(job, kind)
         if kind in job.shape.enums:
-            self._waiting.append(_Job(job, list(map(attrgetter("_value_"), job.values)), BUILT_IN))
-            return Column(table.ENUM)
+            self._waiting.append(Job(job, list(map(attrgetter("_value_"), job.values)), BUILT_IN))
+            alike = [each for each in job.shape.enums if wire_type(each) is wire_type(kind)]
+            is_named = len(alike) > 1 and (self._rules.names_members or kind is not alike[0])
+            return Column(table.ENUM, info=Raw(encode(kind.__name__ if is_named else None)))
         if (record := job.shape.record_of(kind)) is None:
-            raise Refused(job.path, _why_not(kind, job))
+            raise Refused(job.path, _why_not(kind, job) + conversion_for(kind) * self._rules.is_current)
         return self._records(job, record)
 
-    def _flatten(self, job: _Job) -> set[type]:
+    def _require_current(self, job: Job, kind: type) -> None:
+        if not self._rules.is_current:
+            raise Refused(job.path, _why_not(kind, job))
+        self.needs_current = True
+
+    def _grow(self, size: int, repeated: int) -> None:
+        """Count values before they are collected."""
+        self._size += size
+        self._repeated += repeated
+        if (self._size > self._size_max or 4 * (self._repeated - SLACK) > 3 * self._size) and not self._may_expand:
+            raise Expands
+
+    def _as_dict(self, record: Any) -> Any:
+        if id(record) not in self._dicts:
+            self._dicts[id(record)] = flattened(record, self._left_out)
+        return self._dicts[id(record)]
+
+    def _flatten(self, job: Job) -> set[type]:
         """Put dicts in place of the records of a column, and return its types then."""
         values = job.values = list(job.values)
         for position, each in enumerate(values):
-            if layout_of(type(each)) is not None:
-                if id(each) not in self._dicts:
-                    self._dicts[id(each)] = flattened(each, self._left_out)
-                values[position], kind = self._dicts[id(each)], type(each)
+            if (layout := layout_of(type(each))) is not None:
+                if layout.always_stored:
+                    self._require_current(job, type(each))
+                values[position], kind = self._as_dict(each), type(each)
         self.flattened.setdefault(job.path, kind)
         above: Any = job.parent
         while above is not None and above.number not in self._with_flattened:
@@ -128,7 +190,7 @@ class Writer:
             above = above.parent
         return set(map(type, values))
 
-    def _split(self, job: _Job, labels: list[Any], groups: dict[Any, None]) -> Column:
+    def _split(self, job: Job, labels: list[Any], groups: dict[Any, None]) -> Column:
         """Write one column for each label of the values, in the order in which these first come; some share `groups`."""
         numbers: dict[Any, int] = {}
         of_label = {each: numbers.setdefault(groups.get(each, each), len(numbers)) for each in dict.fromkeys(labels)}
@@ -137,60 +199,80 @@ class Writer:
         for group, number in numbers.items():
             values = list(compress(job.values, map(eq, numbered, repeat(number))))
             if keyed is None:
-                self._waiting.append(_Job(job, values, job.shape))
+                self._waiting.append(Job(job, values, job.shape))
             else:
-                self._waiting.append(_Job(job, values, keyed[group], group))
+                self._waiting.append(Job(job, values, keyed[group], group))
         info = table.MixedInfo(len(numbers), [] if keyed is None else list(numbers))
         return Column(table.MIXED, Raw(encode(numbered)), Raw(encode(info)))
 
-    def _scalars(self, job: _Job, kinds: set[type]) -> Column:
+    def _scalars(self, job: Job, kinds: set[type]) -> Column:
         shape = job.shape
         if self._is_strict and not (shape.is_any or kinds <= shape.unlimited or kinds <= _NO_VALUE):
             try:
                 shape.converted(job.values)
             except ValueError as error:
                 raise _misfit(job, str(error)) from None
+        if (str in kinds or bytes in kinds) and (texts := long_texts(job.values)):
+            new = {id(each): len(each) for each in texts if id(each) not in self._texts}
+            self._texts.update(new)
+            size = sum(map(len, texts))
+            self._grow(size // TEXT_PER_VALUE, (size - sum(new.values())) // TEXT_PER_VALUE)
+        elif bytearray in kinds:
+            self._note_objects(job, bytearray, [len(each) // TEXT_PER_VALUE for each in job.values])
         try:
             if kinds <= PLAIN:
                 kind, data = write_plain(job.values)
+                self._size += len(data) // TEXT_PER_VALUE
                 return Column(kind, Raw(data))
             scalar = SCALARS[next(iter(kinds))]
-            column = Column(scalar.kind, Raw(scalar.write(job.values)))
+            if scalar.kind in TIMES and not self._rules.is_current:
+                for zone in filter(is_pydantic_zone, map(attrgetter("tzinfo"), job.values)):
+                    raise foreign_zone(zone)
+            return Column(scalar.kind, Raw(scalar.write(job.values)))
         except ValueError as error:
-            raise Refused(job.path, f"holds {error}") from None
-        if bytearray in kinds:
-            self._note_objects(job, bytearray)
-        return column
+            is_of_zone = self._rules.is_current and Real.datetime in kinds
+            raise Refused(job.path, f"holds {error}" + ", as in value.astimezone(timezone.utc)" * is_of_zone) from None
 
-    def _sequences(self, job: _Job, kind: type) -> Column:
+    def _sequences(self, job: Job, kind: type) -> Column:
         shape, values = job.shape, job.values
         if kind in table.SETS and not self._takes_sets:
-            raise Refused(job.path, f"holds a set, and {NO_SET}")
+            raise Refused(job.path, f"holds a set, and {NO_SET}{OR_ORDERED_SET * self._rules.is_current}")
         lengths = list(map(len, values))
         row = shape.row if shape.row is not None and set(lengths) == {len(shape.row)} else None
         fits = shape.sequence is not None and (shape.row is None or row is not None)
         self._check(job, lengths, fits=fits or any(each.is_array for each in shape.records), is_mapping=False)
-        if kind not in (frozenset, tuple) and kind in table.SEQUENCES:
-            self._note_objects(job, kind)
-        if row is None or kind in table.SETS:
-            row = None
-            self._waiting.append(_Job(job, table.joined(values), shape.item))
-        for position, each in enumerate(row or ()):
-            self._waiting.append(_Job(job, list(map(itemgetter(position), values)), each))
+        is_short_tuple = issubclass(kind, tuple) and max(lengths) <= _FLAT_TUPLE_MAX
+        if not is_short_tuple:
+            self._note_objects(job, kind, lengths)
+        common = None if shape.row is None else self._common(shape)
+        if row is None or kind in table.SETS or common is not None:
+            row, within = None, [Job(job, table.joined(values), common or shape.item)]
+        else:
+            within = [Job(job, list(map(itemgetter(position), values)), each) for position, each in enumerate(row)]
+        self._waiting += within
+        if is_short_tuple:
+            for each in within:
+                each.kinds = set(map(type, each.values))
+            if all(_LEAVES.issuperset(each.kinds or ()) for each in within):
+                self._size += sum(lengths)
+            else:
+                self._note_objects(job, kind, lengths)
         maxlens = list(map(attrgetter("maxlen"), values)) if kind is deque else []
         info = table.SequenceInfo(None if row is None else len(row), maxlens)
         return Column(table.SEQUENCES.get(kind, table.NAMED_TUPLE), Raw(encode(lengths)), Raw(encode(info)))
 
-    def _mappings(self, job: _Job, kind: Any) -> Column:
+    def _mappings(self, job: Job, kind: Any) -> Column:
         shape, values = job.shape, job.values
         lengths = list(map(len, values))
         self._check(job, lengths, fits=shape.mapping is not None or bool(shape.records), is_mapping=True)
         if kind.__dictoffset__ and set(table.joined(values, vars)) - {"__orig_class__"}:  # As of Counter[str]().
             raise Refused(job.path, f"holds a {kind.__name__} with attributes of its own; use a dataclass")
-        self._note_objects(job, kind)
-        keys = _Job(job, table.joined(values), shape.key)
-        items = _Job(job, table.joined(values, kind.values), shape.value)
-        if shape.keyed is not None:  # The keys that a TypedDict does not declare are one group.
+        self._note_objects(job, kind, lengths, 2)
+        keys = Job(job, table.joined(values), shape.key)
+        items = Job(job, table.joined(values, kind.values), shape.value)
+        if shape.keyed is not None and (common := self._common(shape)) is not None:
+            items.shape = common
+        elif shape.keyed is not None:  # The keys that a TypedDict does not declare are one group.
             items.shape = Shape()
             items.shape.keyed = shape.keyed | {"": BUILT_IN}
             items.keys = [each if each in shape.keyed else "" for each in keys.values]
@@ -198,30 +280,45 @@ class Writer:
         factories = [self._factory_name(job, each.default_factory) for each in values] if kind is defaultdict else []
         return Column(table.MAPPINGS[kind], Raw(encode(lengths)), Raw(encode(factories)))
 
-    def _factory_name(self, job: _Job, factory: Any) -> str:
+    def _factory_name(self, job: Job, factory: Any) -> str:
         if factory in table.SETS and not self._takes_sets:
-            raise Refused(job.path, f"holds a defaultdict of sets, and {NO_SET}")
-        if id(factory) not in _FACTORY_NAMES:
+            raise Refused(
+                job.path, f"holds a defaultdict of sets, and {NO_SET}{OR_ORDERED_SET * self._rules.is_current}"
+            )
+        self.needs_current |= factory is OrderedSet
+        if id(factory) not in _FACTORY_NAMES or (factory is OrderedSet and not self._rules.is_current):
             raise Refused(job.path, "holds a defaultdict whose factory is no built-in type; use a dict and setdefault")
         return _FACTORY_NAMES[id(factory)]
 
-    def _records(self, job: _Job, record: Record) -> Column:
+    def _records(self, job: Job, record: Record) -> Column:
         kind, values = record.kind, job.values
-        self._note_objects(job, kind)
+        attributes = self._attributes_of(record) if self._stored else record.layout.always_stored
+        self._note_objects(job, kind, None, len(record.fields) + len(attributes))
         self.records.append((record, values, job))
-        info = table.RecordInfo(kind.__name__ if record.is_subclass else "", record.tag, [], [])
-        for stored, field in record.fields.items():
+        is_named = record.is_subclass or (len(job.shape.records) > 1 and self._names(record, job.shape))
+        info = table.RecordInfo(kind.__name__ if is_named else "", record.tag, [], [*attributes])
+        for stored, field in (record.by_name if self._rules.is_current else record.fields).items():
             if (kind, field.name) not in self._left_out:
                 info.fields.append(stored)
-                self._waiting.append(_Job(job, values_of(values, field.name), record.shapes[stored], field.name))
-        if self._stored:
-            info.attributes = sorted(name for owner, name in self._stored if owner is kind)
-            self._waiting += (
-                _Attribute(job, record.layout.held(values, name), BUILT_IN, name) for name in info.attributes
-            )
+                self._waiting.append(Job(job, values_of(values, field.name), record.shapes[stored], field.name))
+        for name in attributes:
+            self._waiting.append(_Attribute(job, record.layout.held(values, name, self._left_out), BUILT_IN, name))
         return Column(table.RECORD, Raw(encode(bytes(len(values)))), Raw(encode(info)))
 
-    def _check(self, job: _Job, lengths: list[int], *, fits: bool, is_mapping: bool) -> None:
+    def _attributes_of(self, record: Record) -> Sequence[str]:
+        return [*record.layout.always_stored, *sorted(name for owner, name in self._stored if owner is record.kind)]
+
+    def _names(self, record: Record, shape: Shape) -> bool:
+        """Return whether a member of a union is written with its name."""
+        if not self._rules.is_current or record.tag is not None:
+            return False
+        return any(map(shape.is_later, shape.records if self._rules.names_members else [record]))
+
+    def _common(self, shape: Shape) -> Shape | None:
+        """Return the shape of one column for all positions or keys, so that a node with a wider hint writes the same."""
+        return shape.common if self._rules.is_canonical and not self._is_strict else None
+
+    def _check(self, job: Job, lengths: list[int], *, fits: bool, is_mapping: bool) -> None:
         """Refuse containers that their hint does not allow."""
         shape = job.shape
         if not self._is_strict or shape.is_any:
@@ -232,26 +329,34 @@ class Writer:
         if allowed is not None and (wrong := [each for each in (min(lengths), max(lengths)) if each not in allowed]):
             raise _misfit(job, f"a length of {wrong[0]}")
 
-    def _note_objects(self, job: _Job, kind: type) -> None:
-        """Note objects that may be shared. One that contains itself comes again below an object of its own type."""
-        if self._shared.add(job.number, job.values) and kind in job.kinds_above:
+    def _note_objects(self, job: Job, kind: type, lengths: list[int] | None, width: int = 1) -> None:
+        """Note objects that may be shared; each has `width` values, times its length if it has one.
+
+        An object that contains itself comes again below an object of its own type.
+        """
+        seen = self._shared.add(job.number, job.values, skips_empty=kind is tuple)
+        size = len(job.values) + width * (len(job.values) if lengths is None else sum(lengths))
+        self._grow(size, seen and min(size, seen * (1 + width * max(lengths or [1]))))
+        if issubclass(kind, tuple):
+            return
+        if seen and kind in job.kinds_above:
             if contains_itself(self._unchecked):
-                raise Refused(job.path, "holds an object that contains itself; refer to it by a key or a number")
+                raise Refused(job.path, CYCLE)
             self._unchecked = []
         job.kinds_above |= {kind}
 
 
-class _Attribute(_Job):
+class _Attribute(Job):
     """The column of an attribute that is no field."""
 
     __slots__ = ()
 
 
-def _misfit(job: _Job, why: str) -> Refused:
+def _misfit(job: Job, why: str) -> Refused:
     return Refused(job.path, f"holds what its hint does not allow: {why}")
 
 
-def _why_not(kind: type, job: _Job) -> str:
+def _why_not(kind: type, job: Job) -> str:
     """Return why the objects of a class cannot be written at a place."""
     name, shape = kind.__name__, job.shape
     above: Any = job
@@ -265,6 +370,6 @@ def _why_not(kind: type, job: _Job) -> str:
         return f"holds a {name}, which is kept only under a hint that names its class; or use its .value"
     if not shape.is_any and not issubclass(kind, tuple):
         return f"holds what its hint does not allow: {shape.expected(job.values[0])}"
-    if hasattr(kind, "_fields") or layout_of(kind) is not None:
+    if hasattr(kind, "_fields") or type(layout_of(kind)) is Layout:
         return f"holds a {name}, which is kept only under a hint that names its class"
     return f"holds an object of the type {name}, which cannot be stored"

@@ -1,0 +1,283 @@
+"""Goes through the columns of a table, for the reader and the digest.
+
+A first pass goes down, and gives each column its shape. A second goes up, and makes the values of each column from those within.
+A column that refers to pools is made piece by piece, in the order that its graph gives.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import accumulate, islice, repeat
+from typing import Any
+
+from msgspec.msgpack import Decoder
+
+from zraft.machines.replicated.codec import table
+from zraft.machines.replicated.codec.scalars import ABSENT_KIND, READERS
+from zraft.machines.replicated.codec.shapes import BUILT_IN, Record, Shape
+from zraft.machines.replicated.codec.table import Column, Graph, Place, Table
+
+SEQUENCES = {name: kind for kind, name in table.SEQUENCES.items()}
+MAPPINGS = {name: kind for kind, name in table.MAPPINGS.items()}
+_INFO: dict[str, Decoder[Any]] = {
+    **dict.fromkeys((*SEQUENCES, table.NAMED_TUPLE), Decoder(table.SequenceInfo)),
+    **dict.fromkeys(MAPPINGS, Decoder(list[str])),
+    table.RECORD: Decoder(table.RecordInfo),
+    table.ENUM: Decoder(str | None),
+    table.REFERENCE: Decoder(int),
+    table.MIXED: Decoder(table.MixedInfo),
+}
+SKIPPED = Shape()
+"""The shape of a field that a newer class has, and of all within it."""
+CLASSLESS = Shape()
+"""The shape of all columns for a digest, which needs no classes."""
+_decode_numbers = Decoder(list[int]).decode
+_decode_bytes = Decoder(bytes).decode
+
+
+class Node(Place):
+    """A column that is read."""
+
+    has_absent = False
+    """Whether any of its values is `ABSENT`."""
+    refers = False
+    """Whether a reference lies within it."""
+    start = taken = 0
+    """Where the present piece begins, and where the next does."""
+    groups: list[int | None] | None = None
+    """Its links."""
+    typed_dict: Shape | None = None
+    """The shape of the TypedDict whose values it has."""
+    column: Column
+    info: Any
+    record: Record
+    defaults: dict[str, list[Any]]
+    """The values of the fields that a column of records lacks."""
+    rows: Sequence[int]
+    all_rows: Sequence[int]
+    """The data of the present piece, and of all: a length, a group or a position for each value."""
+    values: list[Any]
+    made: list[Any]
+    """The values of the present piece, and all so far."""
+
+    def __init__(self, parent: "Node | None", shape: Shape, step: str = "") -> None:
+        self.parent, self.step = parent, step
+        self.shape: Shape = parent.shape if parent is not None and parent.shape in (SKIPPED, CLASSLESS) else shape
+        self.within: list[Node] = []
+        self.is_exposed: bool = parent is not None and parent.is_exposed
+        """Whether the ``__post_init__`` of a record above can reach its values."""
+
+
+_NOWHERE = Node(None, BUILT_IN, "the data")
+
+
+class Columns:
+    """The columns of one table. `make` returns the values of a node's present piece from those of the nodes within."""
+
+    def __init__(self, written: Table, make: Callable[[Node], list[Any]], *, takes_sets: bool) -> None:
+        self._written, self._make, self._takes_sets = written, make, takes_sets
+        self.nodes: list[Node] = []
+        self.present = _NOWHERE
+        """The node at which an error has come."""
+        self._pools: dict[int, Node] = {}
+        self._shared: dict[int, Any] = {}
+
+    def values(self, roots: Sequence[tuple[str, Shape]]) -> list[Any]:
+        """Return the value of each root, given its name and shape."""
+        tops, written, number = [Node(None, shape, name) for name, shape in roots], self._written, 0
+        for top, columns in zip(tops, written.values, strict=True):
+            self._open_all(top, columns, number)
+            number += len(columns)
+        graph = written if isinstance(written, Graph) and written.pools else None
+        if graph is not None:
+            self._open_pools(graph, number)
+        for node in reversed(self.nodes):
+            if not node.refers:
+                self.present = node
+                node.values = node.made = self._make(node) if node.groups is None else self._linked(node)
+                if not node.is_exposed:
+                    node.within = []
+        if graph is not None:
+            self._follow(graph, tops)
+        return [value for top in tops for (value,) in [top.values]]
+
+    def _open_all(self, top: Node, columns: list[Column], first: int) -> None:
+        waiting, links = deque([top]), self._written.links
+        for number, column in enumerate(columns, first):
+            node = self.present = waiting.popleft()
+            _open(node, column, len(columns), takes_sets=self._takes_sets)
+            if number in links:
+                node.groups = links[number]
+            if node.shape is not SKIPPED:
+                self.nodes.append(node)
+            waiting += node.within
+            if len(waiting) > len(columns):
+                raise ValueError("columns are missing")
+
+    def _open_pools(self, graph: Graph, first: int) -> None:
+        firsts = dict(enumerate(accumulate(map(len, graph.pools), initial=first)))
+        for node in self.nodes:  # The list grows meanwhile.
+            if node.column.kind == table.REFERENCE and node.info not in self._pools:
+                self._pools[node.info] = Node(node, node.shape)
+                self._open_all(self._pools[node.info], graph.pools[node.info], firsts[node.info])
+        is_exposed = any(each.is_exposed for each in self.nodes)
+        for node in reversed(self.nodes):
+            node.refers = node.column.kind == table.REFERENCE or any(each.refers for each in node.within)
+            node.is_exposed, node.made = is_exposed, []
+
+    def _follow(self, graph: Graph, tops: list[Node]) -> None:
+        for number, count in graph.order:
+            if number in self._pools:
+                self._advance(self._pools[number], count)
+        for top in tops:
+            self._advance(top, 1)
+        for node in self.nodes:
+            node.start, node.values = 0, node.made
+            if node.refers:
+                node.rows = node.all_rows
+
+    def _advance(self, node: Node, count: int) -> None:
+        """Make the next piece of a column."""
+        node.start, node.taken = node.taken, node.taken + count
+        if not node.refers or not count:
+            node.values = node.made[node.start : node.taken]
+            return
+        rows = node.rows = node.all_rows[node.start : node.taken]
+        if node.column.kind == table.REFERENCE:
+            node.values = list(map(self._pools[node.info].made.__getitem__, rows))
+        else:
+            for each, needed in zip(node.within, _counts_within(node), strict=False):
+                if each.shape is not SKIPPED:
+                    self._advance(each, needed)
+            self.present = node
+            node.values = self._make(node) if node.groups is None else self._linked(node)
+        node.made += node.values
+
+    def _linked(self, node: Node) -> list[Any]:
+        """Make a piece with one object in place of all of its copies."""
+        values, groups = self._make(node), node.groups or []
+        pairs = zip(values, groups[node.start : node.taken] if node.refers else groups, strict=True)
+        linked = [each if group is None else self._shared.setdefault(group, each) for each, group in pairs]
+        if set(map(type, linked)) != set(map(type, values)):
+            raise ValueError("a link joins objects of two types")
+        return linked
+
+
+def _counts_within(node: Node) -> Iterable[int]:
+    if node.column.kind == table.MIXED:
+        return map(node.rows.count, range(len(node.within)))
+    is_row = node.column.kind == table.RECORD or getattr(node.info, "width", None) is not None
+    return repeat(len(node.rows) if is_row else sum(node.rows))
+
+
+# -- down --------------------------------------------------------------------------------------------------------------
+
+
+def _open(node: Node, column: Column, within_max: int, *, takes_sets: bool) -> None:
+    """Give a node its column, and the nodes within it."""
+    node.column, kind, shape = column, column.kind, node.shape
+    if kind == ABSENT_KIND:
+        _note_absent(node)
+    if kind in READERS:
+        return
+    info = node.info = _INFO[kind].decode(column.info)
+    if node.typed_dict is not None and not (kind == table.MIXED and info.keys):
+        shape = node.shape = node.typed_dict.common or BUILT_IN
+    if kind == table.ENUM:
+        node.within = [Node(node, BUILT_IN)]
+        return
+    node.rows = node.all_rows = (_decode_bytes if kind == table.RECORD else _decode_numbers)(column.data)
+    if not takes_sets and {"set", "frozenset"} & {kind, *(info if kind == "defaultdict" else ())}:
+        raise ValueError("a set is not taken here")
+    if kind == table.RECORD:
+        _open_record(node, info)
+    elif kind in MAPPINGS:
+        node.within = [Node(node, shape.key), Node(node, shape.value)]
+        if shape.keyed is not None:
+            node.within[1].typed_dict = shape
+    elif kind != table.REFERENCE:
+        node.within = [Node(node, each) for each in _shapes_within(node, within_max)]
+
+
+def _shapes_within(node: Node, within_max: int) -> Iterable[Shape]:
+    shape, info = node.shape, node.info
+    if node.column.kind == table.MIXED:
+        keyed = (node.typed_dict or BUILT_IN).keyed or {}
+        return [keyed.get(key, shape) for key in info.keys] or repeat(shape, min(info.count, within_max))
+    if info.width is None:
+        return [shape.item if shape.row is None else shape.common or BUILT_IN]
+    is_row = shape.row is not None and len(shape.row) == info.width
+    return (shape.row or ()) if is_row else repeat(shape.item, min(info.width, within_max))
+
+
+def _note_absent(node: Any) -> None:
+    """Note that some records lack an attribute. Its column may be split."""
+    while node.parent is not None and node.parent.column.kind == table.MIXED:
+        node = node.parent
+    if node.parent is None or node.parent.column.kind != table.RECORD:
+        raise ValueError("only an attribute can be absent")
+    node.has_absent = True
+
+
+def _open_record(node: Node, info: table.RecordInfo) -> None:
+    hinted = node.shape.records
+    if node.shape in (SKIPPED, CLASSLESS):
+        node.within = [Node(node, SKIPPED) for _ in (*info.fields, *info.attributes)]
+        return
+    if info.subclass:
+        found = next(filter(None, (each.named(info.subclass) for each in hinted)), None)
+        found = found or next((each for each in hinted if each.kind.__name__ == info.subclass), None)
+    else:
+        found = next((each for each in hinted if each.tag == info.tag), None)
+    if found is None:
+        lacking = f"the subclass {info.subclass:.60}; import it" if info.subclass else "a hint for this record"
+        raise ValueError(f"this process lacks {lacking}")
+    fields = (
+        *found.layout.fields.values(),
+        *found.layout.always_stored,
+    )  # A changed class may have made a field of an attribute.
+    if info.attributes and not all(found.layout.may_store(name) or name in fields for name in info.attributes):
+        raise ValueError("no such attribute can be stored")
+    node.record = found
+    node.within = [Node(node, found.shapes.get(name, SKIPPED), name) for name in info.fields]
+    node.within += [Node(node, BUILT_IN, name) for name in info.attributes]
+    for each in node.within:
+        each.is_exposed |= found.layout.post_init is not None
+
+
+# -- up ----------------------------------------------------------------------------------------------------------------
+
+
+def merged(node: Node) -> list[Any]:
+    """Return the values of a column that is split, in their order."""
+    groups = [iter(each.values) for each in node.within]
+    return counted(list(map(next, map(groups.__getitem__, node.rows))), len(node.rows))
+
+
+def counted(values: list[Any], count: int) -> list[Any]:
+    """Return the values; raise ValueError unless they are so many."""
+    if len(values) != count:
+        raise ValueError(f"{len(values)} values stand for {count}")
+    return values
+
+
+def traits(node: Node) -> list[Any]:
+    """Return the `maxlen` of each deque of the present piece, or the factory's name of each defaultdict."""
+    every: list[Any] = node.info if node.column.kind in MAPPINGS else node.info.maxlens
+    return every[node.start : node.start + len(node.rows)]
+
+
+def contents_of(node: Node) -> Iterator[Iterable[Any]]:
+    """Return the items of each sequence of a column, or the pairs of each mapping; to be read in order."""
+    lengths, columns = node.rows, [each.values for each in node.within]
+    is_mapping = node.column.kind in MAPPINGS
+    if not is_mapping and node.info.width is not None:
+        rows = zip(*(counted(each, len(lengths)) for each in columns), strict=True)
+        return rows if columns else repeat((), len(lengths))
+    for each in columns:
+        counted(each, sum(lengths))
+    items: Iterable[Any] = zip(*columns) if is_mapping else columns[0]  # noqa: B905 - counted above
+    if len(lengths) == 1:
+        return iter([items])
+    if len(set(lengths)) == 1 and lengths[0]:  # This is faster.
+        return zip(*repeat(iter(items), lengths[0]), strict=True)
+    return map(islice, repeat(iter(items)), lengths)

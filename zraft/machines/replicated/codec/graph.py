@@ -1,0 +1,237 @@
+"""Writes values as a `Graph`: each large object once, however many paths lead to it.
+
+A walk finds the distinct objects, and puts the large ones into pools, by hint and type. Each pool is an ordinary column, and
+other columns refer to it. A small object is still copied to each of its places, which costs a constant factor.
+"""
+
+import enum
+from collections import defaultdict, deque
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from itertools import groupby, repeat
+from operator import attrgetter, length_hint
+from typing import Any
+
+import msgspec
+from msgspec import Raw
+
+from zraft.machines.replicated.codec import table
+from zraft.machines.replicated.codec.records import layout_of
+from zraft.machines.replicated.codec.scalars import SCALARS
+from zraft.machines.replicated.codec.shapes import ANY, BUILT_IN, Record, Shape
+from zraft.machines.replicated.codec.sharing import SIZE_MAX
+from zraft.machines.replicated.codec.table import (
+    LONG_TEXT,
+    TEXT_PER_VALUE,
+    Column,
+    Graph,
+    Place,
+    Refused,
+    Table,
+    encode,
+)
+from zraft.machines.replicated.codec.trampoline import run
+from zraft.machines.replicated.codec.writer import CANONICAL_TREE_MAX, CYCLE, Job, Root, Writer
+from zraft.machines.replicated.hints import PLAIN
+
+SMALL_MAX = 32
+"""An object of up to so many values, with all that it holds, is in no pool."""
+SAVING_MIN = 4
+"""Under canonical rules, a graph must be smaller than its tree by this factor."""
+_TRAITS: dict[type, str] = {deque: "maxlen", defaultdict: "default_factory"}
+"""What else tells containers with equal items apart."""
+_Part = tuple[Any, Shape, str]
+"""A value within an object, its shape, and its step in a path."""
+
+
+class _Pool:
+    """The large objects of one type under one hint."""
+
+    def __init__(self, *, has_flattened: bool) -> None:
+        self.has_flattened = has_flattened
+        self.values: list[Any] = []
+        self.number: int | None = None
+        """Set by the first reference."""
+
+
+class _Found(msgspec.Struct, gc=False):
+    """What the walk knows of an object."""
+
+    value: Any
+    size: int = 1
+    """Its values as a tree."""
+    height: int = 0
+    """The longest chain of pooled objects from here."""
+    has_flattened: bool = False
+    token: object = None
+    """Under canonical rules: the same for equal values, and only for these."""
+    pool: _Pool | None = None
+    position: int = 0
+
+
+_ENTERED = _Found(None)
+"""Stands for an object while the walk is within it."""
+
+
+class _PoolJob(Job):
+    """The column of a pool."""
+
+    __slots__ = ()
+
+
+class GraphWriter(Writer):
+    """Writes one graph; the parameters are those of `Writer`.
+
+    Under canonical rules equal objects count as one, and a value that pools would not shrink much stays a tree. So the bytes
+    do not depend on which objects are shared.
+    """
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options, may_expand=True)
+        self._found: dict[tuple[object, object], _Found] = {}
+        self._by_token: dict[object, _Found] = {}
+        self._owners: dict[tuple[type, Shape], Record | Shape | None] = {}
+        self._pools: dict[object, _Pool] = {}
+        self._pooled: list[_Found] = []
+        self._pooled_size = 0
+        self._referred: list[tuple[_Pool, Job]] = []
+
+    def write(self, roots: Sequence[Root], *, has_links: bool = True) -> Table:
+        """Return the graph of some values; raises `Refused`."""
+        size = sum(self._walk(value, shape, name).size for name, value, shape in roots)
+        if self._rules.is_canonical and size <= max(CANONICAL_TREE_MAX, SAVING_MIN * self._pooled_size):
+            self._found = {}
+            return super().write(roots, has_links=has_links)
+        self._pooled.sort(key=attrgetter("height"))
+        for each in self._pooled:
+            assert each.pool is not None, "the object is pooled"
+            each.position = len(each.pool.values)
+            each.pool.values.append(each.value)
+        values, pools = [self._columns(Job(None, [value], shape, name)) for name, value, shape in roots], []
+        for pool, job in self._referred:  # The list grows meanwhile.
+            self._with_flattened.update([self._number] * pool.has_flattened)
+            pools.append(self._columns(_PoolJob(job, pool.values, job.shape)))
+        steps = groupby(sorted(map(attrgetter("height", "pool.number"), self._pooled)))
+        self.needs_current = True
+        links = self._shared.links(self._with_flattened) if has_links else {}
+        return Graph(values, links, pools, [(number, len(list(same))) for (_, number), same in steps])
+
+    def _column(self, job: Job) -> Column:
+        if job.keys is not None or isinstance(job, _PoolJob) or not self._found or _are_short(job.values):
+            return super()._column(job)
+        found = [self._found.get(self._key(each, job.shape), _ENTERED) for each in job.values]
+        pools = [each.pool for each in found]
+        if len(set(pools)) > 1:
+            return self._split(job, pools, {})
+        if (pool := pools[0]) is None:
+            return super()._column(job)
+        if pool.number is None:
+            pool.number = len(self._referred)
+            self._referred.append((pool, job))
+        return Column(table.REFERENCE, Raw(encode([each.position for each in found])), Raw(encode(pool.number)))
+
+    # -- the walk ------------------------------------------------------------------------------------------------------
+
+    def _key(self, value: Any, shape: Shape) -> tuple[object, object]:
+        """Return what identifies an object under its hint; the second part is None for a value that is no object."""
+        kind = type(value)
+        if kind in PLAIN:
+            return (value, shape) if length_hint(value) >= LONG_TEXT else (None, None)
+        if (kind, shape) not in self._owners:
+            record = shape.record_of(kind)
+            is_container = kind in table.SEQUENCES or kind in table.MAPPINGS or kind in (shape.sequence, bytearray)
+            is_object = is_container or record is not None or (shape is ANY and layout_of(kind) is not None)
+            # A record is written alike under all hints that name only its class.
+            self._owners[kind, shape] = record if shape.records == [record] else shape if is_object else None
+        return id(value), self._owners[kind, shape]
+
+    def _walk(self, value: Any, shape: Shape, name: str) -> _Found:
+        whole = _Found(None)
+        run(self._add_parts(whole, [(value, shape, name)], None, []))
+        return whole
+
+    def _visit(self, value: Any, shape: Shape, key: tuple[object, object], place: Place) -> Generator[Any, _Found, Any]:
+        self._found[key], found, kind = _ENTERED, _Found(value), type(value)
+        found.has_flattened = shape is ANY and layout_of(kind) is not None
+        tokens: list[object] = [kind]
+        if kind in (str, bytes, bytearray):
+            found.size = own_size = 1 + len(value) // TEXT_PER_VALUE
+            tokens.append(bytes(value) if kind is bytearray else value)
+        else:
+            tokens += [getattr(value, _TRAITS[kind])] if kind in _TRAITS else []
+            parts = self._parts(self._as_dict(value) if found.has_flattened else value, shape)
+            own_size = yield from self._add_parts(found, parts, place, tokens)
+        found.token = tuple(tokens) if self._rules.is_canonical else None
+        if found.size <= SMALL_MAX:
+            del self._found[key]
+            return found
+        is_row = (
+            shape.row is not None and isinstance(value, tuple(table.SEQUENCES)) and length_hint(value) == len(shape.row)
+        )
+        group = key[1], kind, is_row, found.has_flattened
+        first = self._by_token.setdefault((group, found.token), found) if self._rules.is_canonical else found
+        if first is found:
+            found.pool = self._pools.get(group) or self._pools.setdefault(
+                group, _Pool(has_flattened=found.has_flattened)
+            )
+            found.token, found.height = len(self._pooled), found.height + 1
+            self._pooled.append(found)
+            self._pooled_size += own_size
+        self._found[key] = first
+        return first
+
+    def _add_parts(
+        self, found: _Found, parts: Iterable[_Part], place: Place | None, tokens: list[object]
+    ) -> Generator[Any, _Found, Any]:
+        """Add the parts of an object to what is known of it; return its size without the pooled parts."""
+        own_size, is_canonical = 1, self._rules.is_canonical
+        for value, shape, step in parts:
+            if (key := self._key(value, shape))[1] is None:
+                own_size += 1 + (len(value) // TEXT_PER_VALUE if type(value) in (str, bytes) else 0)
+                if is_canonical:
+                    tokens.append(_token_of(value))
+                continue
+            part = self._found.get(key) or (yield self._visit(value, shape, key, Place(place, step)))
+            if part is _ENTERED:
+                raise Refused(Place(place, step).path, CYCLE)
+            own_size += part.size if part.pool is None else 1
+            found.size += 0 if part.pool is None else part.size - 1
+            found.height, found.has_flattened = (
+                max(found.height, part.height),
+                found.has_flattened or part.has_flattened,
+            )
+            tokens.append(part.token)
+        found.size = min(found.size + own_size - 1, SIZE_MAX)
+        return own_size
+
+    def _parts(self, value: Any, shape: Shape) -> Iterator[_Part]:
+        """Yield what an object holds, under the shapes with which `Writer` writes that."""
+        if (record := shape.record_of(type(value))) is not None:
+            for stored, field in record.by_name.items():
+                if (record.kind, field.name) not in self._left_out:
+                    yield getattr(value, field.name, table.ABSENT), record.shapes[stored], field.name
+            for name in self._attributes_of(record):
+                yield record.layout.held([value], name, self._left_out)[0], BUILT_IN, name
+        elif type(value) in table.MAPPINGS:
+            keyed, common = shape.keyed, self._common(shape)
+            yield from zip(value, repeat(shape.key), repeat(""))
+            for key, each in value.items():
+                yield each, shape.value if keyed is None else common or keyed.get(key, BUILT_IN), ""
+        else:
+            common = None if shape.row is None else self._common(shape)
+            is_row = common is None and len(shape.row or ()) == len(value) and type(value) not in table.SETS
+            yield from zip(value, (shape.row or ()) if is_row else repeat(common or shape.item), repeat(""))
+
+
+def _are_short(values: Sequence[Any]) -> bool:
+    return PLAIN.issuperset(map(type, values)) and max(map(length_hint, values), default=0) < LONG_TEXT
+
+
+def _token_of(value: Any) -> object:
+    """Return what is equal only for the same scalars. A value that the writer refuses equals no other."""
+    kind = type(value)
+    if kind in PLAIN or isinstance(value, enum.Enum):
+        return kind, encode(value) if kind is float else value
+    try:
+        return kind, SCALARS[kind].write([value])
+    except (KeyError, ValueError):
+        return object()

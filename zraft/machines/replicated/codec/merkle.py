@@ -1,0 +1,59 @@
+"""The digest of the values in a table, as a Merkle tree: each container counts by the hash of its contents.
+
+So a tree and a graph of equal values have one digest. The links and the split into columns do not count.
+"""
+
+from collections.abc import Iterable
+from hashlib import sha256
+from itertools import repeat
+from operator import length_hint, methodcaller
+from typing import Any
+
+import msgspec
+
+from zraft.machines.replicated.codec import table
+from zraft.machines.replicated.codec.columns import CLASSLESS, Columns, Node, contents_of, merged, traits
+from zraft.machines.replicated.codec.scalars import ABSENT_KIND, LARGE_KIND, PLAIN_KIND, READERS, TIMES, time_rows
+from zraft.machines.replicated.codec.table import LONG_TEXT, Graph, encode
+
+_PLAIN_INTS = range(-1 << 63, 1 << 64)
+_decode_items = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+
+
+def digest_of_values(written: Graph) -> bytes:
+    """Return 32 bytes that are equal for equal values."""
+    columns = Columns(msgspec.structs.replace(written, links={}), _tokens, takes_sets=False)
+    return sha256(encode(columns.values([("", CLASSLESS)] * len(written.values)))).digest()
+
+
+def _tokens(node: Node) -> list[Any]:
+    """Return what stands for each value: a short plain value itself, or else a tuple."""
+    kind = node.column.kind
+    if kind in READERS:
+        return _of_scalars(kind, node.column.data)
+    if kind == table.MIXED:
+        return merged(node)
+    within = (each.values for each in node.within)
+    if kind == table.ENUM:
+        return list(zip(repeat(kind), repeat(node.info), *within))
+    if kind == table.RECORD:
+        return _hashed(zip(repeat(sha256(node.column.info).digest()[:8], len(node.rows)), *within, strict=True))
+    return _hashed(zip(repeat(kind), traits(node) or repeat(None), map(tuple, contents_of(node))))
+
+
+def _of_scalars(kind: str, data: msgspec.Raw) -> list[Any]:
+    if kind in (ABSENT_KIND, "unset"):
+        return [(kind,)] * len(READERS[kind](data))
+    if kind not in (PLAIN_KIND, LARGE_KIND):
+        rows = zip(repeat(kind), time_rows(data) if kind in TIMES else _decode_items(data))
+        return _hashed(rows) if kind == "bytearray" else list(rows)
+    values = READERS[kind](data)
+    if kind == LARGE_KIND:
+        values = [(kind, hex(each)) if type(each) is int and each not in _PLAIN_INTS else each for each in values]
+    if max(map(length_hint, values), default=0) >= LONG_TEXT:
+        values = [_hashed([each])[0] if length_hint(each) >= LONG_TEXT else each for each in values]
+    return values
+
+
+def _hashed(rows: Iterable[Any]) -> list[tuple[bytes]]:
+    return list(zip(map(methodcaller("digest"), map(sha256, map(encode, rows)))))

@@ -1,0 +1,110 @@
+"""What the codec knows of pydantic 2. This module imports pydantic only after the user's class has."""
+
+import datetime
+import inspect
+import ipaddress
+import sys
+from collections.abc import Callable, Iterator
+from copy import deepcopy
+from functools import cache, partial
+from typing import Any
+
+import msgspec
+from msgspec import inspect as types
+
+FIELDS_SET, EXTRA, PRIVATE = "__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__"
+"""The slots of a model."""
+_MARKERS: dict[str, Any] = {
+    "EmailStr": str,
+    "JsonValue": Any,
+    **dict.fromkeys(("AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"), datetime.datetime),
+    **dict.fromkeys(("PastDate", "FutureDate"), datetime.date),
+    "IPvAnyAddress": ipaddress.IPv4Address | ipaddress.IPv6Address,
+    "IPvAnyNetwork": ipaddress.IPv4Network | ipaddress.IPv6Network,
+    "IPvAnyInterface": ipaddress.IPv4Interface | ipaddress.IPv6Interface,
+}
+"""Hints of pydantic whose values have another type."""
+
+
+def is_model(kind: Any) -> bool:
+    """Return whether a class is a `BaseModel`."""
+    return isinstance(kind, type) and issubclass(kind, getattr(sys.modules.get("pydantic.main"), "BaseModel", ()))
+
+
+def validates(kind: Any) -> bool:
+    """Return whether a class is a model or a dataclass of pydantic."""
+    return isinstance(kind, type) and "__pydantic_validator__" in vars(kind)
+
+
+def meant_by(hint: Any) -> Any:
+    """Return the type of the values of a hint such as `EmailStr`; otherwise the hint."""
+    is_of_pydantic = str(getattr(hint, "__module__", "")).startswith("pydantic.")
+    return _MARKERS.get(getattr(hint, "__name__", ""), hint) if is_of_pydantic else hint
+
+
+def declared(kind: Any) -> dict[str, Any]:
+    """Return the `FieldInfo` of each field."""
+    return dict(kind.model_fields if is_model(kind) else kind.__pydantic_fields__)
+
+
+def fields_of(kind: Any, describe: Callable[[Any], types.Type]) -> Iterator[types.Field]:
+    """Yield the fields of a model. They are stored by their names, so an alias may change."""
+    kind.model_rebuild()
+    for name, each in declared(kind).items():
+        yield with_default(types.Field(name, name, describe(each.annotation)), each)
+
+
+def with_default(field: types.Field, info: Any) -> types.Field:
+    """Return a field with the default of its `FieldInfo`. A factory that reads other fields is no default here."""
+    default, factory = msgspec.NODEFAULT, info.default_factory or msgspec.NODEFAULT
+    if info.is_required() or getattr(info, "default_factory_takes_validated_data", False):
+        return types.Field(field.name, field.name, field.type)
+    if factory is msgspec.NODEFAULT and type(info.default).__hash__ is not None:
+        default = info.default
+    elif factory is msgspec.NODEFAULT:
+        is_empty = type(info.default) in (list, dict) and not info.default
+        factory = type(info.default) if is_empty else partial(deepcopy, info.default)
+    return types.Field(field.name, field.name, field.type, False, default, factory)
+
+
+def aliases(kind: Any) -> dict[str, str]:
+    """Return the name of a field by each of its aliases."""
+    found = {}
+    for name, each in declared(kind).items() if validates(kind) else ():
+        for alias in (each.alias, *getattr(each.validation_alias, "choices", [each.validation_alias])):
+            if alias is not None:
+                found[alias if isinstance(alias, str) else alias.path[0]] = name
+    return found
+
+
+def validated(kind: Any, value: Any) -> Any:
+    """Return the object that pydantic makes of a value; raises its `ValidationError`, a ValueError."""
+    return _validator(kind)(value)
+
+
+@cache
+def _validator(kind: Any) -> Any:
+    from pydantic import TypeAdapter  # noqa: PLC0415
+
+    validate = TypeAdapter(kind).validate_python
+    return partial(validate, by_name=True) if "by_name" in inspect.signature(validate).parameters else validate
+
+
+def is_validation_error(kind: type) -> bool:
+    """Return whether a class is pydantic's `ValidationError`, which has no `args` and no usable constructor."""
+    return kind is getattr(sys.modules.get("pydantic_core"), "ValidationError", None)
+
+
+def arguments_of(error: Any) -> tuple[str, list[tuple[str, Any, str]]]:
+    """Return the title of a `ValidationError`, and the type, location and message of each of its errors."""
+    return error.title, [(each["type"], each["loc"], each["msg"]) for each in error.errors()]
+
+
+def validation_error(title: str = "the command", errors: Any = ()) -> Exception:
+    """Return the `ValidationError` for what `arguments_of` has returned. The inputs are not sent."""
+    core = sys.modules["pydantic_core"]
+    lines = [
+        {"type": core.PydanticCustomError(kind, text), "loc": place, "input": None} for kind, place, text in errors
+    ]
+    made: Exception = core.ValidationError.from_exception_data(title, lines, hide_input=True)
+    return made

@@ -1,0 +1,50 @@
+"""The snapshot of a `Replicated` class in the exact codec: an array of the codec's number, a `Head`, and the state."""
+
+import msgspec
+
+from zraft.machines.replicated.codec.merkle import digest_of_values
+from zraft.machines.replicated.codec.table import Column, Graph, Links, Table, encode
+from zraft.machines.snapshotmarks import BY_VALUE, UNCOMPARED
+
+_OF_TREES = UNCOMPARED + b"\x93\x02"
+"""Begins a snapshot of zraft 0.11. The state is a list of columns, and nodes compare these bytes."""
+
+
+class Head(msgspec.Struct, array_like=True):
+    """The part of a snapshot in which equal states may differ."""
+
+    links: Links
+    flattened: str
+    awaits_handover: bool
+    doubted: str = ""
+
+
+_decode_tree = msgspec.msgpack.Decoder(tuple[int, Head, list[Column]]).decode
+_decode_graph = msgspec.msgpack.Decoder(tuple[int, Head, Graph]).decode
+
+
+def written(head: Head, state: Table, *, is_current: bool) -> tuple[bytes, bytes]:
+    """Return the first chunk of a snapshot, and the rest."""
+    if is_current:
+        return BY_VALUE + encode(head), encode(msgspec.structs.replace(state, links={}))
+    return _OF_TREES + encode(head), encode(state.values[0])
+
+
+def is_exact(data: bytes) -> bool:
+    """Return whether a snapshot is in this format, and not in the `legacy` codec."""
+    return data.startswith((BY_VALUE, _OF_TREES))
+
+
+def parts_of(data: bytes) -> tuple[Head, Graph]:
+    """Return the head and the state of a snapshot."""
+    array = memoryview(data)[len(UNCOMPARED) :]
+    if data.startswith(_OF_TREES):
+        _, head, columns = _decode_tree(array)
+        return head, Graph([columns], head.links)
+    _, head, state = _decode_graph(array)
+    return head, msgspec.structs.replace(state, links=head.links)
+
+
+def digest_of_state(data: bytes) -> bytes:
+    """Return the digest of a snapshot that begins with `BY_VALUE`."""
+    return digest_of_values(parts_of(data)[1])
