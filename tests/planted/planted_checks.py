@@ -150,7 +150,7 @@ CHECKS = {
     "callers": Check(
         _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("lifecycle", "model"))), _failed_test
     ),
-    "codec": Check(
+    "graphs": Check(
         _pytest(
             *(f"tests/replicated/test_replicated_{each}.py" for each in ("values", "graphs", "types", "evolution"))
         ),

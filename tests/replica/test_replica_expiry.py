@@ -118,7 +118,7 @@ def test_expiry_spares_a_new_lease_of_that_number(
     leader = cluster.settled()
     session = cluster.open_session(leader)
     cluster.run(leader.replica.pending.expiry.deadline - early_ms - cluster.now)
-    commands = [Revoke(LEASE), Grant(LEASE, 600), Transaction([], [Write(b"new", b"1", LEASE)], [])]
+    commands = [revoke, Grant(LEASE, 600), Transaction([], [Write(b"new", b"1", LEASE)], [])]
     parts = [commands] if batches == 1 else [[command] for command in commands]
     asked = [cluster.ask(leader, Commands(0), cluster.batch(session, *part)) for part in parts]
     assert [answer[0] for id in asked for answer in cluster.answered(id).result] == [0, 0, 0]

@@ -20,6 +20,7 @@ from tests.replicated.holders import AT, as_released, call, holding
 from tests.replicated.likeness import picture
 from zraft import OrderedSet
 from zraft.errors import InvalidRequest, UnfitMachine
+from zraft.machines.digest import digest_of
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.user.versions import OwnMachines
 
@@ -187,3 +188,12 @@ def test_new_field_is_refused_although_a_record_of_the_same_name_has_it():
     (node := Adapter(store(new, other))).follow(Adapter(store(old, other)).edition)
     with pytest.raises(InvalidRequest, match=r"Item of .*\.b is not in force"):
         call(node, "add", new(b=1))
+
+
+def test_field_that_is_not_enabled_does_not_count_as_set_in_a_model():
+    old, new = (record("model", [("a", int, int), ("b", int, int)][:count]) for count in (1, 2))
+    before, after = holding(old, old(a=1)), holding(new, new(a=1, b=2))
+    after.follow(before.edition)
+    assert digest_of(after.snapshot()) == digest_of(before.snapshot())
+    after.follow(after.edition)
+    assert after.state.held[0].model_fields_set == {"a"}

@@ -2,6 +2,9 @@
 
 import dataclasses
 import functools
+from collections import defaultdict, deque
+from datetime import UTC, time
+from decimal import Decimal
 from typing import Any, NamedTuple
 
 import msgspec
@@ -122,3 +125,23 @@ def test_cycle_in_a_graph_is_refused():
         call(holding(Commit), "echo", commits[-1])
     with pytest.raises(TypeError, match="Holder.held.* contains itself"):
         holding(Any, [[0] * 1_000] * 1_000, [[[commits[-1]]]]).snapshot()
+
+
+def test_digests_of_different_values_differ():
+    values = [
+        deque(),
+        deque(maxlen=1),
+        [],
+        (),
+        {},
+        defaultdict(int),
+        defaultdict(list),
+        [[]],
+        [1],
+        [1.0],
+        [True],
+        ["1"],
+    ]
+    values += [1 << 70, 1 << 71, Decimal("1.0"), Decimal(1), time(1), time(1, fold=1), time(1, tzinfo=UTC)]
+    values += ["a" * 2_000, b"a" * 2_000]
+    assert len({digest_of(holding(Any, each).snapshot()) for each in values}) == len(values)

@@ -33,7 +33,7 @@ from zraft.machines.replicated.codec.doubts import CACHE, is_frozen
 from zraft.machines.replicated.codec.reader import read
 from zraft.machines.replicated.codec.scalars import missing_zones, zone_keys
 from zraft.machines.replicated.codec.shapes import shape_of
-from zraft.machines.replicated.codec.sharing import require_size, size_of
+from zraft.machines.replicated.codec.sharing import long_texts, require_size, size_of
 from zraft.machines.replicated.codec.table import CURRENT, Refused, Rules, encode
 from zraft.machines.replicated.codec.writer import Writer
 from zraft.machines.replicated.flatwarning import DOUBTED, PLACES_MAX, FlatWarning, described
@@ -238,6 +238,9 @@ class Adapter:
         return encode((Form.RAISED, raised))
 
     def _answer(self, method: Method, result: Any, rules: Rules) -> bytes:
+        if rules.is_current and _is_flat(result):
+            with suppress(OverflowError, UnicodeEncodeError):  # As for a plain result.
+                return encode((_PLAIN_FORM, result))
         roots = [(method.result_place, result, method.result_shape)]
         left_out = self._left_out if method.is_command else ()
         try:
@@ -366,6 +369,12 @@ class Adapter:
         self.is_exact, self._has_graphs = EXACT in self._names, GRAPHS in self._names
         self._commands = {each.name: each for each in self.interface.commands if command_name(each.name) in self._names}
         self._left_out = {(record, field.name) for record, field in self.offer.new_fields(edition)}
+
+
+def _is_flat(result: Any) -> bool:
+    """Return whether a result is a list or dict of short plain values, which MessagePack keeps as it is."""
+    items = result if type(result) is list else [*result, *result.values()] if type(result) is dict else None
+    return items is not None and PLAIN.issuperset(map(type, items)) and not long_texts(items)
 
 
 def _missing_zones(request: Request) -> list[str]:

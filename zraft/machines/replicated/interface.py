@@ -160,7 +160,7 @@ class Method:
             self._uses(values, writer.records),
             None if needs_current else self._same_in_legacy(values),
         )
-        doubts = [path for path, what in writer.doubts.items() if what != CACHE]
+        doubts = [path for path, what in writer.doubts.items() if what != CACHE] if writer.doubts else []
         exact = list(values), table, _arguments_of(writer.flattened), _arguments_of(doubts)
         if data is None:
             uses = [GRAPHS if needs_current else EXACT, *uses]
@@ -191,6 +191,8 @@ class Method:
         self, values: dict[str, Any], records: Iterable[tuple[Record, Sequence[Any], Any]]
     ) -> tuple[list[str], list[str]]:
         """Return the `uses` and the `further_uses` of a request."""
+        if not (records or self._has_options):
+            return [], []
         uses, further = {argument_name(self.name, name) for name in values.keys() - self.required}, set()
         for record, objects, job in records:
             if record.is_subclass:
@@ -295,7 +297,7 @@ class Method:
 
 
 def _arguments_of(paths: Iterable[str]) -> list[str]:
-    return sorted({path.partition(".")[0] for path in paths})
+    return sorted({path.partition(".")[0] for path in paths}) if paths else []
 
 
 def _legacy_bytes(values: dict[str, Any]) -> msgspec.Raw | None:

@@ -30,6 +30,7 @@ SKIPPED = Shape()
 """The shape of a field that a newer class has, and of all within it."""
 CLASSLESS = Shape()
 """The shape of all columns for a digest, which needs no classes."""
+_SETS = frozenset({"set", "frozenset"})
 _decode_numbers = Decoder(list[int]).decode
 _decode_bytes = Decoder(bytes).decode
 
@@ -104,14 +105,18 @@ class Columns:
         waiting, links = deque([top]), self._written.links
         for number, column in enumerate(columns, first):
             node = self.present = waiting.popleft()
-            _open(node, column, len(columns), takes_sets=self._takes_sets)
+            node.column = column
+            if column.kind not in READERS:
+                _open(node, column, len(columns), takes_sets=self._takes_sets)
+                waiting += node.within
+                if len(waiting) > len(columns):
+                    raise ValueError("columns are missing")
+            elif column.kind == ABSENT_KIND:
+                _note_absent(node)
             if number in links:
                 node.groups = links[number]
             if node.shape is not SKIPPED:
                 self.nodes.append(node)
-            waiting += node.within
-            if len(waiting) > len(columns):
-                raise ValueError("columns are missing")
 
     def _open_pools(self, graph: Graph, first: int) -> None:
         firsts = dict(enumerate(accumulate(map(len, graph.pools), initial=first)))
@@ -173,12 +178,8 @@ def _counts_within(node: Node) -> Iterable[int]:
 
 
 def _open(node: Node, column: Column, within_max: int, *, takes_sets: bool) -> None:
-    """Give a node its column, and the nodes within it."""
-    node.column, kind, shape = column, column.kind, node.shape
-    if kind == ABSENT_KIND:
-        _note_absent(node)
-    if kind in READERS:
-        return
+    """Give the node of a container the nodes within it."""
+    kind, shape = column.kind, node.shape
     info = node.info = _INFO[kind].decode(column.info)
     if node.typed_dict is not None and not (kind == table.MIXED and info.keys):
         shape = node.shape = node.typed_dict.common or BUILT_IN
@@ -186,7 +187,7 @@ def _open(node: Node, column: Column, within_max: int, *, takes_sets: bool) -> N
         node.within = [Node(node, BUILT_IN)]
         return
     node.rows = node.all_rows = (_decode_bytes if kind == table.RECORD else _decode_numbers)(column.data)
-    if not takes_sets and {"set", "frozenset"} & {kind, *(info if kind == "defaultdict" else ())}:
+    if not takes_sets and (kind in _SETS or (kind == "defaultdict" and not _SETS.isdisjoint(info))):
         raise ValueError("a set is not taken here")
     if kind == table.RECORD:
         _open_record(node, info)
@@ -227,21 +228,18 @@ def _open_record(node: Node, info: table.RecordInfo) -> None:
         found = next(filter(None, (each.named(info.subclass) for each in hinted)), None)
         found = found or next((each for each in hinted if each.kind.__name__ == info.subclass), None)
     else:
-        found = next((each for each in hinted if each.tag == info.tag), None)
+        found = node.shape.first_by_tag.get(info.tag)
     if found is None:
         lacking = f"the subclass {info.subclass:.60}; import it" if info.subclass else "a hint for this record"
         raise ValueError(f"this process lacks {lacking}")
-    fields = (
-        *found.layout.fields.values(),
-        *found.layout.always_stored,
-    )  # A changed class may have made a field of an attribute.
-    if info.attributes and not all(found.layout.may_store(name) or name in fields for name in info.attributes):
-        raise ValueError("no such attribute can be stored")
-    node.record = found
+    node.record, layout = found, found.layout
     node.within = [Node(node, found.shapes.get(name, SKIPPED), name) for name in info.fields]
-    node.within += [Node(node, BUILT_IN, name) for name in info.attributes]
-    for each in node.within:
-        each.is_exposed |= found.layout.post_init is not None
+    for name in info.attributes:  # A changed class may have made a field of an attribute.
+        if not (layout.may_store(name) or name in layout.always_stored or name in layout.fields.values()):
+            raise ValueError("no such attribute can be stored")
+        node.within.append(Node(node, BUILT_IN, name))
+    for each in () if layout.post_init is None else node.within:
+        each.is_exposed = True
 
 
 # -- up ----------------------------------------------------------------------------------------------------------------

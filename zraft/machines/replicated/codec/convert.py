@@ -71,6 +71,8 @@ class Converter:
         if type(value) in PLAIN and (type(value) in shape.unlimited or shape.is_any) and not self._is_wire:
             return value
         try:
+            if type(value) in shape.scalars:
+                return self._scalar(value, shape)
             return run(self._each([(value, shape, step)]))[0]
         except Misfit as misfit:
             steps = [f"[{each}]" if type(each) is int else f".{each}" for each in self._steps[1:]]

@@ -91,12 +91,12 @@ def _records(node: Node) -> list[Any]:
     """Make the records of a column. A field that the column lacks gets its default."""
     record, count = node.record, len(node.rows)
     if not node.start:
-        missing = {name: field for name, field in record.fields.items() if name not in node.info.fields}
-        if missing and (required := [each.name for each in missing.values() if each.required]):
-            raise ValueError(f"the field {required[0]} is missing, and has no default")
-        node.defaults = (
-            {name: [default_of(field) for _ in node.all_rows] for name, field in missing.items()} if missing else {}
-        )
+        node.defaults = {}
+        for name, field in record.fields.items():
+            if name not in node.info.fields:
+                if field.required:
+                    raise ValueError(f"the field {field.name} is missing, and has no default")
+                node.defaults[name] = [default_of(field) for _ in node.all_rows]
     if record.layout.is_struct:
         fields = _fields(node)
         made = _structs(record, [counted(each.values, count) for _, each in fields], count)
@@ -105,13 +105,14 @@ def _records(node: Node) -> list[Any]:
     else:
         made = record.layout.blank(count)
         _set_fields(node, made)
-        _set_attributes(node, made, len(record.layout.always_stored))
         if record.layout.post_init is not None:
+            _set_attributes(node, made, len(record.layout.always_stored))
             for each in made:
                 _derive(record.layout.post_init, each)
     if record.layout.post_init is not None:
         _set_fields(node, made)
-    _set_attributes(node, made)
+    if node.info.attributes:
+        _set_attributes(node, made)
     return made
 
 
@@ -170,7 +171,7 @@ def _set_attributes(node: Node, records: list[Any], count: int | None = None) ->
 
 
 def _set(record: Record, records: list[Any], name: str, source: Node) -> None:
-    deque(map(record.layout.setter(name), records, repeat(name), counted(source.values, len(records))), maxlen=0)
+    any(map(record.layout.setter(name), records, repeat(name), counted(source.values, len(records))))  # All are None.
     _remove_absent(records, name, source)
 
 

@@ -61,6 +61,7 @@ class Shape:
         self.unlimited: set[type] = set()
         self.enums: list[type[enum.Enum]] = []
         self.records: list[Record] = []
+        self.first_by_tag: dict[str | int | None, Record] = {}
         self.lengths: dict[bool, range] = {}
         """The constraint of a mapping (True), and that of a sequence."""
         self.names: list[str] = []
@@ -118,7 +119,7 @@ class Shape:
 
     def is_later(self, record: "Record") -> bool:
         """Return whether only its name tells a hinted record from an earlier member of the union."""
-        return next((each for each in self.records if each.tag == record.tag), record) is not record
+        return self.first_by_tag.get(record.tag, record) is not record
 
     def expected(self, value: object) -> str:
         """Return that a value is of another type, in the words of msgspec."""
@@ -268,6 +269,7 @@ class _Builder:
         elif isinstance(info, types.StructType | types.DataclassType):
             shape.begins_with_record |= shape.mapping is None
             shape.records.append(self.record(info))
+            shape.first_by_tag.setdefault(shape.records[-1].tag, shape.records[-1])
         elif not isinstance(info, types.CustomType):
             if limits:
                 allowed = range(limits.get("min_length", 0), limits.get("max_length", 1 << 62) + 1)

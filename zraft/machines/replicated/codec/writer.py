@@ -29,6 +29,7 @@ from zraft.orderedset import OrderedSet
 Root = tuple[str, Any, Shape]
 """A value with its name, for messages, and its shape."""
 _FACTORY_NAMES = {id(factory): name for name, factory in table.FACTORIES.items()}
+_NEWER = TEXTUAL | {OrderedSet}
 _LEAVES = PLAIN.union(SCALARS)
 _NO_VALUE = frozenset({UnsetType, table.Absent})
 
@@ -37,7 +38,9 @@ SLACK = 10_000
 CANONICAL_TREE_MAX = 100_000
 """Under canonical rules, a value of up to this size is always a tree."""
 CYCLE = "holds an object that contains itself; refer to it by a key or a number"
-_FLAT_TUPLE_MAX = 8
+_SUSPECTS_MAX = 8
+"""The search for a cycle is slow, so it waits for so many columns that may be part of one."""
+_FEW = 8
 """A tuple of up to so many plain values need not stay one object."""
 
 
@@ -92,8 +95,8 @@ class Writer:
     ) -> None:
         self._rules, self._may_expand = rules, may_expand
         self._size_max = (CANONICAL_TREE_MAX if rules.is_canonical else rules.expanded_max or SIZE_MAX) // 2
-        self._size = self._repeated = self._number = 0
-        """Estimates of the values so far, and of the copies among them; and the number of the next column."""
+        self._size = self._repeated = self._number = self._suspects = 0
+        """Estimates of the values so far, and of the copies among them; the next column's number; the signs of a cycle."""
         self.needs_current = False
         """Whether zraft 0.11 could not read the table."""
         self.doubts: dict[str, str] = {}
@@ -107,7 +110,7 @@ class Writer:
         self._waiting: deque[Job] = deque()
         self._shared = SharedObjects()
         self._unchecked: list[Any] = []
-        """The whole values, until they are known not to contain themselves."""
+        """The whole values, unless they are known not to contain themselves."""
         self._dicts: dict[int, Any] = {}
         """By the id of a record: what it is flattened to."""
         self._with_flattened: set[int] = set()
@@ -116,7 +119,8 @@ class Writer:
         """Return the table of some values; raises `Refused` or `Expands`."""
         self._unchecked = [value for _, value, _ in roots]
         written = [self._columns(Job(None, [value], shape, name)) for name, value, shape in roots]
-        self._grow(0, 0)
+        if self._size > self._size_max:
+            self._grow(0, 0)
         return Table(written, self._shared.links(self._with_flattened) if has_links else {})
 
     def _columns(self, top: Job) -> list[Column]:
@@ -133,7 +137,7 @@ class Writer:
             return self._split(job, job.keys, {})
         kinds = job.kinds or set(map(type, job.values))
         if kinds <= PLAIN:
-            return self._scalars(job, kinds)
+            return self._plain(job, kinds)
         if job.shape is ANY and any(map(layout_of, kinds)):
             kinds = self._flatten(job)
         if len(kinds) > 1:
@@ -141,10 +145,10 @@ class Writer:
         return self._column_of(job, kinds.pop())
 
     def _column_of(self, job: Job, kind: type) -> Column:
-        if kind in TEXTUAL or kind is OrderedSet:
+        if kind in _NEWER:
             self._require_current(job, kind)
         if kind in SCALARS:
-            return self._scalars(job, {kind})
+            return self._scalars(job, kind)
         if kind in table.SEQUENCES or kind is job.shape.sequence:
             return self._sequences(job, kind)
         if kind in table.MAPPINGS:
@@ -205,32 +209,49 @@ class Writer:
         info = table.MixedInfo(len(numbers), [] if keyed is None else list(numbers))
         return Column(table.MIXED, Raw(encode(numbered)), Raw(encode(info)))
 
-    def _scalars(self, job: Job, kinds: set[type]) -> Column:
-        shape = job.shape
-        if self._is_strict and not (shape.is_any or kinds <= shape.unlimited or kinds <= _NO_VALUE):
+    def _check_scalars(self, job: Job, kinds: set[type]) -> None:
+        if not (job.shape.is_any or kinds <= job.shape.unlimited or kinds <= _NO_VALUE):
             try:
-                shape.converted(job.values)
+                job.shape.converted(job.values)
             except ValueError as error:
                 raise _misfit(job, str(error)) from None
-        if (str in kinds or bytes in kinds) and (texts := long_texts(job.values)):
-            new = {id(each): len(each) for each in texts if id(each) not in self._texts}
-            self._texts.update(new)
-            size = sum(map(len, texts))
-            self._grow(size // TEXT_PER_VALUE, (size - sum(new.values())) // TEXT_PER_VALUE)
-        elif bytearray in kinds:
+
+    def _plain(self, job: Job, kinds: set[type]) -> Column:
+        if self._is_strict:
+            self._check_scalars(job, kinds)
+        is_short = len(job.values) <= _FEW  # Its bytes show sooner whether it has a long text.
+        counted = self._note_texts(job) if not is_short and (str in kinds or bytes in kinds) else 0
+        try:
+            kind, data = write_plain(job.values)
+        except ValueError as error:
+            raise Refused(job.path, f"holds {error}") from None
+        if is_short and len(data) >= table.LONG_TEXT:
+            counted = self._note_texts(job)
+        self._size += (len(data) - counted) // TEXT_PER_VALUE
+        return Column(kind, Raw(data))
+
+    def _note_texts(self, job: Job) -> int:
+        """Count the long texts of a column; return their length."""
+        texts = long_texts(job.values)
+        new = {id(each): len(each) for each in texts if id(each) not in self._texts}
+        self._texts.update(new)
+        size = sum(map(len, texts))
+        self._grow(size // TEXT_PER_VALUE, (size - sum(new.values())) // TEXT_PER_VALUE)
+        return size
+
+    def _scalars(self, job: Job, kind: type) -> Column:
+        if self._is_strict:
+            self._check_scalars(job, {kind})
+        if kind is bytearray:
             self._note_objects(job, bytearray, [len(each) // TEXT_PER_VALUE for each in job.values])
         try:
-            if kinds <= PLAIN:
-                kind, data = write_plain(job.values)
-                self._size += len(data) // TEXT_PER_VALUE
-                return Column(kind, Raw(data))
-            scalar = SCALARS[next(iter(kinds))]
+            scalar = SCALARS[kind]
             if scalar.kind in TIMES and not self._rules.is_current:
                 for zone in filter(is_pydantic_zone, map(attrgetter("tzinfo"), job.values)):
                     raise foreign_zone(zone)
             return Column(scalar.kind, Raw(scalar.write(job.values)))
         except ValueError as error:
-            is_of_zone = self._rules.is_current and Real.datetime in kinds
+            is_of_zone = self._rules.is_current and kind is Real.datetime
             raise Refused(job.path, f"holds {error}" + ", as in value.astimezone(timezone.utc)" * is_of_zone) from None
 
     def _sequences(self, job: Job, kind: type) -> Column:
@@ -241,7 +262,7 @@ class Writer:
         row = shape.row if shape.row is not None and set(lengths) == {len(shape.row)} else None
         fits = shape.sequence is not None and (shape.row is None or row is not None)
         self._check(job, lengths, fits=fits or any(each.is_array for each in shape.records), is_mapping=False)
-        is_short_tuple = issubclass(kind, tuple) and max(lengths) <= _FLAT_TUPLE_MAX
+        is_short_tuple = issubclass(kind, tuple) and max(lengths) <= _FEW
         if not is_short_tuple:
             self._note_objects(job, kind, lengths)
         common = None if shape.row is None else self._common(shape)
@@ -298,7 +319,7 @@ class Writer:
         is_named = record.is_subclass or (len(job.shape.records) > 1 and self._names(record, job.shape))
         info = table.RecordInfo(kind.__name__ if is_named else "", record.tag, [], [*attributes])
         for stored, field in (record.by_name if self._rules.is_current else record.fields).items():
-            if (kind, field.name) not in self._left_out:
+            if not self._left_out or (kind, field.name) not in self._left_out:
                 info.fields.append(stored)
                 self._waiting.append(Job(job, values_of(values, field.name), record.shapes[stored], field.name))
         for name in attributes:
@@ -334,15 +355,18 @@ class Writer:
 
         An object that contains itself comes again below an object of its own type.
         """
-        seen = self._shared.add(job.number, job.values, skips_empty=kind is tuple)
+        seen = self._shared.add(job.number, job.values, skips_empty=kind is tuple and not all(lengths or ()))
         size = len(job.values) + width * (len(job.values) if lengths is None else sum(lengths))
-        self._grow(size, seen and min(size, seen * (1 + width * max(lengths or [1]))))
+        if seen or self._size + size > self._size_max:
+            self._grow(size, min(size, seen * (1 + width * max(lengths or [1]))))
+        else:
+            self._size += size
         if issubclass(kind, tuple):
             return
         if seen and kind in job.kinds_above:
-            if contains_itself(self._unchecked):
+            self._suspects += 1
+            if self._suspects == (_SUSPECTS_MAX if self._rules.is_current else 1) and contains_itself(self._unchecked):
                 raise Refused(job.path, CYCLE)
-            self._unchecked = []
         job.kinds_above |= {kind}
 
 
