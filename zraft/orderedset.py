@@ -147,10 +147,21 @@ def _as_set(items: Iterable[Any]) -> AbstractSet[Any]:
     return items if isinstance(items, AbstractSet) else set(items)
 
 
+def _text_of(item: Any) -> str:
+    """Return a text for sorting that stays the same when the fields of a record are reordered."""
+    if isinstance(item, tuple):
+        return f"({', '.join(map(_text_of, item))})"
+    tables = ("__dataclass_fields__", "__struct_fields__", "__attrs_attrs__", "model_fields")
+    names = {getattr(field, "name", field) for table in tables for field in getattr(type(item), table, ())}
+    if not names:
+        return repr(item)
+    return type(item).__name__ + _text_of(tuple(getattr(item, name, None) for name in sorted(names)))
+
+
 def _in_order(items: Iterable[Any]) -> Iterable[Any]:
     if not isinstance(items, set | frozenset):
         return items
-    by_text = sorted(items, key=repr)
+    by_text = sorted(items, key=_text_of)
     try:
         return sorted(by_text)
     except TypeError:  # The items have no order of their own.

@@ -197,3 +197,19 @@ def test_field_that_is_not_enabled_does_not_count_as_set_in_a_model():
     assert digest_of(after.snapshot()) == digest_of(before.snapshot())
     after.follow(after.edition)
     assert after.state.held[0].model_fields_set == {"a"}
+
+
+def test_int_that_was_given_for_a_float_replays_as_a_float_under_a_wider_hint():
+    assert repr(call(holding(float | int), "echo", 1, client=holding(float))) == "1.0"
+
+
+def test_order_of_a_converted_set_outlasts_reordered_fields():
+    for names in ("xy", "yx"):
+        point = dataclasses.make_dataclass("Point", names, frozen=True)
+        assert [each.x for each in OrderedSet({point(x=2, y=1), point(x=1, y=2)})] == [1, 2]
+
+
+def test_field_of_a_model_may_default_to_none_under_any_hint():
+    model = pydantic.create_model("Item", note=(str, None))
+    (node := holding(model, model())).restore(list(node.snapshot()))
+    assert node.state.held == [model()]

@@ -8,11 +8,13 @@ from decimal import Decimal
 from typing import Any, NamedTuple
 
 import msgspec
+import pydantic
 import pytest
 
 from tests.replicated.holders import AT, as_released, call, holding, restarted
 from zraft.errors import InvalidRequest, MachineFailed, WrongArgument
 from zraft.machines.digest import digest_of
+from zraft.machines.failures import describe_error
 from zraft.machines.replicated import shell
 from zraft.machines.replicated.interface import decode_request
 from zraft.raft.types import Edition
@@ -145,3 +147,13 @@ def test_digests_of_different_values_differ():
     values += [1 << 70, 1 << 71, Decimal("1.0"), Decimal(1), time(1), time(1, fold=1), time(1, tzinfo=UTC)]
     values += ["a" * 2_000, b"a" * 2_000]
     assert len({digest_of(holding(Any, each).snapshot()) for each in values}) == len(values)
+
+
+def test_no_error_spells_out_a_graph():
+    head, cycle = history(kind=Pair)[-1], []
+    cycle.append(cycle)
+    assert describe_error(ValueError("bad", head)) == "ValueError: bad (too large to show)"
+    assert describe_error(ValueError(cycle)) == "ValueError: [[...]]"
+    for hint, value in ((int, head), (pydantic.create_model("Item", x=(int, 0)), {"x": head})):
+        with pytest.raises(WrongArgument):
+            call(holding(hint), "echo", value)

@@ -9,6 +9,7 @@ import signal
 import sys
 
 from zraft.errors import UnfitMachine, ZraftError
+from zraft.machines.errortext import text_of
 from zraft.machines.featurelevel import OWN_MACHINES
 from zraft.machines.machine import Errand
 from zraft.text import one_line
@@ -83,7 +84,7 @@ def answers_too_long(machine: str, size: int) -> ValueError:
 def describe_error(error: BaseException) -> str:
     """Return an exception as one line of limited length; never raises, even if the exception's own `__str__` does."""
     try:
-        text = str(error)
+        text = text_of(error)
     except BaseException as worse:  # noqa: BLE001 - an exception without a text must not stop a node
         reraise_ctrl_c(worse)
         text = f"its text is not available: {type(worse).__name__}"

@@ -43,7 +43,7 @@ if __name__ == "__main__":
     for _name in ("zraft", "zraft.hooks", "zraft.hooks.guard"):
         sys.modules[_name] = types.ModuleType(_name)
         sys.modules[_name].__path__ = [os.path.join(_ABOVE, *_name.split(".")[1:])]
-    sys.path.remove(_HERE)
+    sys.path.remove(os.path.dirname(os.path.realpath(__file__)))
 
 from zraft.hooks.guard import children
 from zraft.system import family, resources

@@ -27,7 +27,7 @@ if __name__ == "__main__":
     for _name, _path in (("zraft", _ABOVE[1]), ("zraft.hooks", _ABOVE[0]), ("zraft.hooks.guard", _HERE)):
         sys.modules[_name] = types.ModuleType(_name)
         sys.modules[_name].__path__ = [_path]
-    sys.path.remove(_HERE)
+    sys.path.remove(os.path.dirname(os.path.realpath(__file__)))
 
 from zraft.hooks.guard import children
 from zraft.hooks.guard.protocol import KEEPER_ORDERS, Decoder, Message, Writer

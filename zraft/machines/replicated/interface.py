@@ -112,6 +112,8 @@ class Method:
         self.decode_result = legacy.decoder(self.result_hint)
         self._fits_msgspec = fits_msgspec(arguments)
         self._has_options = len(self.required) < len(self.hints)
+        self._takes_floats = any(float in each.scalars for each in self._shapes.values())
+        """If so, the log gets the converted arguments: under a wider hint, an int would replay as an int."""
         self._is_plain = self._fits_msgspec and all(
             not each.is_any and each.scalars <= PLAIN and len(each.scalar_hints) == len(each.names)
             for each in self._shapes.values()
@@ -128,13 +130,13 @@ class Method:
             given = self._bind(*arguments, **options)
         except TypeError as error:
             raise self._wrong(str(error)) from None
-        if self._is_plain:
+        if self._is_plain and PLAIN.issuperset(map(type, (*arguments, *options.values()) if options else arguments)):
             try:
                 data = encode(given)
             except (*UNSTORABLE, RecursionError):
                 return self._encode_any(asdict(given))  # It keeps a large int, and says what is wrong with the rest.
             values = self.decode_legacy(data)
-            if self._has_options:
+            if self._has_options or self._takes_floats:
                 return encode((self.name, values, self._uses(values, ())[0], EXACT_CODEC, None, False, ()))
             return encode((self.name, msgspec.Raw(data), (), EXACT_CODEC, None, False, ()))
         return self._encode_any(asdict(given))

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Iterator
 from copy import deepcopy
 from functools import cache, partial
-from typing import Any
+from typing import Any, Optional
 
 import msgspec
 from msgspec import inspect as types
@@ -51,7 +51,8 @@ def fields_of(kind: Any, describe: Callable[[Any], types.Type]) -> Iterator[type
     """Yield the fields of a model. They are stored by their names, so an alias may change."""
     kind.model_rebuild()
     for name, each in declared(kind).items():
-        yield with_default(types.Field(name, name, describe(each.annotation)), each)
+        hint = Optional[each.annotation] if each.default is None else each.annotation  # noqa: UP045 - for x: str = None
+        yield with_default(types.Field(name, name, describe(hint)), each)
 
 
 def with_default(field: types.Field, info: Any) -> types.Field:

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from zraft.errors import InvalidRequest, WrongArgument, ZraftError
+from zraft.machines.errortext import text_of
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.records import flattened
 from zraft.machines.replicated.codec.scalars import TEXTUAL
@@ -132,7 +133,7 @@ def _outcome(method: Method, data: bytes) -> Outcome:
     except ZraftError as error:
         return Outcome(str(error), has_raised=True)
     except Exception as error:  # noqa: BLE001 - the class declares it, and the caller gets it
-        return Outcome(f"{method.name} raised {type(error).__name__}: {error}", has_raised=True)
+        return Outcome(f"{method.name} raised {type(error).__name__}: {text_of(error)}", has_raised=True)
     try:
         require_size("it", result, _SHOWN_MAX, "call the method from Python")
         return Outcome(json.dumps(msgspec.to_builtins(result, str_keys=True, enc_hook=_for_json), allow_nan=False))

@@ -13,6 +13,7 @@ from typing import Any, Literal, get_args, get_origin
 
 import msgspec
 
+from zraft.machines.errortext import text_of
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec import table
 from zraft.machines.replicated.codec.records import flattened, layout_of
@@ -260,7 +261,7 @@ class Converter:
         try:
             return models.validated(record.kind, value)
         except ValueError as error:
-            raise Misfit(str(error)) from error
+            raise Misfit(text_of(error)) from error
 
 
 def _member_for(value: Any, records: list[Record]) -> Record:
