@@ -52,7 +52,8 @@ class Nodes:
         return json.loads(self.cluster.run("status", "--json", code=None, **NEW).stdout or '{"nodes": []}')["nodes"]
 
     def warnings(self) -> list[str]:
-        return [text for row in self.status() for text in row["warnings"]]
+        """Return the warnings, without those of slow calls, which depend on the load of the host."""
+        return [text for row in self.status() for text in row["warnings"] if "keep each call below" not in text]
 
     def begin_load(self) -> None:
         with self._booked.open("w") as output:

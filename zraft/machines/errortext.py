@@ -34,7 +34,8 @@ def _is_small(values: list[Any]) -> bool:
 def _shown_parts(value: Any) -> list[Any]:
     if isinstance(value, BaseException):
         return list(value.args)
-    if callable(value) or isinstance(value, ModuleType) or type(value).__repr__ is object.__repr__:
+    kind: Any = type(value)
+    if callable(value) or kind is ModuleType or kind.__repr__ is object.__repr__:
         return []
-    fields = getattr(type(value), "__struct_fields__", ())  # The garbage collector may not know a Struct.
+    fields = getattr(kind, "__struct_fields__", ())  # The garbage collector may not know a Struct.
     return [getattr(value, name, None) for name in fields] or gc.get_referents(value)
