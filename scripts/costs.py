@@ -205,6 +205,24 @@ def put(cluster: Cluster, size: int) -> Figures:
         yield each_us(cluster.all_s, 50_000, lambda: work(50_000))
 
 
+def single(cluster: Cluster, size: int) -> Figures:
+    """All processes' µs for a put, with one in flight."""
+    while True:
+        yield each_us(cluster.all_s, size, lambda: [cluster.client.kv.put(b"key/%07d" % n, VALUE) for n in range(size)])
+
+
+def start(cluster: Cluster, size: int) -> Figures:
+    """All processes' ms from zraft cluster up until so many new nodes are ready."""
+    cluster.client.close()
+    while True:
+        cluster.run("cluster", "down")
+        before = sum(os.times()[2:4])
+        cluster.run("cluster", "up", "--nodes", str(size), "--detach", "--fresh", "--yes")
+        command_s = sum(os.times()[2:4]) - before
+        node = json.loads(cluster.run("cluster", "status", "--json"))["nodes"][0]["pid"]
+        yield (command_s + processor_s([os.getsid(node)])) * 1e3
+
+
 def idle(cluster: Cluster, size: int) -> Figures:
     """All processes' % of a core for nodes without work."""
     while True:
@@ -251,13 +269,15 @@ KINDS = {
     "old": Kind(old, 90_000),
     "waiters": Kind(waiters, 400),
     "put": Kind(put, 10_000, 3),
+    "single": Kind(single, 1_500, 3),
+    "start": Kind(start, 5, 5),
     "idle": Kind(idle, 0, 5),
     "keys": Kind(put, 500_000),
     "watches": Kind(watches, 5_000),
     "grants": Kind(grants, 3_000),
     "turns": Kind(turns, 400),
 }
-COMPARED = ("watchers", "leases", "old", "waiters", "put", "idle")
+COMPARED = ("watchers", "leases", "old", "waiters", "put", "single", "idle", "start")
 GROWING = ("keys", "old", "watchers", "watches", "grants", "turns")
 
 

@@ -1,6 +1,7 @@
 """The sockets of a client, and the event loop that serves them for its `ClientSession`."""
 
 from collections.abc import Callable, Container
+from math import inf
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -24,6 +25,9 @@ if TYPE_CHECKING:
 
 LEARN_EVERY_S = 1.0
 """How often a busy client asks for the list of nodes. Over time, all nodes that it knew may leave the cluster."""
+PROBE_AFTER, PROBE_EVERY = 0.2, 0.04
+"""After which share of the patience a client asks the other nodes who leads, and how often it asks the next of them."""
+PROBE_EVERY_MIN_S = 0.02
 LINGER_MS = 500
 """How long ZeroMQ may still send messages after the loop is closed."""
 
@@ -93,6 +97,8 @@ class EventLoop:
         """None until the cluster is known."""
         self._learn_at = monotonic() + LEARN_EVERY_S
         """When to ask for the list of nodes next. An answer that names an unknown leader triggers it earlier."""
+        self._probe_at, self._probes = inf, 0
+        """When to look for a silent leader next, and how often the other nodes were asked during this silence."""
         self._asked_for_nodes: dict[str, int] = {}
         """Links with an unanswered question for the list of nodes, and its id."""
         self._links: dict[str, Channel] = {}
@@ -160,6 +166,23 @@ class EventLoop:
             self._check_cluster(now)
         # After the answers, because they may have arrived in time; before a waiting caller checks its call again.
         self._session.expire(now, self._is_transferring)
+        if now >= self._probe_at:
+            self._probe(now)
+
+    def _probe(self, now: float) -> None:
+        """While the leader is silent, ask the other nodes in turn who leads. Each has one question at a time."""
+        sent_at, silent = self._session.oldest_attempt() or (inf, "")
+        self._probe_at = sent_at + PROBE_AFTER * self._patience_s
+        if now < self._probe_at:
+            if self._probes:
+                self._probes = 0
+                self._poll_awaited()
+            return
+        self._probe_at, self._probes = now + max(PROBE_EVERY_MIN_S, PROBE_EVERY * self._patience_s), self._probes + 1
+        if others := [node for node in self._links if node != silent and node not in self._asked_for_nodes]:
+            self._poll_answers_of(node := others[self._probes % len(others)])
+            self._ask_for_nodes(node)
+            self._take_reports(node, now)  # A link that refuses the question has read its monitor.
 
     def _is_transferring(self, node: NodeId) -> bool:
         return self._links[node].is_transferring()
@@ -183,7 +206,7 @@ class EventLoop:
         times = [at for at in (until, self._session.wakes_at(), *self._hello_at.values()) if at is not None]
         if self._topology is None and (self._writable or self._sought):
             times.append(now + RENEW_S)
-        return min(times) - now if times else None
+        return min(self._probe_at, *times) - now if times else None
 
     # Sending
 
@@ -221,6 +244,8 @@ class EventLoop:
             self._poll_answers_of(node)
             if id := self._links[node].send(request.message, request.batch):
                 self._session.sent(request, id, node, now)
+                if self._probe_at == inf:
+                    self._probe_at = now + PROBE_AFTER * self._patience_s
                 if now >= self._learn_at:
                     self._learn_at = now + LEARN_EVERY_S
                     self._ask_for_nodes(node)
@@ -279,6 +304,8 @@ class EventLoop:
         elif reply.id == self._asked_for_nodes.get(name):
             del self._asked_for_nodes[name]
             self._add_nodes(read_endpoints(reply), now, read_moved(reply, self._topology.endpoints))
+            if self._probes and reply.leader is not None and reply.header is not None:
+                self._session.leader_named(reply.leader, reply.header.term, now)
             return link.mistake is None
         else:
             self._session.received(name, reply, now, self._send_due)
@@ -403,7 +430,10 @@ class EventLoop:
         if node in self._readable:
             return
         self._links[node].take_reports()  # Earlier ones do not concern the request that is about to be sent.
-        self._readable = {node, *self._session.awaited_nodes(), *self._asked_for_nodes} & set(self._links)
+        self._poll_awaited(node)
+
+    def _poll_awaited(self, *more: str) -> None:
+        self._readable = {*more, *self._session.awaited_nodes(), *self._asked_for_nodes} & set(self._links)
         self._choose_sources()
 
     def _choose_sources(self) -> None:

@@ -35,6 +35,7 @@ from zraft.machines.kv.commands import (
     encode,
     printable,
 )
+from zraft.system.identity import Identity
 from zraft.wire.requests import From
 
 VALUE_SHOWN_MAX = 1_024
@@ -95,13 +96,16 @@ class Note(msgspec.Struct, omit_defaults=True):
     slot: int | None = None
     token: int = 0
     """In the record of a once."""
+    process: Identity | None = None
+    witness: str = ""
+    """With these two, a standby can prove that the process of a singleton has ended; see `patterns.reaper`."""
 
 
-def own_note(kind: str = "", *, slots: int = 0, slot: int | None = None, token: int = 0) -> bytes:
-    """Return the note of this process."""
+def own_note(kind: str = "", **fields: Any) -> bytes:
+    """Return the note of this process, with further fields of `Note`."""
     host = os.fsencode(os.uname().nodename).decode("utf-8", "replace")
     since_ms = time.clock_gettime_ns(time.CLOCK_REALTIME) // 1_000_000 if kind else None  # freezegun leaves this clock.
-    return msgspec.json.encode(Note(host, os.getpid(), kind, since_ms, slots, slot, token))
+    return msgspec.json.encode(Note(host, os.getpid(), kind, since_ms, **fields))
 
 
 def with_note(joining: Nested, limits: Limits | None, *, is_lock: bool) -> Nested:

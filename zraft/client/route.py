@@ -44,6 +44,8 @@ class Route:
         self._leaderless: set[NodeId] = set()
         """The nodes whose last refusal has named no leader."""
         self._served_by: NodeId | None = None
+        self._led_in: dict[NodeId, int] = {}
+        """The last term in which each node is known to have led."""
         self._busy: tuple[NodeId, float] | None = None
         """The leader that has left calls of this client waiting with its last answer, and until when that explains a timeout."""
 
@@ -69,7 +71,7 @@ class Route:
     def remove(self, node: NodeId) -> None:
         """Forget a node that has left the cluster."""
         self._nodes.remove(node)
-        for table in (self._suspected_until, self._unreachable_since, self._reasons, self._logged):
+        for table in (self._suspected_until, self._unreachable_since, self._reasons, self._logged, self._led_in):
             table.pop(node, None)
 
     def asked(self, node: NodeId) -> None:
@@ -77,9 +79,9 @@ class Route:
         self._nodes.remove(node)
         self._nodes.append(node)
 
-    def served(self, node: NodeId) -> None:
+    def served(self, node: NodeId, term: int = 0) -> None:
         """Record that `node` served a request for the leader, and so is the leader."""
-        self.leader, self.absence = node, ""
+        self.leader, self.absence, self._led_in[node] = node, "", term
         self._leaderless.discard(node)
         if node != self._served_by:
             _log.info("%s%s leads%s", node, self.of_cluster, f", after {self._served_by}" if self._served_by else "")
@@ -88,6 +90,24 @@ class Route:
         if self._reasons.pop(node, None) and self._logged.pop(node, None):
             _log.info("%s%s serves requests again", node, self.of_cluster)
         self._suspected_until.pop(node, None)
+
+    def replaces(self, silent: NodeId, leader: NodeId, term: int, now: float) -> bool:
+        """Record that `leader` leads in `term`; return whether that leader has replaced the node `silent`.
+
+        A node that is cut off may name a leader of the past, which is no reason to leave a slow leader.
+        """
+        if leader not in self._nodes or term < max(self._led_in.values(), default=0):
+            return False
+        self._led_in[leader] = term
+        if term <= self._led_in.get(silent, 0) or self.is_suspected(leader, now):
+            return False
+        self.silent(silent, now)
+        self.leader = leader
+        return True
+
+    def is_suspected(self, node: NodeId, now: float) -> bool:
+        """Return whether `node` has recently left a request unanswered."""
+        return self._suspected_until.get(node, 0.0) > now
 
     def note_backlog(self, node: NodeId, now: float, *, has_backlog: bool) -> None:
         """Record whether calls still wait after an answer of the leader."""

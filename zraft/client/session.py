@@ -237,6 +237,7 @@ class PendingRequest:
         """Attempts that were handed to ZeroMQ and not refused."""
         self.current: int | None = None
         """The attempt under way; None while the next one is due at `retry_at`."""
+        self.sent_at = 0.0
         self.silent_at = 0.0
         """When the current attempt is given up."""
         self.retry_at = 0.0
@@ -393,13 +394,20 @@ class ClientSession:
     def sent(self, request: PendingRequest, id: int, node: NodeId, now: float) -> None:
         """Record that an attempt was handed to ZeroMQ."""
         request.sent(id, node, now + self._patience_s + (QUERY_WATCH_S if request is self._watching.request else 0))
-        self._attempts[id] = request
+        request.sent_at, self._attempts[id] = now, request
         self.route.connected(node)
         self.route.asked(node)
 
     def awaited_nodes(self) -> set[NodeId]:
         """Return the nodes that have not answered an attempt that still counts."""
         return {node for request in self._pending() for node in request.attempts.values()}
+
+    def oldest_attempt(self) -> tuple[float, NodeId] | None:
+        """Return when and where the oldest attempt was sent that a leader should answer at once."""
+        prompt = (self._keep_alives.request, self._opening, self._writing, self._reading.request)
+        return min(
+            ((each.sent_at, each.attempts[each.current]) for each in prompt if each and each.current), default=None
+        )
 
     def wakes_at(self) -> float | None:
         """Return when the session needs attention if no message arrives; None for never."""
@@ -507,7 +515,7 @@ class ClientSession:
         if reply.outcome == Outcome.DENIED:  # Any node may say so; it need not be the leader.
             self._denied(request, reply)
             return
-        self.route.served(node)
+        self.route.served(node, 0 if reply.header is None else reply.header.term)
         if request is self._writing:
             if send_due is not None and len(self.writes) >= BATCH_COUNT_MAX and _is_carried_out(request, reply):
                 self._answered = request.calls
@@ -657,6 +665,13 @@ class ClientSession:
         self.route.disconnected(node, now)
         for request in self._pending():
             if request.current is not None and request.attempts.get(request.current) == node:
+                request.retry(now)
+
+    def leader_named(self, leader: NodeId, term: int, now: float) -> None:
+        """Take in which leader a node follows. Retry the requests that wait at a leader of an earlier term."""
+        for request in self._pending():
+            node = request.attempts.get(request.current or 0)
+            if node and request is not self._reading_any.request and self.route.replaces(node, leader, term, now):
                 request.retry(now)
 
     def shut_out(self, error: ClusterReplaced | KeyRefused) -> None:

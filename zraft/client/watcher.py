@@ -234,7 +234,8 @@ class Watcher:
         if may_ask_again and not (len(queries) and link.stirs(self._progress_s)):
             return None
         silence_s = max(0.0, min(SILENCE_S, own.answer_by - now))
-        reply = link.answer(silence_s, hears_bell=own is self._current and queries.may_be_replaced and silence_s > 0)
+        hears_bell = own is self._current and queries.may_be_replaced and silence_s > 0
+        reply = link.answer(silence_s, hears_bell=hears_bell, watches=len(queries))
         if reply is not None:
             own.answer_by = inf
         return reply

@@ -12,6 +12,8 @@ from zraft.wire.waiting import OUT, readable, wait
 
 SETTLE_S, SETTLE_MAX_S = 0.002, 0.05
 """A program that begins many watches at once needs one query for all: so long to wait for the next one, and in all."""
+_SETTLE_WATCHES, _SETTLE_SCALE_MAX = 500, 5.0
+"""A new query costs by its watches. So beyond that many, both times grow with them, up to this factor."""
 
 
 class WatchLink(Channel):
@@ -43,7 +45,7 @@ class WatchLink(Channel):
                 raise Unavailable("the node does not answer")
         return self.is_transferring()
 
-    def answer(self, silence_s: float, *, hears_bell: bool) -> Reply | None:
+    def answer(self, silence_s: float, *, hears_bell: bool, watches: int = 0) -> Reply | None:
         """Return the next reply, or None if the bell rings first.
 
         Raises
@@ -60,13 +62,14 @@ class WatchLink(Channel):
             if self.monitor in ready and self.take_reports():
                 break
             if self._bell.fileno() in ready:
-                hear(self._bell)
+                hear(self._bell, watches)
                 return None
         raise Unavailable("the node does not answer")
 
 
-def hear(bell: Bell) -> None:
+def hear(bell: Bell, watches: int = 0) -> None:
     """Read the bell until it is silent for a moment."""
-    until = monotonic() + SETTLE_MAX_S
-    while monotonic() < until and readable([bell.fileno()], SETTLE_S):
+    scale = min(max(1.0, watches / _SETTLE_WATCHES), _SETTLE_SCALE_MAX)
+    until = monotonic() + scale * SETTLE_MAX_S
+    while monotonic() < until and readable([bell.fileno()], scale * SETTLE_S):
         bell.clear()

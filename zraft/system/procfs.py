@@ -57,12 +57,15 @@ def listed_children(pid: int, threads_max: int | None = None) -> list[int]:
 def _parent(pid: int) -> int:
     """Return the parent of `pid`, or init if the process has ended or is hidden."""
     try:
-        with open(f"/proc/{pid}/stat", "rb") as file:
-            line = file.read()
+        return int(stat_fields(pid)[1])
     except UNREADABLE:
         return _CHILD_OF_INIT
-    # The command name in parentheses may contain spaces and parentheses. State and parent follow the last one.
-    return int(line[line.rindex(b")") + 2 :].split()[1])
+
+
+def stat_fields(pid: int) -> list[bytes]:
+    """Return the fields of ``/proc/PID/stat`` after the command's name, which may contain spaces and parentheses."""
+    with open(f"/proc/{pid}/stat", "rb") as file:
+        return file.read().rpartition(b")")[2].split()
 
 
 def status_fields(pid: int) -> dict[str, str]:

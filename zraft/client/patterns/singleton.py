@@ -15,12 +15,12 @@ from zraft.client import deadlocks
 from zraft.client.caller import Caller
 from zraft.client.leases import Lease
 from zraft.client.lockholders import SINGLETON, own_note, read_note
-from zraft.client.locks import Attempt, Lock, Turn, key_in_line
+from zraft.client.locks import key_in_line
 from zraft.client.locktimes import LockTimes
-from zraft.client.operations import Program
 from zraft.client.patterns import exits
 from zraft.client.patterns.lifecycle import Facts, Lifecycle, State
 from zraft.client.patterns.runs import Run, log
+from zraft.client.patterns.standby import StandbyLock, StandbyTurn
 from zraft.client.servers import warn_of_reloader
 from zraft.client.transactions import raw
 from zraft.errors import (
@@ -55,30 +55,6 @@ def _close_all() -> None:
         each.close()
 
 
-class _StandbyTurn(Turn):
-    """A place in the queue that reports the holder's entry, and whether this program is next."""
-
-    report: Callable[[KeyValue, bool], None]
-
-    def _before_waiting(self, attempt: Attempt) -> Program[None]:
-        for first in (yield from self._front(1)):
-            if first.key != self.key:
-                self.report(first, first.key == self.behind)
-
-
-class _StandbyLock(Lock):
-    """The lock of a singleton."""
-
-    def __init__(self, caller: Caller, name: bytes, ttl_s: float, report: Callable[[KeyValue, bool], None]) -> None:
-        super().__init__(caller, name, ttl_s, kind=SINGLETON)
-        self._report = report
-
-    def _new_turn(self, lease: Lease) -> Turn:
-        turn = _StandbyTurn(self._caller, self._name, lease)
-        turn.report = self._report
-        return turn
-
-
 class Singleton:
     """Work that runs in one process at a time; see `Client.singleton`. A forked process has no part in it.
 
@@ -101,7 +77,7 @@ class Singleton:
         times: LockTimes,
         new_run: Callable[[str, Callable[[], None]], Run],
     ) -> None:
-        self._lock = _StandbyLock(caller, raw(name), ttl_s, self._note_holder)
+        self._lock = StandbyLock(caller, raw(name), ttl_s, self._note_holder)
         if (limits := caller.limits) is not None:
             longest = key_in_line(raw(name), (1 << 63) - 1)
             check_entry(longest, own_note(SINGLETON), limits.key_bytes_max, limits.value_bytes_max)
@@ -112,7 +88,7 @@ class Singleton:
         self._process = this_process()
         self._closing, self._woken, self._closed = threading.Event(), threading.Event(), threading.Event()
         self._active: Lease | None = None
-        self._turn: Turn | None = None
+        self._turn: StandbyTurn | None = None
         self._is_in_outage = self._has_named_holder = False
         self._older_work: set[object] = set()
         """What the program's threads were doing before this turn."""
@@ -222,7 +198,8 @@ class Singleton:
             return
         halt_unless(self._process)
         if turn is not None:
-            turn.lease.on_renewal = self._woken.set
+            assert isinstance(turn, StandbyTurn), "the lock makes no other turns"
+            turn.on_renewal = self._woken.set
             self._turn, self.error = turn, None
             self._is_in_outage = self._has_named_holder = False
 
@@ -247,6 +224,7 @@ class Singleton:
 
     def _start_work(self) -> None:
         assert self._turn is not None, "the lock is held"
+        self._turn.witness.begin_work()
         self._older_work = set(threads.background_work(_CLOSING))
         self._run = self._new_run(self._name, self._woken.set)
         deadlocks.held[deadlocks.identity(self._caller, self._turn.line[:-1])] = self._run.is_current

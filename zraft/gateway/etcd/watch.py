@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import count
+from itertools import count, groupby
 
 from zraft.client.asynchronous import AsyncWatch
 from zraft.client.watches import TAKEN_BYTES_MAX, Revisions
@@ -19,6 +19,7 @@ from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.backlogs import StreamBacklog
 from zraft.gateway.etcd.failures import Code, failure_of
 from zraft.gateway.etcd.fields import SLICE_ENTRIES, end_of, fill_entry, size_of
+from zraft.gateway.etcd.readahead import ReadAhead
 from zraft.gateway.etcd.service import Call, Kind, Requests, Send, Service
 from zraft.gateway.users import Right
 from zraft.machines.kv.commands import Change, Range
@@ -38,11 +39,12 @@ service = Service("etcdserverpb.Watch")
 @service.method("Watch", "watch", pb.WatchRequest, Right.READ, Kind.DIALOGUE)
 async def watch(call: Call, requests: Requests, send: Send) -> None:
     """Send changes until the client goes; also after its last request."""
-    stream = _Stream(call, send)
+    stream, batches = _Stream(call, send), ReadAhead(requests)
     try:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(stream.follow())
-            await stream.serve(requests)
+            tasks.create_task(batches.fill())
+            await stream.serve(batches)
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
     finally:
@@ -77,12 +79,16 @@ class _Stream:
         self._turn = asyncio.Lock()
         """Held from taking changes until they are sent, and while a request is answered."""
 
-    async def serve(self, requests: Requests) -> None:
+    async def serve(self, batches: ReadAhead) -> None:
         """Answer the requests in order; never returns."""
-        async for request in requests:
-            async with self._turn:
-                await self._answer(request)
-        await asyncio.Future()
+        while True:
+            for creates, run in groupby(await batches.take(), lambda request: request.HasField("create_request")):
+                if creates:
+                    await self._create_all([each.create_request for each in run])
+                    continue
+                for request in run:
+                    async with self._turn:
+                        await self._answer(request)
 
     async def close(self) -> None:
         """End all watches."""
@@ -91,8 +97,6 @@ class _Stream:
 
     async def _answer(self, request: pb.WatchRequest) -> None:
         match request.WhichOneof("request_union"):
-            case "create_request":
-                await self._create(request.create_request)
             case "cancel_request" if (known := self._watches.get(request.cancel_request.watch_id)) is not None:
                 await self._forget(known)
                 await self._send(pb.WatchResponse(header=self._member.header(), watch_id=known.number, canceled=True))
@@ -101,9 +105,20 @@ class _Stream:
                 with suppress(Unavailable, Compacted, AccessDenied):
                     await self._tell_progress()
 
-    async def _create(self, request: pb.WatchCreateRequest) -> None:
+    async def _create_all(self, requests: list[pb.WatchCreateRequest]) -> None:
+        """Create watches in order, after one round trip to the leader for all of them."""
+        # The nodes refuse such a read if the gateway's key or the user may not see the range.
+        reads = (Range(*_range_of(each), count_only=True, uncounted=True) for each in requests)
+        revisions = await asyncio.gather(*map(self._member.revision, reads), return_exceptions=True)
+        for request, revision in zip(requests, revisions, strict=True):
+            async with self._turn:
+                await self._create(request, revision)
+
+    async def _create(self, request: pb.WatchCreateRequest, revision: int | BaseException) -> None:
         try:
-            made, revision = await self._begin(request)
+            if isinstance(revision, BaseException):
+                raise revision
+            made = await self._begin(request, revision)
         except (_Refused, InvalidRequest, AccessDenied) as refused:
             answer = pb.WatchResponse(header=self._member.header(), watch_id=NO_WATCH, created=True, canceled=True)
             answer.cancel_reason = _reason(refused)
@@ -113,11 +128,9 @@ class _Stream:
             self._await_more(made, has_sent=True)
         await self._send(answer)
 
-    async def _begin(self, request: pb.WatchCreateRequest) -> tuple[_Watch, int]:
-        """Return a new watch, and the store's revision."""
-        key, end = request.key or b"\0", end_of(request.range_end)
-        # The nodes refuse this read if the gateway's key or the user may not see the range.
-        revision = await self._member.revision(Range(key, end, count_only=True, uncounted=True))
+    async def _begin(self, request: pb.WatchCreateRequest, revision: int) -> _Watch:
+        """Return a new watch; `revision` is that of the store."""
+        key, end = _range_of(request)
         if 0 < request.start_revision <= revision:  # Its first changes come at once.
             await self._room.wait_for(TAKEN_BYTES_MAX)
             self._room.release()
@@ -147,7 +160,7 @@ class _Stream:
         except (InvalidRequest, AccessDenied):
             await self._forget(made)
             raise
-        return made, revision
+        return made
 
     async def _forget(self, gone: _Watch) -> None:
         del self._watches[gone.number]
@@ -234,6 +247,10 @@ class _Stream:
 
 class _Refused(Exception):
     """A watch cannot be created; the stream goes on."""
+
+
+def _range_of(request: pb.WatchCreateRequest) -> tuple[bytes, bytes | None]:
+    return request.key or b"\0", end_of(request.range_end)
 
 
 def _reason(error: _Refused | InvalidRequest | AccessDenied) -> str:

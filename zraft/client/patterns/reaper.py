@@ -1,0 +1,90 @@
+"""Removes the keys of ended processes from the queue of a singleton, so that a failover need not wait for the TTL.
+
+A standby watches the processes of its host that are ahead in the queue, since each of them may become the holder.
+"""
+
+import os
+import threading
+from itertools import islice
+from typing import NamedTuple
+
+from zraft.client.kv import KeyValueClient
+from zraft.client.lockholders import read_note
+from zraft.client.patterns import witness
+from zraft.client.patterns.runs import log
+from zraft.client.transactions import Compare, Delete
+from zraft.errors import ZraftError
+from zraft.machines.kv.commands import KeyValue, printable
+from zraft.system.descriptors import Bell
+from zraft.system.host import halt_unless, this_process
+from zraft.system.identity import Identity
+from zraft.wire.waiting import readable
+
+_WATCHED_MAX = 32
+"""How many processes a standby watches at a time; each takes a descriptor."""
+_POLL_S, _RETRY_S = 0.05, 0.5
+"""How often to look at a process without a descriptor, and to repeat a removal."""
+
+
+class _Ahead(NamedTuple):
+    entry: KeyValue
+    process: Identity
+    witness: str
+
+
+class Reaper:
+    """Watches the processes of some entries, in a thread, until `close`. Other hosts' entries cost no thread."""
+
+    def __init__(self, kv: KeyValueClient, own: Identity, entries: list[KeyValue]) -> None:
+        self._kv, self._process, self._is_closed, self._bell = kv, this_process(), False, Bell()
+        self._ahead = [
+            _Ahead(entry, note.process, note.witness)
+            for entry in entries
+            if (note := read_note(entry.value)) and note.process and note.process.scope == own.scope
+            if note.process != own
+        ]
+        if self._ahead:
+            threading.Thread(target=self._run, name="zraft-singleton-reaper", daemon=True).start()
+
+    def close(self) -> None:
+        """Have the thread end."""
+        self._is_closed = True
+        self._bell.ring()
+
+    def _run(self) -> None:
+        halt_unless(self._process)
+        while self._ahead and not self._is_closed:
+            ended = self._wait()
+            try:
+                self._remove(ended)
+            except ZraftError as error:
+                log.info("cannot remove the key of an ended process, and retries: %s", error)
+                readable([self._bell.fileno()], _RETRY_S)
+                halt_unless(self._process)
+            else:
+                self._ahead = [each for each in self._ahead if each not in ended and witness.is_unmarked(each.witness)]
+
+    def _wait(self) -> list[_Ahead]:
+        """Return the entries whose process has ended; wait first if there is none."""
+        opened = [(each, each.process.open()) for each in islice(self._ahead, _WATCHED_MAX)]
+        descriptors = [descriptor for _, descriptor in opened if descriptor is not None]
+        try:
+            # After the opening: a descriptor may be that of a later process with the same pid.
+            if ended := [each for each, _ in opened if each.process.has_ended()]:
+                return ended
+            ready = readable(
+                [self._bell.fileno(), *descriptors], _POLL_S if len(descriptors) < len(self._ahead) else None
+            )
+            halt_unless(self._process)
+            return [each for each, descriptor in opened if descriptor in ready]
+        finally:
+            for descriptor in descriptors:
+                os.close(descriptor)
+
+    def _remove(self, ended: list[_Ahead]) -> None:
+        for entry, process, name in ended:
+            if witness.is_unmarked(name):  # Only now, since the process may have started a child at its last moment.
+                same = Compare(entry.key, "create_revision", "=", entry.create_revision)
+                if self._kv.transaction(when=[same], then=[Delete(entry.key)]).succeeded:
+                    log.info("pid %d has ended, so its key %s is removed", process.pid, printable(entry.key))
+                witness.remove(name)

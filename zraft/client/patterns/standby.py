@@ -1,0 +1,69 @@
+"""The lock of a singleton. Its key names the process, and a standby watches the processes ahead in the queue."""
+
+from collections.abc import Callable
+
+from zraft.client.caller import Caller
+from zraft.client.leases import Lease
+from zraft.client.lockholders import SINGLETON, own_note
+from zraft.client.locks import Attempt, Lock, Turn
+from zraft.client.operations import Program
+from zraft.client.patterns.reaper import Reaper
+from zraft.client.patterns.witness import Witness
+from zraft.machines.kv.commands import KeyValue
+
+Report = Callable[[KeyValue, bool], None]
+"""Takes the holder's entry, and whether this program is next."""
+_AHEAD_MAX = 1_000
+
+
+class StandbyTurn(Turn):
+    """A place in the queue of a singleton."""
+
+    def __init__(self, caller: Caller, name: str | bytes, lease: Lease, report: Report) -> None:
+        super().__init__(caller, name, lease)
+        self._report, self.witness = report, Witness()
+        self._reaper: Reaper | None = None
+        self.on_renewal: Callable[[], None] | None = None
+        lease.on_renewal = self._renewed
+
+    def note(self, kind: str, *, holds: bool) -> bytes:
+        """Return the value of the key; without the identity of the process if the cluster's limit is too low."""
+        note, limits = own_note(kind, process=self.witness.identity, witness=self.witness.name), self._caller.limits
+        return note if limits is None or len(note) <= limits.value_bytes_max else own_note(kind)
+
+    def wait(self, attempt: Attempt) -> Program[bool]:
+        """Wait as `Turn.wait` does, and remove the keys of ended processes meanwhile."""
+        try:
+            return (yield from super().wait(attempt))
+        finally:
+            if self._reaper is not None:
+                self._reaper.close()
+
+    def _before_waiting(self, attempt: Attempt) -> Program[None]:
+        own = self.witness.identity if self._reaper is None else None
+        front = yield from self._front(1 if own is None else _AHEAD_MAX)
+        if ahead := [each for each in front if each.create_revision < self.token]:
+            self._report(ahead[0], ahead[0].key == self.behind)
+        if own is not None:  # No key can come ahead later.
+            self._reaper = Reaper(self._kv, own, ahead)
+
+    def _renewed(self) -> None:
+        self.witness.renew()
+        if self.on_renewal is not None:
+            self.on_renewal()
+
+    def _unwatch(self) -> None:
+        super()._unwatch()
+        self.lease.on_renewal = self._reaper = None
+        self.witness.close()
+
+
+class StandbyLock(Lock):
+    """The lock of a singleton."""
+
+    def __init__(self, caller: Caller, name: bytes, ttl_s: float, report: Report) -> None:
+        super().__init__(caller, name, ttl_s, kind=SINGLETON)
+        self._report = report
+
+    def _new_turn(self, lease: Lease) -> Turn:
+        return StandbyTurn(self._caller, self._name, lease, self._report)

@@ -1,0 +1,44 @@
+"""Reads the requests of a stream while earlier ones are answered, so that they can be answered in batches."""
+
+import asyncio
+from typing import Any
+
+from zraft.gateway.etcd.service import Requests
+
+_COUNT_MAX, _BYTES_MAX = 256, 16 << 10
+"""A batch ends with the request that reaches one of these."""
+
+
+class ReadAhead:
+    """The batches of one stream. Run `fill` as a task."""
+
+    def __init__(self, requests: Requests) -> None:
+        self._requests, self._bytes = requests, 0
+        self._batch: list[Any] = []
+        self._error: Exception | None = None
+        self._has_news, self._is_awaited = asyncio.Event(), asyncio.Event()
+
+    async def fill(self) -> None:
+        """Read requests until the stream ends."""
+        try:
+            async for request in self._requests:
+                self._batch.append(request)
+                self._bytes += request.ByteSize()
+                self._has_news.set()
+                if len(self._batch) >= _COUNT_MAX or self._bytes >= _BYTES_MAX:
+                    self._is_awaited.clear()
+                    await self._is_awaited.wait()
+        except Exception as error:  # noqa: BLE001 - `take` raises it, after the earlier requests
+            self._error = error
+            self._has_news.set()
+
+    async def take(self) -> list[Any]:
+        """Return the requests that have arrived; wait for the first, also after the end of the stream."""
+        while not self._batch:
+            if self._error is not None:
+                raise self._error
+            self._has_news.clear()
+            self._is_awaited.set()
+            await self._has_news.wait()
+        batch, self._batch, self._bytes = self._batch, [], 0
+        return batch
