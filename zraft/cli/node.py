@@ -95,10 +95,12 @@ def run(
         node = listed_node(settings, config_file, node)
         settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
     os.environ.setdefault("LOGURU_AUTOINIT", "False")  # Else loguru adds a sink that we would have to remove.
-    from zraft.node import identical, logsinks, server  # noqa: PLC0415 - only now, after the checks and that variable
+    from zraft.node import logsinks, server  # noqa: PLC0415 - only now, after the checks and that variable
 
     directory = None
     if node is None:
+        from zraft.node import identical  # noqa: PLC0415 - most clusters list their nodes
+
         directory = identical.take_directory(settings)
         node = directory.identity.node
     report = Report(settings.path, settings_of(settings, node), supervised is not None)

@@ -8,7 +8,7 @@ import msgspec
 import zmq
 
 from zraft.client.session import ClientSession, PendingRequest
-from zraft.client.topology import Topology, read_endpoints, read_moved, read_topology
+from zraft.client.topology import Topology, read_endpoints, read_moved, read_term, read_topology
 from zraft.errors import ClusterReplaced, KeyRefused, ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
@@ -304,8 +304,8 @@ class EventLoop:
         elif reply.id == self._asked_for_nodes.get(name):
             del self._asked_for_nodes[name]
             self._add_nodes(read_endpoints(reply), now, read_moved(reply, self._topology.endpoints))
-            if self._probes and reply.leader is not None and reply.header is not None:
-                self._session.leader_named(reply.leader, reply.header.term, now)
+            if self._probes and reply.leader is not None and (term := read_term(reply)):
+                self._session.leader_named(reply.leader, term, now)
             return link.mistake is None
         else:
             self._session.received(name, reply, now, self._send_due)

@@ -178,6 +178,12 @@ def read_endpoints(reply: requests.Reply) -> dict[NodeId, str]:
         return {}
 
 
+def read_term(reply: requests.Reply) -> int:
+    """Return the term in the answer to a hello; 0 from a node before zraft 0.12."""
+    term = reply.result.get("term") if isinstance(reply.result, dict) else None
+    return term if type(term) is int else 0
+
+
 def read_moved(reply: requests.Reply, known: Mapping[NodeId, str]) -> set[NodeId]:
     """Return the nodes that have left their `known` client endpoint, by an answer to a hello. A copy may still answer there."""
     try:

@@ -184,7 +184,7 @@ class GuardProcess:
 
         A renewal sent at this moment does not count.
         """
-        return sum(sent_ms < now_ms for _, sent_ms in self._unanswered)
+        return sum(sent_ms < now_ms for _, sent_ms in self._unanswered) if self._unanswered else 0
 
     def close(
         self, timeout_s: float, deliver: Callable[[dict[str, Any]], None], hurry: HurrySignal | None = None

@@ -16,6 +16,7 @@ from zraft.errors import ConfigError, UnfitMachine
 from zraft.machines import featurelevel, handover, reset
 from zraft.machines.catalog import commands as catalog
 from zraft.machines.catalog.store import Catalog
+from zraft.machines.classes import is_adapter
 from zraft.machines.escort import commands as escort
 from zraft.machines.escort.store import Escort
 from zraft.machines.failures import SHOWN_MAX, reraise_ctrl_c
@@ -26,8 +27,6 @@ from zraft.machines.keys.store import Keys
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import StateMachine
-from zraft.machines.replicated.adapter import Adapter
-from zraft.machines.replicated.base import Replicated
 from zraft.machines.user import loadcheck
 from zraft.machines.user.importpath import look_as_configured
 from zraft.machines.user.loadcheck import Unfit
@@ -159,10 +158,7 @@ def size_describers(machines: Mapping[str, StateMachine]) -> dict[str, Callable[
 
     They are for those who may not query the machines. The other built-in describers show no values anyway.
     """
-    own = {
-        name: _never_raising(each.describe_sizes) if isinstance(each, Adapter) else _size
-        for name, each in machines.items()
-    }
+    own = {name: _never_raising(each.describe_sizes) if is_adapter(each) else _size for name, each in machines.items()}
     return {**own, **DESCRIBERS, catalog.MACHINE: partial(catalog.describe, with_values=False), escort.MACHINE: _size}
 
 
@@ -182,6 +178,9 @@ def _never_raising(describe: Callable[[bytes], object]) -> Callable[[bytes], str
 
 
 def _create(path: str) -> StateMachine:
+    from zraft.machines.replicated.adapter import Adapter  # noqa: PLC0415 - most nodes have no class
+    from zraft.machines.replicated.base import Replicated  # noqa: PLC0415
+
     module_name, colon, class_name = path.partition(":")
     if not (module_name and colon and class_name):
         raise Unfit(f"{path!r} names no class; write pkg.mod:Class")

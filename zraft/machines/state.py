@@ -26,6 +26,7 @@ import msgspec
 from zraft.errors import AccessDenied, AnswerTooLong, InvalidRequest, StoreFull, UnfitMachine, ZraftError
 from zraft.machines import failures, featurelevel, handover
 from zraft.machines.catalog.store import Catalog
+from zraft.machines.classes import SHELL_MARK, is_adapter
 from zraft.machines.digest import digest_of
 from zraft.machines.keys.commands import Key
 from zraft.machines.keys.store import Keys
@@ -42,8 +43,6 @@ from zraft.machines.machine import (
     StateMachine,
 )
 from zraft.machines.quota import Quota
-from zraft.machines.replicated import shell
-from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.sessiontable import KEPT_BYTES_MAX, Session, SessionTable
 from zraft.machines.snapshotformat import SnapshotHead, read_snapshot, restore_machine, snapshot_of, write_snapshot
 from zraft.machines.user.calltimer import COMMAND, QUERY, Unwatched, Watch
@@ -395,15 +394,17 @@ class Machines:
             self._watch.end()
 
     def _query_watched(self, name: str, query: bytes) -> bytes:
-        if isinstance(machine := self._machines[name], Adapter):
+        if is_adapter(machine := self._machines[name]):
             machine.stand_at(self._here(name))
         self._watch.begin(name, QUERY, query)
         try:
-            if query.startswith(shell.MARK):
-                return shell.answer(machine.interface if isinstance(machine, Adapter) else None, query)
+            if query.startswith(SHELL_MARK):
+                from zraft.machines.replicated import shell  # noqa: PLC0415 - most nodes have no class
+
+                return shell.answer(machine.interface if is_adapter(machine) else None, query)
             return failures.as_bytes(machine.query(query))
         finally:
-            self.time_queries += isinstance(machine, Adapter) and machine.has_read_time
+            self.time_queries += is_adapter(machine) and machine.has_read_time
             self._watch.end()
 
     def _fitted(self, name: str, answer: bytes, answers: "_Answers") -> bytes:
@@ -551,7 +552,7 @@ class Machines:
             if (names and name not in names) or not self.has_begun(name):
                 continue
             try:
-                compared = machine.as_compared() if isinstance(machine, Adapter) else machine
+                compared = machine.as_compared() if is_adapter(machine) else machine
                 found[name] = digest_of(snapshot_of(name, compared))
             except SnapshotFailed as failure:
                 failed.append(f"{name} ({failure.why})")

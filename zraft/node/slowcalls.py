@@ -20,9 +20,9 @@ from loguru import logger
 
 from zraft.config import Config
 from zraft.errors import InvalidRequest
+from zraft.machines.classes import is_adapter
 from zraft.machines.machine import StateMachine
 from zraft.machines.registry import size_describers
-from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.user.calltimer import COMMAND, QUERY
 from zraft.machines.user.tracebacks import place_in, with_place
 from zraft.node import logsinks
@@ -70,9 +70,7 @@ class SlowCalls:
     ) -> None:
         self._names = {name: name.encode() for name in config.machines}
         self._describers = {(name, COMMAND): describe for name, describe in describers.items()}
-        self._describers |= {
-            (name, QUERY): describers[name] for name in machines if isinstance(machines[name], Adapter)
-        }
+        self._describers |= {(name, QUERY): describers[name] for name in machines if is_adapter(machines[name])}
         self._size_describers = size_describers(machines)
         self._long_ms = config.election.timeout_lower_ms / 2
         self._query_ms_max = max(QUERY_MS_MIN, config.supervisor.hung_after_ms)

@@ -427,6 +427,8 @@ class Raft(Voter):
         if self.pending_install is not None:
             self._writes.begins_after = self.pending_install
             self._handed_to_apply = self.log.last_applied
+        if not self.responses and self._writes.has_all(self.term, self.voted_for, self.log):
+            return None
         responses, self.responses = self.responses, []
         write = self._writes.next(HardState(self.term, self.voted_for), self.log, responses, self.now)
         self.writing_since = self._writes.since

@@ -132,7 +132,7 @@ class Follower:
 
     def _heartbeat(self, source: NodeId, message: Heartbeat) -> None:
         state, settings = self.state, self.state.settings
-        if state.log.last.term == state.term:
+        if state.log.last_term == state.term:
             # The leader sends min(its commit index, our match index). But our disk may have lost these entries since,
             # and hold leftovers now. An entry of this term certainly came from this leader, and then all entries before
             # it match too (paper figure 3).

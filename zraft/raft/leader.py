@@ -108,7 +108,7 @@ class Leader:
         if progress is None:
             return
         progress.heard_at = self.state.now
-        if isinstance(message, HeartbeatResponse | AppendEntriesResponse | InstallSnapshotResponse):
+        if isinstance(message, (HeartbeatResponse, AppendEntriesResponse, InstallSnapshotResponse)):
             known = self.reconfiguration.recognizes(source, message.disk_id)
             if not isinstance(message, HeartbeatResponse) and not known:
                 return  # From an unregistered data directory only heartbeat answers count; they register it.
@@ -239,7 +239,11 @@ class Leader:
         state.heard_time_ms = self.time_ms
         for peer, progress in self.progress.items():
             known = min(progress.match_index, state.log.commit_index)
-            required = state.required_machines if progress.lacks_any(state.required_machines) else None
+            required = (
+                state.required_machines
+                if state.required_machines and progress.lacks_any(state.required_machines)
+                else None
+            )
             promise = (progress.promised, self.reconfiguration.disk_id_of(peer) or "")
             state.send(peer, Heartbeat(state.term, known, number, required, state.heard_time_ms, *promise))
         self._confirm_rounds()

@@ -248,6 +248,11 @@ class Writes:
         """When the oldest unreported write was created; infinity if there is none."""
         return self._in_flight[0].since if self._in_flight else inf
 
+    def has_all(self, term: Term, voted_for: NodeId | None, log: Log) -> bool:
+        """Return whether there is nothing new to write."""
+        is_same = self._handed.term == term and self._handed.voted_for == voted_for
+        return is_same and self.lost is None and self.begins_after is None and not log.has_unwritten
+
     def next(self, standing: HardState, log: Log, responses: list[tuple[NodeId, Message]], now: float) -> Write | None:
         """Return a write of all that the disk does not have yet, with `responses` that wait for it.
 

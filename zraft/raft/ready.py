@@ -96,3 +96,9 @@ class Ready(msgspec.Struct, frozen=True):
     """For logs and monitors."""
     role_change: RoleChange | None
     """Last, so that everything before it is done when other components learn of the change."""
+
+    @property
+    def has_only_sends(self) -> bool:
+        """Whether all other fields are empty, as for a heartbeat."""
+        has_data = self.write or self.pieces or self.install or self.committed
+        return not (has_data or self.reads or self.lost_reads or self.notes or self.role_change)

@@ -24,6 +24,7 @@ from zraft.raft.types import (
     EntryId,
     HardState,
     Index,
+    Membership,
     NodeId,
     Role,
     Snapshot,
@@ -222,7 +223,7 @@ class State(ABC):
         again, it has been restored by a leader of the same or a later term. Then it holds everything that was committed
         by that time (paper §5.4.3).
         """
-        return self.log.last < self.acknowledged
+        return self.acknowledged.index > 0 and self.log.last < self.acknowledged
 
     @property
     def is_displaced(self) -> bool:
@@ -253,10 +254,12 @@ class State(ABC):
         if self.log.last_index == 0:
             return self.is_voter
         known = self.memberships
-        return any(
-            (self.id in each.voters or self.id in each.outgoing) and each.disk_ids.get(self.id) == self.settings.disk_id
-            for each in (known.current, *known.others(self.log.commit_index))
-        )
+        return self._votes_in(known.current) or any(map(self._votes_in, known.others(self.log.commit_index)))
+
+    def _votes_in(self, each: Membership) -> bool:
+        return (self.id in each.voters or self.id in each.outgoing) and each.disk_ids.get(
+            self.id
+        ) == self.settings.disk_id
 
     def may_vote_for(self, candidate_last: EntryId, registered_as: str | None) -> str:
         """Return why a candidate with that last entry can't get this node's vote; empty if it can (paper §5.4.1).

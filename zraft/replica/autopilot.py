@@ -58,7 +58,7 @@ class Pilot:
         self._raft = raft
         self._discovery = discovery
         self._log = log
-        self._look_at = -inf
+        self.look_at = -inf
         self._number: int | None = None
         """That of the last survey."""
         self._surveyed_at = -inf
@@ -76,9 +76,9 @@ class Pilot:
 
     def turn(self, now: float) -> None:
         """Act on the newest survey, if it is new."""
-        if now < self._look_at:
+        if now < self.look_at:
             return
-        self._look_at = now + LOOK_EVERY_MS
+        self.look_at = now + LOOK_EVERY_MS
         role = self._raft.role
         leader = role if isinstance(role, Leader) else None
         if leader is not self._leader or now > self._surveyed_at + STALE_MS:

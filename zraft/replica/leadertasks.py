@@ -99,6 +99,11 @@ class LeaderTasks:
         self._wakes_at = inf if leader is None else self._next_wake(leader, now)
         return self._wakes_at
 
+    @property
+    def polls(self) -> bool:
+        """Whether a task waits for the answers to a heartbeat, or for the wall clock."""
+        return (self._due_ms is not None and self._wakes_at == inf) or bool(self._machines.keys.next_end_ms)
+
     def _next_wake(self, leader: Leader, now: float) -> float:
         self._ask()
         due_ms = self._due_ms = self._next_due_ms()

@@ -77,7 +77,7 @@ class Moves:
         self._raft, self._addresses, self._network, self._random = raft, addresses, network, random
         self._own = raft.settings.endpoints
         self._timeout_ms = raft.settings.election_timeout_upper_ms
-        self._began_at = self._led_at = self._claim_at = raft.now
+        self._began_at = self.led_at = self._claim_at = raft.now
         """When this process started, when it last had a leader, and when its next claims may be sent."""
         self._heard_at: dict[NodeId, float] = {}
         self._answered: dict[NodeId, tuple[str, float]] = {}
@@ -173,7 +173,7 @@ class Moves:
         """Return what a node that does not lead has to say to a claim."""
         if self._raft.leader == node and self._raft.hears_leader():
             return self._still_there(node)
-        if now < self._led_at + UNHEARD_TIMEOUTS * self._timeout_ms:
+        if now < self.led_at + UNHEARD_TIMEOUTS * self._timeout_ms:
             return ""
         return f"there is no leader that could store the move; start the other voters, or {self._by_hand}"
 
@@ -229,6 +229,12 @@ class Moves:
 
     # -- this node's claims --------------------------------------------------------------------------------------------
 
+    @property
+    def polls(self) -> bool:
+        """Whether a member moves, or has moved, so that claims may be due before `deadline`."""
+        raft = self._raft
+        return bool(self._ahead or self._addresses.orders or raft.memberships.current.moves) or raft.waits_for_move
+
     def turn(self, now: float) -> None:
         """Send the claims that are due; as the leader, store what the operator has ordered."""
         raft, own = self._raft, self._own
@@ -238,7 +244,7 @@ class Moves:
             self.deadline = inf
             return
         if raft.hears_leader():
-            self._led_at = now
+            self.led_at = now
         if self._ahead:
             self._forget_ahead(now)
         if self._addresses.orders or raft.is_ordered_here:
@@ -247,7 +253,7 @@ class Moves:
             self._claim_at = now + raft.settings.election_timeout_lower_ms
             self._claim(own, now)
             self._reminders.log(self.conflicts(now), now)
-        self.deadline = max(self._claim_at, self._led_at + UNHEARD_TIMEOUTS * self._timeout_ms)
+        self.deadline = max(self._claim_at, self.led_at + UNHEARD_TIMEOUTS * self._timeout_ms)
 
     def _follow_orders(self, now: float) -> None:
         raft = self._raft
@@ -277,7 +283,7 @@ class Moves:
             is_logged = raft.id in current.endpoints and not raft.is_displaced
             is_due = now > role.timer_from + self._timeout_ms
             return is_behind and is_logged and is_due and not progress.is_too_old(featurelevel.MOVES)
-        heard_at = max(self._led_at, self._heard_at.get(peer, self._began_at))
+        heard_at = max(self.led_at, self._heard_at.get(peer, self._began_at))
         return raft.waits_for_move or now >= heard_at + UNHEARD_TIMEOUTS * self._timeout_ms
 
     # -- what people are told ------------------------------------------------------------------------------------------
@@ -295,7 +301,7 @@ class Moves:
 
     def _waiting(self, now: float) -> str:
         raft = self._raft
-        if self._own is None or not raft.waits_for_move or now < self._led_at + LASTING_TIMEOUTS * self._timeout_ms:
+        if self._own is None or not raft.waits_for_move or now < self.led_at + LASTING_TIMEOUTS * self._timeout_ms:
             return ""
         return (
             f"{raft.id} is not moved to {self._own.peer}: no member answers there; if their addresses have changed too,"

@@ -7,6 +7,7 @@ disk and guard; a simulator supplies virtual ones. The code between them is the 
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
+from math import inf
 from typing import Any
 
 import msgspec
@@ -19,7 +20,16 @@ from zraft.machines.work import Work
 from zraft.raft import invariants
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
-from zraft.raft.messages import AppendEntries, Heartbeat, InstallSnapshot, Message, PreVote, RequestVote
+from zraft.raft.messages import (
+    AppendEntries,
+    AppendEntriesResponse,
+    Heartbeat,
+    HeartbeatResponse,
+    InstallSnapshot,
+    Message,
+    PreVote,
+    RequestVote,
+)
 from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.state import Settings
 from zraft.raft.types import STOPPING, Editions, Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
@@ -68,10 +78,14 @@ from zraft.wire.scriptlease import Notice, PeerMessage
 
 ROUNDS_LOST_EVERY_MS = 10_000.0
 """A leader without a quorum loses several heartbeat rounds before it steps down. One line of the log says so."""
+QUIET_MS_MAX = 1_200
+"""Every part gets a turn at least so often. The comparison of answers causes a full turn each second anyway."""
 BEHIND_MS = 3_000
 """A node that has had entries to apply for so long without a break says so."""
 ENTRY_KEPT_BYTES_MAX = 16 << 10
 """The event text of a larger entry is made at once; otherwise the queued event would keep the whole entry in memory."""
+_ROUTINE = frozenset({Heartbeat, HeartbeatResponse, AppendEntriesResponse})
+"""The messages that concern only the core, unless its `Ready` says more."""
 
 
 class Replica:
@@ -126,6 +140,8 @@ class Replica:
     """Since when entries have waited to be applied."""
     _led = False
     """Whether this node was leader at the last role change."""
+    _quiet_until = _parts_deadline = -inf
+    """Until when only the core and the script lease have work, unless news arrives; the other parts' next deadline."""
     busy = False
     """More work is ready than one turn may do. Call `turn` again at once, after polling the sockets."""
 
@@ -259,6 +275,8 @@ class Replica:
         self, source: NodeId, message: PeerMessage, address: str = "", generation: Generation = ORIGINAL
     ) -> None:
         """Handle a message from a peer or from its guard. `address` is where the peer says that it is."""
+        if type(message) not in _ROUTINE or generation != self.generations.mark.generation:
+            self._quiet_until = -inf
         if isinstance(message, Notice):
             self.lease_holder.notices.take(source, message)
         elif isinstance(message, Presence):
@@ -280,7 +298,7 @@ class Replica:
             return
         if not self.moves.admits(source, address, message, self._now):
             return
-        if isinstance(message, PreVote | RequestVote) and message.notice:
+        if isinstance(message, (PreVote, RequestVote)) and message.notice:
             self.lease_holder.notices.handle_attached(source, message.notice)
         if isinstance(message, Heartbeat):
             self._heartbeat("received", source, message.round)
@@ -292,6 +310,8 @@ class Replica:
 
     def request(self, client: bytes, request: Any, batch: bytes | None, key: Key | None = None) -> None:
         """Handle a request from a client. With a `key`, it must have passed `Access.check`; None stands for the secret."""
+        if type(request) is not StatusRequest:
+            self._quiet_until = -inf
         match request:
             case Hello():
                 hello = self.hello()
@@ -324,7 +344,7 @@ class Replica:
 
     def hello(self) -> dict[str, Any]:
         """Return the answer to a `Hello`."""
-        hello = {"node": self.raft.id, "leader": self.raft.leader, **self._host.hello()}
+        hello = {"node": self.raft.id, "leader": self.raft.leader, "term": self.raft.term, **self._host.hello()}
         current = self.raft.memberships.current
         former = {node: [each.client for each in left] for node, left in self._addresses.former(current).items()}
         rare = {"barred": current.barred, "former": former, "refusal": self.generations.refusal()}
@@ -341,6 +361,7 @@ class Replica:
 
         Never call this while a `Ready` is carried out: a finished snapshot of the leader would change the log under it.
         """
+        self._quiet_until = -inf
         self._count_writes()
         self._compaction.handle_disk_events()
 
@@ -378,8 +399,32 @@ class Replica:
     def turn(self) -> None:
         """Carry out everything that is ready, as far as the budget of a turn allows; see `zraft.replica.budget`."""
         self.busy = False
-        is_late, now_ms = self._budget(), self._environment.clock.now_ms
-        self.pending.handle_early(self._now)
+        if self._now >= self._quiet_until:
+            self._full_turn(self._budget())
+        elif (ready := self.raft.ready()) is None or ready.has_only_sends:
+            self._quiet_turn(ready)
+        else:
+            self._carry_out(ready, is_late := self._budget())
+            self._full_turn(is_late)
+
+    def _quiet_turn(self, ready: Ready | None) -> None:
+        """Send heartbeats or their answers, and renew the script lease. No other part has work."""
+        if ready is not None:
+            self._send(ready.sends)
+        invariants.check(self.raft)
+        self._compaction.after_heartbeat = False
+        if self._led or self.raft.hears_leader():
+            self.moves.led_at = self._now
+        lease = self.lease_holder
+        if self._led or lease.is_stale or self._now >= lease.deadline:
+            self.busy = lease.turn(self._environment.clock.now_ms())
+        self.deadline = min(self.raft.deadline, lease.deadline, self._parts_deadline)
+
+    def _full_turn(self, is_late: IsLate) -> None:
+        """Give every part its turn."""
+        now_ms = self._environment.clock.now_ms
+        if self.pending.deadline < inf:
+            self.pending.handle_early(self._now)
         if self._led:
             self._propose(is_late)
         if self._pilot is not None:
@@ -392,7 +437,6 @@ class Replica:
             self._replay_check.turn(self._now)
         while not self.busy and (ready := self.raft.ready()) is not None:
             self._carry_out(ready, is_late)
-            self.busy = bool(ready.committed) and ready.committed[-1].index < self.raft.log.commit_index
         applied, last = self.raft.log.last_applied, self.raft.log.last_index
         self.busy = self._worker.run(is_late) or self.busy
         self.busy = (self._led and self.pending.answer_keep_alives(self._budget, now_ms)) or self.busy
@@ -405,8 +449,11 @@ class Replica:
         self.busy = self.lease_holder.turn(now) or self.busy
         self.busy = self._commit_poll.turn(now, is_watched=self.pending.watches.is_waiting) or self.busy
         self._commit_record.turn(now)
-        self.deadline = min(
-            self.raft.deadline,
+        self._plan(now)
+
+    def _plan(self, now: float) -> None:
+        """Set the next deadline, and until when turns may be quiet."""
+        due = min(
             self.generations.deadline,
             self._commit_record.deadline,
             self.moves.deadline,
@@ -415,11 +462,25 @@ class Replica:
             self._query_watches.deadline,
             self._commit_poll.deadline,
             self._compaction.deadline,
-            self.lease_holder.deadline,
         )
         if self._led:
-            self.deadline = min(self.deadline, self.pending.expiry.deadline, self._leader_tasks.deadline(now))
-            self.deadline = min(self.deadline, self._handovers.deadline(now))
+            due = min(
+                due, self.pending.expiry.deadline, self._leader_tasks.deadline(now), self._handovers.deadline(now)
+            )
+        self._parts_deadline, self.deadline = due, min(due, self.raft.deadline, self.lease_holder.deadline)
+        if self.busy or self._polls():
+            self._quiet_until = -inf
+        else:
+            look_at = inf if self._pilot is None else self._pilot.look_at
+            self._quiet_until = min(due, look_at, self._verifier.due_at, now + QUIET_MS_MAX)
+
+    def _polls(self) -> bool:
+        """Return whether a part waits for something that has no deadline, and so must look after each heartbeat."""
+        if self.raft.role.leader is None or self._compaction.deadline < inf or self._replay_check.is_comparing:
+            return True
+        if self._led and (not self._levels.is_done or self._leader_tasks.polls or self._machines.handover is not None):
+            return True
+        return self.moves.polls
 
     def _propose(self, is_late: IsLate) -> None:
         """Propose what a leader does without a request."""
@@ -452,6 +513,7 @@ class Replica:
             self._behind_since = self._behind_since if self._committed else self._now
             self._committed += ready.committed
             self._worker.run(is_late)
+            self.busy = ready.committed[-1].index < self.raft.log.commit_index
         if ready.reads:
             self.pending.confirmed(self._leader_tasks.confirmed(ready.reads))
         if ready.lost_reads:

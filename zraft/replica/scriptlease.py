@@ -114,7 +114,7 @@ class LeaseHolder:
         """Whether the guard was told that the lease has no deadline, because scripts are paused."""
         self._bounded_at = -1
         """`LeaseState.changes` when this node proposed an entry that gives the lease a deadline again."""
-        self._is_stale = True
+        self.is_stale = True
         """Something has happened since the last update."""
         self._last_seen = (False, 0, 0, False)
         """State of core and log at the last update."""
@@ -130,7 +130,7 @@ class LeaseHolder:
     def role_changed(self, reason: str) -> None:
         """Handle a new role or term."""
         raft = self._raft
-        self._reason, self._is_stale = reason, True
+        self._reason, self.is_stale = reason, True
         if self._transfer_reason and not isinstance(raft.role, Leader):
             self._reason, self._transfer_reason = self._transfer_reason, ""
         if raft.leader is not None and raft.leader != raft.id:
@@ -142,11 +142,11 @@ class LeaseHolder:
 
     def fitness_changed(self) -> None:
         """Handle a change in the health check, which no report or message announces."""
-        self._is_stale = True
+        self.is_stale = True
 
     def reported(self, report: dict[str, Any]) -> dict[str, Any] | None:
         """Handle a report of the guard; return the data of the event that it describes, if any."""
-        self._is_stale = True
+        self.is_stale = True
         if self._is_end_of_lease(report) and self._scheduler.lease_term == self._raft.term:
             # A leader without the lease steps down, so that the next leader can have both. It never gets the lease of
             # this term back.
@@ -193,8 +193,8 @@ class LeaseHolder:
         raft = self._raft
         changes = (self._machines.lease_state.changes, raft.memberships.changed_at)
         seen = (raft.is_established, *changes, raft.is_removed)
-        if self._is_stale or self.notices.has_news or seen != self._last_seen or now >= self.deadline:
-            self._is_stale, self._last_seen, self._core_called = False, seen, False
+        if self.is_stale or self.notices.has_news or seen != self._last_seen or now >= self.deadline:
+            self.is_stale, self._last_seen, self._core_called = False, seen, False
             self._update(now)
             return self._core_called
         if self._guard_claim.term == raft.term and isinstance(raft.role, Leader) and not self._guard_unbounded:

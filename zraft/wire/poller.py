@@ -57,8 +57,10 @@ class Poller:
 
         Now and then a socket among them has no message.
         """
-        ready: set[Source] = {socket for socket in self._unsure if waits(socket)}
-        self._unsure.clear()
+        ready: set[Source] = set()
+        while self._unsure:
+            if waits(socket := self._unsure.pop()):
+                ready.add(socket)
         for fd, _ in self._poll.poll(0 if ready else timeout_ms):
             ready.add(self._sources[fd])
         return ready

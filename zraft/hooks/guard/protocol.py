@@ -266,9 +266,12 @@ def flaw(message: object, kinds: Kinds) -> str | None:
     return f"{kind} with a wrong {', '.join(wrong)}" if wrong else None
 
 
+_as_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
+
+
 def encode(message: Mapping[str, object]) -> bytes:
     """Return the line for `message`. It is ASCII, so that environment variables that are not UTF-8 arrive unchanged."""
-    return json.dumps(message, separators=(",", ":"), allow_nan=False).encode("ascii") + b"\n"
+    return _as_json(message).encode("ascii") + b"\n"
 
 
 class Writer:

@@ -21,6 +21,7 @@ from zoneinfo import ZoneInfoNotFoundError
 import msgspec
 
 from zraft.errors import InvalidRequest, WrongArgument
+from zraft.machines.classes import EXACT, GRAPHS
 from zraft.machines.failures import MissingZone
 from zraft.machines.machine import Applied, not_in_force
 from zraft.machines.replicated import legacy, snapshots
@@ -46,7 +47,7 @@ from zraft.machines.replicated.interface import (
     decode_request,
     interface_of,
 )
-from zraft.machines.replicated.names import EXACT, GRAPHS, command_name, error_name, record_name
+from zraft.machines.replicated.names import command_name, error_name, record_name
 from zraft.machines.replicated.offer import Offer
 from zraft.machines.replicated.querytime import QueryPlace
 from zraft.raft.types import Edition

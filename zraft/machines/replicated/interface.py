@@ -14,6 +14,7 @@ from msgspec import UNSET
 from msgspec.structs import asdict
 
 from zraft.errors import ConfigError, InvalidRequest, MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
+from zraft.machines.classes import EXACT, GRAPHS
 from zraft.machines.replicated import legacy
 from zraft.machines.replicated.answers import Errors, Form, Raised, decode_graph, rebuilt
 from zraft.machines.replicated.base import Replicated
@@ -27,15 +28,7 @@ from zraft.machines.replicated.codec.shapes import Record, shape_of
 from zraft.machines.replicated.codec.sharing import size_of
 from zraft.machines.replicated.codec.table import Graph, Refused, Rules, Unreadable, encode
 from zraft.machines.replicated.hints import PLAIN, UNSTORABLE, Records, is_default, records_in
-from zraft.machines.replicated.names import (
-    EXACT,
-    GRAPHS,
-    argument_name,
-    field_name,
-    record_name,
-    subclass_name,
-    titles_of_namesakes,
-)
+from zraft.machines.replicated.names import argument_name, field_name, record_name, subclass_name, titles_of_namesakes
 from zraft.machines.replicated.reading import MARK, Mark, declared_in, hints_of, marked_in, parameters_of
 from zraft.machines.replicated.typeinfo import fits_msgspec
 

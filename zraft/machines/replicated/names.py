@@ -8,11 +8,6 @@ from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.hints import Records
 from zraft.machines.replicated.typeinfo import inner_types
 
-EXACT = "the codec of zraft 0.11"
-"""Is in the edition of each class from feature level 6 on. Until it is in force, the `legacy` codec is used."""
-GRAPHS = "the codec of zraft 0.12"
-"""The same from feature level 7 on; see `Rules.is_current`."""
-
 
 def command_name(method: str) -> str:
     """Return the name of a command."""

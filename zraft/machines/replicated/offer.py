@@ -6,6 +6,7 @@ from typing import Any, get_origin
 import msgspec
 from msgspec import inspect as types
 
+from zraft.machines.classes import EXACT, GRAPHS
 from zraft.machines.replicated import defaults, narrowing
 from zraft.machines.replicated.answers import hints_in
 from zraft.machines.replicated.base import Replicated
@@ -13,8 +14,6 @@ from zraft.machines.replicated.family import subclasses_of
 from zraft.machines.replicated.hints import Records, default_kinds, default_of, kinds_in, records_in
 from zraft.machines.replicated.interface import interface_of
 from zraft.machines.replicated.names import (
-    EXACT,
-    GRAPHS,
     argument_name,
     command_name,
     error_name,

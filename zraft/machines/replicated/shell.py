@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from zraft.errors import InvalidRequest, WrongArgument, ZraftError
+from zraft.machines.classes import SHELL_MARK
 from zraft.machines.errortext import text_of
 from zraft.machines.replicated import models
 from zraft.machines.replicated.codec.records import flattened
@@ -21,8 +22,6 @@ from zraft.machines.replicated.codec.shapes import ANY, Shape, shape_of
 from zraft.machines.replicated.codec.sharing import require_size
 from zraft.machines.replicated.interface import Interface, Method
 
-MARK = b"\xc1zraft/shell"
-"""Begins each of these queries. No msgpack begins so."""
 _SHOWN_MAX = 6 << 20
 """So many values fill the largest answer, as JSON."""
 
@@ -68,13 +67,13 @@ _decode = msgspec.msgpack.Decoder(ListMethods | Encode | Decode).decode
 
 def query_of(asked: ListMethods | Encode | Decode) -> bytes:
     """Return a query as it is sent."""
-    return MARK + _encode(asked)
+    return SHELL_MARK + _encode(asked)
 
 
 def answer(interface: Interface | None, query: bytes) -> bytes:
-    """Answer a query that begins with `MARK`; `interface` is None for a class with four methods."""
+    """Answer a query that begins with `SHELL_MARK`; `interface` is None for a class with four methods."""
     try:
-        asked = _decode(query[len(MARK) :])
+        asked = _decode(query[len(SHELL_MARK) :])
     except (msgspec.MsgspecError, ValueError):
         raise InvalidRequest("not a query of zraft machine") from None
     if isinstance(asked, ListMethods):

@@ -9,9 +9,9 @@ from contextlib import contextmanager
 from itertools import chain, islice
 
 from zraft.errors import StorageError
+from zraft.machines.classes import is_adapter
 from zraft.machines.failures import describe_error, reraise_ctrl_c
 from zraft.machines.machine import StateMachine
-from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.user.tracebacks import definition_of, locate_error, place_of, with_place
 
 _BYTES = bytes | bytearray | memoryview
@@ -82,7 +82,7 @@ def _failure_of(name: str, machine: StateMachine) -> Iterator[None]:
 
 def _located(error: BaseException, machine: StateMachine) -> str:
     """Return an exception with its place. For a `Replicated` class no line of the user may have run: then that of the class."""
-    if isinstance(machine, Adapter) and not place_of(error):
+    if is_adapter(machine) and not place_of(error):
         return with_place(describe_error(error), definition_of(type(machine.state)))
     return locate_error(error)
 

@@ -4,9 +4,9 @@ import copy
 import inspect
 from collections.abc import Callable
 
+from zraft.machines.classes import is_adapter
 from zraft.machines.failures import reraise_ctrl_c
 from zraft.machines.machine import StateMachine
-from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.user import chunks
 from zraft.machines.user.tracebacks import definition_of, with_place
 
@@ -36,8 +36,8 @@ def spare_of(machine: StateMachine) -> StateMachine | None:
 
     To create a second one instead would repeat whatever its creation does, however long that takes.
     """
-    if isinstance(machine, Adapter):
-        return Adapter(type(machine.state))  # It holds only data.
+    if is_adapter(machine):
+        return type(machine)(type(machine.state))  # It holds only data.
     if hasattr(machine, "__del__"):
         return None
     try:

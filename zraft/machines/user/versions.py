@@ -5,21 +5,23 @@ and the snapshots may need it. A node that lacks any of it does not go on.
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from zraft.errors import UnfitMachine
 from zraft.machines import featurelevel, reset
+from zraft.machines.classes import is_adapter
 from zraft.machines.failures import refusal_answer
 from zraft.machines.machine import Observer, StateMachine, not_in_force
 from zraft.machines.registry import DESCRIBERS
-from zraft.machines.replicated.adapter import Adapter
-from zraft.machines.replicated.narrowing import packed, unpacked
 from zraft.machines.user.chunks import restore
 from zraft.raft.types import AS, AS_DEFAULT, Edition, Editions, Entry, EntryKind
 from zraft.text import one_line
 from zraft.wire.requests import Batch, BatchHead, MachineView
+
+if TYPE_CHECKING:
+    from zraft.machines.replicated.adapter import Adapter
 
 THE_MACHINE = "the machine"
 """Stands for a machine as a whole, where the names of an edition stand for its parts."""
@@ -35,7 +37,7 @@ _decode_batch = msgspec.msgpack.Decoder(Batch).decode
 
 def edition_of(machine: StateMachine) -> Edition:
     """Return the edition of a user's machine. In a class with four methods, `version` may also mean something else."""
-    if isinstance(machine, Adapter):
+    if is_adapter(machine):
         return machine.edition
     version = getattr(type(machine), "version", 1)
     return Edition(version if type(version) is int and 1 <= version < 1 << 63 else 1)
@@ -70,6 +72,8 @@ def merged(known: Editions, more: Editions) -> Editions:
 def _combined(editions: list[Edition], pick: Callable[[list[int]], int], join: Callable[..., set[Any]]) -> Edition:
     if all(each == editions[0] for each in editions):
         return editions[0]
+    from zraft.machines.replicated.narrowing import packed, unpacked  # noqa: PLC0415 - most nodes have no class
+
     names, all_names = join(*(set(e.names) for e in editions)), join(*(set(e.all_names) for e in editions))
     hints = packed(join(*(unpacked(each.hints) for each in editions)))
     older = join(*(set(each.names + each.details) for each in editions))
@@ -101,7 +105,7 @@ class OwnMachines:
         """What their classes can do on this node."""
         self.in_force: Editions = {}
         """Part of the replicated state. It is replaced, and never changed."""
-        self.classes = {name: each for name, each in self._machines.items() if isinstance(each, Adapter)}
+        self.classes = {name: each for name, each in self._machines.items() if is_adapter(each)}
         """Those that are `Replicated` classes."""
         self.ungated = frozenset(self._machines.keys() - self.classes.keys())
         """Those that work below `featurelevel.OWN_MACHINES` too, as in older versions. So they may have data by then."""
@@ -161,7 +165,7 @@ class OwnMachines:
                     f"the class of the state machine {name} is too old, or has lost something: it lacks {listed(lacking)}, which "
                     f"the cluster's data may need; put that back, even if you use it no more. {_AFRESH}"
                 )
-            if isinstance(machine, Adapter):
+            if is_adapter(machine):
                 _require_fit(name, machine, edition)
 
     def check_log(self, entries: Iterable[Entry], level: int) -> None:
@@ -186,7 +190,7 @@ class OwnMachines:
         return [one_line(f"the state machine {name} {text}") for name, text in texts if text]
 
 
-def _require_fit(name: str, machine: Adapter, edition: Edition) -> None:
+def _require_fit(name: str, machine: "Adapter", edition: Edition) -> None:
     if narrowed := machine.offer.narrowed(edition):
         raise UnfitMachine(
             f"the class of the state machine {name} has a narrower type annotation, or another type: it lacks {listed(narrowed)}, which "
@@ -199,7 +203,7 @@ def _require_fit(name: str, machine: Adapter, edition: Edition) -> None:
         )
 
 
-def require_steady_defaults(name: str, machine: Adapter, edition: Edition) -> None:
+def require_steady_defaults(name: str, machine: "Adapter", edition: Edition) -> None:
     """Raise `UnfitMachine` if a field that is new since an edition would begin with another value on each node."""
     if varying := machine.offer.varying(edition):
         raise UnfitMachine(

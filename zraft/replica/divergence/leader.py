@@ -155,6 +155,13 @@ class Referee:
 
     # -- one turn ------------------------------------------------------------------------------------------------------
 
+    @property
+    def due_at(self) -> float:
+        """From when on `turn` has work without a further report."""
+        if self._disputes or self._recheck or self._poll is not None or self._used_due is None:
+            return -inf
+        return min(self._ask_at, self._used_due)
+
     def turn(self, now: float) -> Verification | None:
         """Count what is complete, and ask the nodes if that is due; return the result if all states have just been compared."""
         for machine, dispute in list(self._disputes.items()):

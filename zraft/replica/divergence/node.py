@@ -119,6 +119,11 @@ class Comparison:
         """Note that the state was replaced by a snapshot of the leader."""
         self.checksums, self._is_fresh = Checksums(self._machines.index), True
 
+    @property
+    def is_digesting(self) -> bool:
+        """Whether digests are being computed."""
+        return self._digesting_until < inf
+
     def finish_digests(self, now: float) -> bool:
         """Take the digests if they are ready, or give them up if it is too late; return whether either has happened."""
         if self._digesting_until == inf:

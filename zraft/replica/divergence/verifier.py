@@ -1,6 +1,7 @@
 """Connects the comparison of states with the node's messages, requests and roles; `node` has the method."""
 
 from collections.abc import Iterable
+from math import inf
 
 import msgspec
 
@@ -73,6 +74,11 @@ class Verifier:
         if referee is not None:
             referee.compare_soon(machines)
         return referee is not None
+
+    @property
+    def due_at(self) -> float:
+        """From when on `turn` has work without a further message."""
+        return -inf if self._own.is_digesting else inf if self._referee is None else self._referee.due_at
 
     def turn(self, now: float) -> None:
         """Do what is due. It needs no deadline of its own: heartbeats cause turns on all nodes."""
