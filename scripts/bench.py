@@ -9,7 +9,7 @@ A load is OPERATION:IN_FLIGHT or OPERATION:IN_FLIGHT:TOTAL; the operation is put
 medians of all rounds, but CPU is their mean. It is the processor time for one request: of the client, the nodes, and the processes that write
 their snapshots. Short rounds see few snapshots, and so flatter zraft.
 
-`--against etcd` also measures etcd's API at a gateway of zraft's leader, over gRPC and as JSON, with the program that loads etcd; the
+`--against etcd` first measures failovers, on clusters of its own; failover.py has the method. It also measures etcd's API at a gateway of zraft's leader, over gRPC and as JSON, with the program that loads etcd; the
 gateway's processor time then counts too. That needs the extra gateway, etcd, etcdctl, and Go with etcd's client library. On Debian:
 apt install etcd-server etcd-client golang-go golang-etcd-server-dev
 """
@@ -18,7 +18,6 @@ import argparse
 import functools
 import json
 import os
-import socket
 import statistics
 import subprocess
 import sys
@@ -29,6 +28,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+import failover
+from benchclusters import etcd, run
 from processortime import processor_s
 
 from zraft import Client
@@ -37,7 +38,6 @@ from zraft.client.load import Load, Speed
 
 BAR_LENGTH = 40
 LOADER = Path(__file__).with_name("etcd_load.go")
-ETCD_STARTS_S = 20
 ENCODINGS = ("gRPC", "JSON")
 COMPARED = (("zraft", "etcd gRPC"), ("zraft gRPC", "etcd gRPC"), ("zraft JSON", "etcd JSON"))
 
@@ -60,17 +60,21 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=5.0, help="how long each load lasts in a round")
     parser.add_argument("--against", choices=["etcd"])
+    parser.add_argument("--failovers", type=int, default=9, help="with --against: runs for each fault; 0 for none")
     parser.add_argument("loads", nargs="*", default=load.DEFAULTS, metavar="LOAD")
     args = parser.parse_args()
     loads, value = [load.parse(each) for each in args.loads], b"v" * args.val
+    if args.against and args.failovers > 0:
+        for line in failover.table(max(args.nodes, failover.NODES_MIN), args.failovers):
+            print(line, flush=True)
     with ExitStack() as stack:
         config, own = stack.enter_context(zraft(args.config, args.nodes, value))
         systems = [own]
         if args.against:
             loader = stack.enter_context(built_loader())
-            servers = {"zraft": gateway(config, own.pids), "etcd": etcd(args.nodes)}
-            for name, server in servers.items():
-                endpoint, pids = stack.enter_context(server)
+            leader, members = stack.enter_context(etcd(args.nodes))
+            servers = {"zraft": stack.enter_context(gateway(config, own.pids)), "etcd": (leader, [*members.values()])}
+            for name, (endpoint, pids) in servers.items():
                 for encoding in ENCODINGS:
                     measure = functools.partial(measure_api, loader, endpoint, encoding)
                     systems.append(System(f"{name} {encoding}", pids, measure))
@@ -152,13 +156,6 @@ def gateway(config: str, pids: list[int]) -> Iterator[tuple[str, list[int]]]:
             process.terminate()
 
 
-def run(place: str, *words: str) -> str:
-    """Run a command of zraft there, and return what it prints."""
-    environment = {name: text for name, text in os.environ.items() if not name.startswith("ZRAFT_")}
-    command = [sys.executable, "-m", "zraft", *words]
-    return subprocess.run(command, cwd=place, env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout  # noqa: S603
-
-
 # -- etcd ----------------------------------------------------------------------------------------------------------------
 
 
@@ -178,50 +175,6 @@ def measure_api(loader: str, endpoint: str, encoding: str, each: Load, seconds: 
     options = [f"-{name}={text}" for name, text in words.items()]
     done = subprocess.run([loader, *options], stdout=subprocess.PIPE, text=True, check=True)  # noqa: S603
     return Speed(*map(float, done.stdout.split()))
-
-
-@contextmanager
-def etcd(count: int) -> Iterator[tuple[str, list[int]]]:
-    """Run as many nodes of etcd, with its default settings, which are durable; give the leader's endpoint, and the processes."""
-    with tempfile.TemporaryDirectory(prefix="zb-") as place, ExitStack() as stack:
-        urls = [f"http://127.0.0.1:{port}" for port in free_ports(2 * count)]
-        members = ",".join(f"n{number}={url}" for number, url in enumerate(urls[:count]))
-        nodes = []
-        for number, (peer, client) in enumerate(zip(urls[:count], urls[count:], strict=True)):
-            words = [
-                *("etcd", "--name", f"n{number}", "--data-dir", f"{place}/n{number}", "--log-level", "error"),
-                *("--initial-cluster-token", place, "--initial-cluster", members),
-                *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
-                *("--listen-client-urls", client, "--advertise-client-urls", client),
-            ]
-            node = subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)  # noqa: S603
-            stack.callback(node.wait)
-            stack.callback(node.terminate)
-            nodes.append(node)
-        yield etcd_leader(",".join(urls[count:])), [node.pid for node in nodes]
-
-
-def etcd_leader(endpoints: str) -> str:
-    """Wait until a node leads, and return its endpoint."""
-    until = time.monotonic() + ETCD_STARTS_S
-    while time.monotonic() < until:
-        words = ["etcdctl", "--endpoints", endpoints, "endpoint", "status", "--write-out", "json"]
-        done = subprocess.run(  # noqa: S603
-            words, env=os.environ | {"ETCDCTL_API": "3"}, capture_output=True, text=True, check=False
-        )
-        for node in json.loads(done.stdout or "null") or ():
-            status = node["Status"]
-            if status["header"]["member_id"] == status.get("leader"):
-                return str(node["Endpoint"]).removeprefix("http://")
-        time.sleep(0.2)
-    raise TimeoutError("etcd has no leader")
-
-
-def free_ports(count: int) -> list[int]:
-    """Return ports of this machine that nothing uses."""
-    with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [each.getsockname()[1] for each in sockets]
 
 
 if __name__ == "__main__":

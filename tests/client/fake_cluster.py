@@ -61,6 +61,8 @@ class FakeCluster:
         self.leader: str | None = names[0]
         self.behaviour: Callable[[str, Any, requests.Batch | None], str | Reply] = lambda *_: SERVE
         """Decides how the leader handles a request: SERVE, SWALLOW, MUTE, or a Reply to send."""
+        self.views: dict[str, tuple[str, int]] = {}
+        """The leader and the term that each node names in its answer to a hello."""
         self.seen: list[Seen] = []
         self.changed = threading.Condition()
         self.nodes = {name: FakeNode(self, name) for name in names}
@@ -115,7 +117,9 @@ class FakeCluster:
         if isinstance(request, requests.Hello):
             endpoints = {node.id: node.client for node in self.config.nodes}
             limits = msgspec.to_builtins(self.config.limits)
-            return Reply(0, Outcome.DONE, {"cluster": "c", "node": name, "nodes": endpoints, "limits": limits})
+            leader, term = self.views.get(name, (None, 0))
+            hello = {"cluster": "c", "node": name, "nodes": endpoints, "limits": limits, "term": term}
+            return Reply(0, Outcome.DONE, hello, leader)
         if isinstance(request, requests.StatusRequest):
             role = "leader" if name == self.leader else "follower"
             status = requests.Status(name, "", role, 1, self.leader, None, 0, 0, 0, 0, 0, True, 0.0, 1)

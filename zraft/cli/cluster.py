@@ -13,7 +13,6 @@ from typing import Annotated, Any
 import typer
 
 from zraft import config
-from zraft.cli import recover as recovery
 from zraft.cli.events import print_note
 from zraft.cli.hostoptions import LeaderMode
 from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
@@ -395,6 +394,8 @@ def recover(
     Exit code 2: the quorum is not lost. The command asks the other members first.
     """
     settings = _load(directory, config_file)
+    from zraft.cli import recover as recovery  # noqa: PLC0415 - it loads the storage and all state machines
+
     recovery.recover(settings, node=node, typed=yes_lose, dry_run=dry_run, as_json=as_json)
 
 

@@ -13,11 +13,10 @@ For a constant of its module, a restart changes that too.
 
 import re
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from hashlib import sha256
 from io import DEFAULT_BUFFER_SIZE, SEEK_CUR, BytesIO
 from itertools import chain
-from pickletools import OpcodeInfo, genops, markobject
 
 import msgspec
 
@@ -70,7 +69,7 @@ def digest_of_pickles(data: bytes) -> bytes:
     file, values = BytesIO(data), []
     try:
         while file.tell() < len(data):
-            values.append(_read(genops(file)))
+            values.append(_read(file))
     except (ValueError, LookupError):
         return sha256(data).digest()
     return _digest_of_value(_Value("", None, values))
@@ -92,11 +91,13 @@ def _decompressed(data: bytes) -> bytes:
     return b"".join(content)
 
 
-def _read(operations: Iterator[tuple[OpcodeInfo, object, int | None]]) -> _Value:
+def _read(file: BytesIO) -> _Value:
     """Follow the stack of one pickle, and return its value."""
+    from pickletools import genops, markobject  # noqa: PLC0415 - few state machines use pickle
+
     stacks: list[list[_Value]] = [[]]  # A mark begins a new one.
     memo: dict[object, _Value] = {}
-    for operation, argument, _ in operations:
+    for operation, argument, _ in genops(file):
         name, taken = operation.name, operation.stack_before
         if name == "MARK":
             stacks.append([])

@@ -20,6 +20,7 @@ import msgspec
 
 from zraft.errors import StorageError
 from zraft.machines import featurelevel
+from zraft.machines.decoders import lazy_decoder
 from zraft.machines.machine import StateMachine
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.sessiontable import Session
@@ -54,8 +55,8 @@ class SnapshotHead(msgspec.Struct, frozen=True, array_like=True):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_head = msgspec.msgpack.Decoder(SnapshotHead).decode
-_decode_sessions = msgspec.msgpack.Decoder(list[Session]).decode
+_decode_head = lazy_decoder(SnapshotHead)
+_decode_sessions = lazy_decoder(list[Session])
 
 
 def write_snapshot(

@@ -98,7 +98,7 @@ class Ready(msgspec.Struct, frozen=True):
     """Last, so that everything before it is done when other components learn of the change."""
 
     @property
-    def has_only_sends(self) -> bool:
-        """Whether all other fields are empty, as for a heartbeat."""
-        has_data = self.write or self.pieces or self.install or self.committed
+    def is_routine(self) -> bool:
+        """Whether there is nothing but `sends` and a `write`."""
+        has_data = self.pieces or self.install or self.committed
         return not (has_data or self.reads or self.lost_reads or self.notes or self.role_change)

@@ -164,8 +164,9 @@ class Compaction:
         ahead = period * place // max(1, len(members))
         return (self._started_at + ahead) // period * period + period - ahead
 
-    def handle_disk_events(self) -> None:
-        """Handle what the disk has finished."""
+    def handle_disk_events(self) -> bool:
+        """Handle what the disk has finished; return whether there was anything."""
+        event = None
         for event in self._disk.news():
             match event:
                 case Saved(snapshot):
@@ -187,6 +188,7 @@ class Compaction:
                     self._log("ERROR", f"{path}: damaged snapshot set aside; taking a new one")
                     self._raft.snapshots.lost(snapshot)
                     self._due_at = 0
+        return event is not None
 
     def _machine_failed(self, failure: Unsaved) -> None:
         """Warn of a machine that has not written its snapshot, and try again after a pause."""

@@ -84,8 +84,8 @@ BEHIND_MS = 3_000
 """A node that has had entries to apply for so long without a break says so."""
 ENTRY_KEPT_BYTES_MAX = 16 << 10
 """The event text of a larger entry is made at once; otherwise the queued event would keep the whole entry in memory."""
-_ROUTINE = frozenset({Heartbeat, HeartbeatResponse, AppendEntriesResponse})
-"""The messages that concern only the core, unless its `Ready` says more."""
+_ROUTINE = frozenset({Heartbeat, HeartbeatResponse, AppendEntriesResponse, Commands, StatusRequest})
+"""The messages and requests that concern only the core, unless its `Ready` says more."""
 
 
 class Replica:
@@ -275,13 +275,14 @@ class Replica:
         self, source: NodeId, message: PeerMessage, address: str = "", generation: Generation = ORIGINAL
     ) -> None:
         """Handle a message from a peer or from its guard. `address` is where the peer says that it is."""
-        if type(message) not in _ROUTINE or generation != self.generations.mark.generation:
+        if type(message) not in _ROUTINE:
             self._quiet_until = -inf
         if isinstance(message, Notice):
             self.lease_holder.notices.take(source, message)
         elif isinstance(message, Presence):
             self.generations.receive(source, message, self._now)
         elif generation != self.generations.mark.generation:
+            self._quiet_until = -inf
             self.generations.called(source, generation, message, address, self._now)
         elif not self.generations.mark.stays_out_for:
             self._receive_own(source, message, address)
@@ -310,7 +311,7 @@ class Replica:
 
     def request(self, client: bytes, request: Any, batch: bytes | None, key: Key | None = None) -> None:
         """Handle a request from a client. With a `key`, it must have passed `Access.check`; None stands for the secret."""
-        if type(request) is not StatusRequest:
+        if type(request) not in _ROUTINE:
             self._quiet_until = -inf
         match request:
             case Hello():
@@ -361,9 +362,10 @@ class Replica:
 
         Never call this while a `Ready` is carried out: a finished snapshot of the leader would change the log under it.
         """
-        self._quiet_until = -inf
+        is_awaited = self.raft.log.commit_index > self.raft.log.stable_index or self.pending.watches.is_waiting
         self._count_writes()
-        self._compaction.handle_disk_events()
+        if self._compaction.handle_disk_events() or is_awaited:
+            self._quiet_until = -inf
 
     def _count_writes(self) -> None:
         """Send the responses of completed writes, then report the writes to the core."""
@@ -401,16 +403,19 @@ class Replica:
         self.busy = False
         if self._now >= self._quiet_until:
             self._full_turn(self._budget())
-        elif (ready := self.raft.ready()) is None or ready.has_only_sends:
-            self._quiet_turn(ready)
-        else:
-            self._carry_out(ready, is_late := self._budget())
-            self._full_turn(is_late)
+            return
+        while (ready := self.raft.ready()) is not None:
+            if not ready.is_routine:
+                self._carry_out(ready, is_late := self._budget())
+                self._full_turn(is_late)
+                return
+            self._send_and_write(ready)
+            if ready.write is None:
+                break
+        self._end_quiet_turn()
 
-    def _quiet_turn(self, ready: Ready | None) -> None:
-        """Send heartbeats or their answers, and renew the script lease. No other part has work."""
-        if ready is not None:
-            self._send(ready.sends)
+    def _end_quiet_turn(self) -> None:
+        """Renew the script lease. No other part has work."""
         invariants.check(self.raft)
         self._compaction.after_heartbeat = False
         if self._led or self.raft.hears_leader():
@@ -495,11 +500,7 @@ class Replica:
 
     def _carry_out(self, ready: Ready, is_late: IsLate) -> None:
         """Carry out `ready` in the order of its fields. Safety depends on this order."""
-        self._send(ready.sends)
-        if ready.write is not None:
-            self._waiting.append(ready.write)
-            self._environment.disk.submit(ready.write)
-            self._count_writes()  # Responses of a small write need not wait for the state machines.
+        self._send_and_write(ready)
         for piece in ready.pieces:
             self._environment.disk.receive(piece)
         if ready.install is not None:
@@ -522,6 +523,13 @@ class Replica:
             self._report(note)
         if ready.role_change is not None:
             self._change_role(ready.role_change)
+
+    def _send_and_write(self, ready: Ready) -> None:
+        self._send(ready.sends)
+        if ready.write is not None:
+            self._waiting.append(ready.write)
+            self._environment.disk.submit(ready.write)
+            self._count_writes()  # Responses of a small write need not wait for the state machines.
 
     def _send(self, messages: list[tuple[NodeId, Message]]) -> None:
         for target, message in messages:

@@ -17,9 +17,10 @@ A recovered cluster marks messages with its generation (`generations`), in ways 
   cluster and answers with a refusal, so the client knows that nothing has happened.
 """
 
+import functools
 import os
 import zlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from struct import Struct
 from typing import Any, NamedTuple
 
@@ -92,7 +93,8 @@ BETWEEN_GENERATIONS = (scriptlease.Notice, Presence)
 """The messages between nodes that name no generation in their header."""
 _ANY_CLUSTER = 0
 _CODES = {struct: code for kinds in (PEER_KINDS, REQUEST_KINDS, REPLY_KINDS) for code, struct in kinds.items()}
-_DECODERS = {code: msgspec.msgpack.Decoder(struct) for struct, code in _CODES.items()}
+_decoder_of: Callable[[Any], Any] = functools.cache(msgspec.msgpack.Decoder)
+"""Each decoder is made for its first message: a guard needs none, and a client one."""
 encode_body = msgspec.msgpack.Encoder().encode
 
 
@@ -228,7 +230,7 @@ class Codec:
                 self._headers.clear()
             self._headers[parts] = header
         try:
-            message = _DECODERS[header.kind].decode(frames[1])
+            message = _decoder_of(kind).decode(frames[1])
         except (msgspec.MsgspecError, UnicodeDecodeError, ValueError, RecursionError) as error:
             raise ProtocolError(f"kind {header.kind}: {error}") from error
         return Received(header.source, header.boot_id, message, batch, header.generation)

@@ -26,6 +26,7 @@ time. While there is a lease, the guard reads no files but those of ``/proc``, w
 """
 
 import errno
+import gc
 import json
 import os
 import select
@@ -45,6 +46,7 @@ if __name__ == "__main__":
         sys.modules[_name] = types.ModuleType(_name)
         sys.modules[_name].__path__ = [_path]
     sys.path.remove(os.path.dirname(os.path.realpath(__file__)))
+    gc.set_threshold(50_000)  # The imports make fewer objects, and they all stay.
 
 from zraft.hooks.guard import children
 from zraft.hooks.guard.lock import HookLock

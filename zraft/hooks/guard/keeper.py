@@ -15,6 +15,7 @@ in any group or session; `run` says what holds on a system that cannot find desc
 The loop never blocks, as in the guard.
 """
 
+import gc
 import os
 import select
 import sys
@@ -28,6 +29,7 @@ if __name__ == "__main__":
         sys.modules[_name] = types.ModuleType(_name)
         sys.modules[_name].__path__ = [_path]
     sys.path.remove(os.path.dirname(os.path.realpath(__file__)))
+    gc.set_threshold(50_000)  # The imports make fewer objects, and they all stay.
 
 from zraft.hooks.guard import children
 from zraft.hooks.guard.protocol import KEEPER_ORDERS, Decoder, Message, Writer

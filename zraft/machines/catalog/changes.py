@@ -25,6 +25,7 @@ from zraft.machines.catalog.records import (
     RegistrationChange,
     Topic,
 )
+from zraft.machines.decoders import lazy_decoder
 from zraft.machines.machine import Applied
 
 _CHUNK_ROWS = 500
@@ -53,10 +54,10 @@ class _JournalHead(msgspec.Struct, frozen=True, array_like=True):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_ledger_head = msgspec.msgpack.Decoder(tuple[int, int]).decode
-_decode_rows = msgspec.msgpack.Decoder(list[Row]).decode
-_decode_journal_head = msgspec.msgpack.Decoder(_JournalHead).decode
-_decode_events = msgspec.msgpack.Decoder(list[Happened]).decode
+_decode_ledger_head = lazy_decoder(tuple[int, int])
+_decode_rows = lazy_decoder(list[Row])
+_decode_journal_head = lazy_decoder(_JournalHead)
+_decode_events = lazy_decoder(list[Happened])
 
 
 class Ledger:

@@ -23,6 +23,7 @@ import msgspec
 
 from zraft.errors import InvalidRequest
 from zraft.machines.catalog.records import Deleted, Happened, Kind, Partition, Record
+from zraft.machines.decoders import lazy_decoder
 
 MACHINE = "catalog"
 """The name under which the catalog is mounted."""
@@ -241,11 +242,11 @@ Command = Register | Change | Delete
 Query = Get | Fetch | Events
 
 encode = msgspec.msgpack.Encoder().encode
-decode_command = msgspec.msgpack.Decoder(Command).decode
-decode_query = msgspec.msgpack.Decoder(Query).decode
-decode_record = msgspec.msgpack.Decoder(Record | None).decode
-decode_events = msgspec.msgpack.Decoder(EventsPage).decode
-decode_page = msgspec.msgpack.Decoder(Page | None).decode
+decode_command = lazy_decoder(Command)
+decode_query = lazy_decoder(Query)
+decode_record = lazy_decoder(Record | None)
+decode_events = lazy_decoder(EventsPage)
+decode_page = lazy_decoder(Page | None)
 
 
 # -- text --------------------------------------------------------------------------------------------------------------

@@ -23,6 +23,7 @@ from math import isqrt
 import msgspec
 
 from zraft.errors import InvalidRequest
+from zraft.machines.decoders import lazy_decoder
 from zraft.raft.types import NodeId, Role, Term
 
 MACHINE = "escort"
@@ -148,12 +149,12 @@ Command = Move | March | Place | Step
 Query = AskFormation | AskHistory
 
 encode = msgspec.msgpack.Encoder().encode
-decode_command = msgspec.msgpack.Decoder(Command).decode
-decode_query = msgspec.msgpack.Decoder(Query).decode
-decode_row = msgspec.msgpack.Decoder(Row).decode
-decode_marching = msgspec.msgpack.Decoder(Marching).decode
-decode_formation = msgspec.msgpack.Decoder(Formation).decode
-decode_page = msgspec.msgpack.Decoder(Page).decode
+decode_command = lazy_decoder(Command)
+decode_query = lazy_decoder(Query)
+decode_row = lazy_decoder(Row)
+decode_marching = lazy_decoder(Marching)
+decode_formation = lazy_decoder(Formation)
+decode_page = lazy_decoder(Page)
 LEADER, FOLLOWER, LEARNER = map(str, (Role.LEADER, Role.FOLLOWER, Role.LEARNER))
 
 

@@ -8,6 +8,7 @@ from random import Random
 import msgspec
 
 from zraft.errors import InvalidRequest
+from zraft.machines.decoders import lazy_decoder
 from zraft.machines.escort import commands
 from zraft.machines.escort.commands import (
     SCALE,
@@ -54,8 +55,8 @@ class _State(msgspec.Struct, array_like=True):
     """The newest march."""
 
 
-_decode_state = msgspec.msgpack.Decoder(_State).decode
-_decode_rows = msgspec.msgpack.Decoder(list[Row]).decode
+_decode_state = lazy_decoder(_State)
+_decode_rows = lazy_decoder(list[Row])
 
 
 class Escort:

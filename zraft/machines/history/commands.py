@@ -8,6 +8,7 @@
 
 import msgspec
 
+from zraft.machines.decoders import lazy_decoder
 from zraft.raft.types import Ballot, NodeId, Term
 
 MACHINE = "history"
@@ -79,9 +80,9 @@ class LeadersPage(msgspec.Struct, frozen=True, array_like=True, gc=False):
 Query = Elections | Leaders
 
 encode = msgspec.msgpack.Encoder().encode
-decode_query = msgspec.msgpack.Decoder(Query).decode
-decode_elections = msgspec.msgpack.Decoder(ElectionsPage).decode
-decode_leaders = msgspec.msgpack.Decoder(LeadersPage).decode
+decode_query = lazy_decoder(Query)
+decode_elections = lazy_decoder(ElectionsPage)
+decode_leaders = lazy_decoder(LeadersPage)
 
 
 def describe(command: bytes) -> str:

@@ -16,6 +16,7 @@ from typing import Annotated
 import msgspec
 
 from zraft.errors import InvalidRequest, TooLarge
+from zraft.machines.decoders import lazy_decoder
 from zraft.machines.kv.commands import printable
 
 MACHINE = "zraft/keys"
@@ -84,10 +85,10 @@ Command = Create | Revoke | Forget
 Query = ListKeys
 
 encode = msgspec.msgpack.Encoder().encode
-decode_command = msgspec.msgpack.Decoder(Command).decode
-decode_query = msgspec.msgpack.Decoder(Query).decode
-decode_key = msgspec.msgpack.Decoder(Key | None).decode
-decode_keys = msgspec.msgpack.Decoder(list[Key]).decode
+decode_command = lazy_decoder(Command)
+decode_query = lazy_decoder(Query)
+decode_key = lazy_decoder(Key | None)
+decode_keys = lazy_decoder(list[Key])
 
 
 def check(command: Create) -> None:
