@@ -213,14 +213,16 @@ def single(cluster: Cluster, size: int) -> Figures:
 
 def start(cluster: Cluster, size: int) -> Figures:
     """All processes' ms from zraft cluster up until so many new nodes are ready."""
-    cluster.client.close()
-    while True:
-        cluster.run("cluster", "down")
+    for number in itertools.count():
         before = sum(os.times()[2:4])
-        cluster.run("cluster", "up", "--nodes", str(size), "--detach", "--fresh", "--yes")
-        command_s = sum(os.times()[2:4]) - before
-        node = json.loads(cluster.run("cluster", "status", "--json"))["nodes"][0]["pid"]
-        yield (command_s + processor_s([os.getsid(node)])) * 1e3
+        cluster.run("cluster", "up", "--nodes", str(size), "--detach", place := f"--dir={number}")
+        try:
+            used_s = sum(os.times()[2:4]) - before
+            node = json.loads(cluster.run("cluster", "status", "--json", place))["nodes"][0]["pid"]
+            used_s += processor_s([os.getsid(node)])
+        finally:
+            cluster.run("cluster", "down", place)
+        yield used_s * 1e3
 
 
 def idle(cluster: Cluster, size: int) -> Figures:
@@ -261,6 +263,8 @@ class Kind(NamedTuple):
     figures: Callable[[Cluster, int], Figures]
     size: int
     nodes: int = 1
+    parts: int = 1
+    """How often the sides take turns within a round. The speed of a host drifts within seconds."""
 
 
 KINDS = {
@@ -269,8 +273,8 @@ KINDS = {
     "old": Kind(old, 90_000),
     "waiters": Kind(waiters, 400),
     "put": Kind(put, 10_000, 3),
-    "single": Kind(single, 1_500, 3),
-    "start": Kind(start, 5, 5),
+    "single": Kind(single, 100, 3, parts=20),
+    "start": Kind(start, 5, parts=3),
     "idle": Kind(idle, 0, 5),
     "keys": Kind(put, 500_000),
     "watches": Kind(watches, 5_000),
@@ -339,7 +343,7 @@ def main() -> None:
             size = KINDS[name].size
             first = (ROOT, size // 10, "ipc") if args.growth else (Path(place), size, "ipc")
             sides = [(ROOT, size, "tcp"), (ROOT, size, "curve")] if args.encrypted else [first, (ROOT, size, "ipc")]
-            before, after = compare(name, sides, args.rounds)
+            before, after = compare(name, sides, args.rounds * KINDS[name].parts)
             print(
                 f"{name:9}{size:>8,}{before:>11,.2f} ->{after:>9,.2f}{after / before:>8.3f}x  {KINDS[name].figures.__doc__}",
                 flush=True,

@@ -15,7 +15,9 @@ from tests.etcd.etcd_rig import BY_PATH, Grpc, Json, b64, under
 from tests.etcd.faults_rig import changes_of, create, revision_of, running, unread, yard_of
 from tests.promises.promises_memory import MIB
 from tests.promises.promises_rig import figures, percentile, size
+from zraft.client.status import survey
 from zraft.gateway.etcd import messages_pb2 as pb
+from zraft.wire.requests import CountersRequest
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(size(300, 1_200))]
 
@@ -267,3 +269,23 @@ def test_requests_of_a_client_that_never_reads_are_held_back(yard, path):
         assert gateway.memory - before < 50 * MIB
         assert len([*islice(answers, held := sent["count"] + 10)]) == held
     gateway.end_quietly()
+
+
+def test_watches_of_one_stream_begin_in_order_and_in_batches(yard):
+    total, caller = size(600, 4_000), yard.caller(Grpc, yard.gateway())
+    requests = [create(key=b64(f"/many/{number}"), watch_id=number) for number in range(1, total + 1)]
+    requests[300:300] = [{"cancel_request": {"watch_id": 7}}, create(key=b64("/many/again"), watch_id=7)]
+
+    def reads():
+        (reply,) = survey(yard.config, CountersRequest).values()
+        return reply.result["requests"].get("Queries", {"received": 0})["received"]
+
+    before, began = reads(), time.monotonic()
+    with caller.open("watch", *requests) as stream:
+        numbers = [int(stream.next()["watch_id"]) for _ in requests]
+        for key in ("7", "again", total):
+            caller.put(f"/many/{key}")
+        told = {each["watch_id"]: each["events"][0]["kv"]["key"] for each in (stream.next(), stream.next())}
+        figures("etcd: watches of one stream", watches=total, seconds=time.monotonic() - began)
+    assert numbers == [*range(1, 301), 7, 7, *range(301, total + 1)] and reads() - before < total / 2
+    assert told == {"7": b64("/many/again"), str(total): b64(f"/many/{total}")}

@@ -10,7 +10,13 @@ from zraft.wire.requests import Hello, Outcome, RecentEvents, StatusRequest
 def test_hello_names_node_and_leader(cluster: VirtualCluster, leader: VirtualNode, follower: VirtualNode) -> None:
     reply = cluster.call(follower, Hello(0))
     assert (reply.outcome, reply.leader) == (Outcome.DONE, leader.id)
-    assert reply.result == {"node": follower.id, "leader": leader.id, "cluster": "c", "cluster_id": 0xC0FFEE}
+    assert reply.result == {
+        "node": follower.id,
+        "leader": leader.id,
+        "term": leader.term,
+        "cluster": "c",
+        "cluster_id": 0xC0FFEE,
+    }
 
 
 def test_status_describes_node(

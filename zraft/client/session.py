@@ -424,7 +424,7 @@ class ClientSession:
             self._reading.request,
         )
         slots += (self._reading_any.request, self._watching.request, self._closing)
-        return [request for request in slots if request is not None]
+        return list(filter(None, slots))
 
     @property
     def _queues(self) -> tuple[deque[Call[Any]], ...]:
@@ -697,8 +697,10 @@ class ClientSession:
 
         `is_transferring` says whether a long message is on its way to or from a node. Such a node is not silent.
         """
+        if not (pending := self._pending()) and not any(self._queues):
+            return
         unavailable = partial(_unavailable_error, self.route, now)
-        for request in self._pending():
+        for request in pending:
             if request.current is not None and request.silent_at <= now:
                 node = request.attempts[request.current]
                 if is_transferring(node):

@@ -398,7 +398,7 @@ class Node:
             self._disk.give_way(BUDGET_MS)
         found = transport.poller.poll(max(0, math.ceil(due)))
         reports = self._guard.receive() if self._guard in found else []
-        if found == {self._guard} and not reports and due > 0 and self._clock.now_ms() < deadline:
+        if self._guard in found and len(found) == 1 and not reports and due > 0 and self._clock.now_ms() < deadline:
             self._guard.flush()
             return  # Only the answer to a ping or a renewal.
         began, self._slow_calls.spent_ms = replica.tick(), 0.0

@@ -21,7 +21,7 @@ import resource
 from collections import Counter
 from collections.abc import Callable, Container, Iterator
 from contextlib import ExitStack, suppress
-from functools import partial
+from functools import lru_cache, partial
 from math import inf
 from typing import Any, Protocol
 
@@ -93,6 +93,14 @@ EVENTS: SocketOptions = {
     zmq.SNDHWM: EVENT_QUEUE_MAX,
     zmq.RCVHWM: 1_000,
 }
+
+
+@lru_cache(maxsize=256)
+def _read_name(connection: bytes, source: NodeId, boot_id: int) -> tuple[str, bool, bool]:
+    """Return the endpoint in a connection's name, whether the name is the sender's, and whether it is for heartbeats."""
+    name = routing_id(source, boot_id)
+    is_proper = connection.startswith(name) and connection[len(name) : len(name) + 1] in (b"", b":")
+    return connection[len(name) + 1 :].decode(errors="replace"), is_proper, connection.endswith(_HEARTBEATS_END)
 
 
 class Transport:
@@ -283,21 +291,19 @@ class Transport:
             if source in self.deaf_to:
                 self._peer_counters.faults += 1
                 continue
-            name = routing_id(source, received.boot_id)
-            endpoint = connection[len(name) + 1 :].decode(errors="replace")
+            endpoint, proper, is_for_heartbeats = _read_name(connection, source, received.boot_id)
             if type(received.message) is Presence or self._is_of_other_generation(received):
                 # The sender must not become a guest, or count as the member of its name.
                 self._note_caller(received, getattr(received.message, "address", endpoint))
                 yield source, received.message, endpoint, received.generation
                 continue
-            if not connection.endswith(_HEARTBEATS_END):
+            if not is_for_heartbeats:
                 self.links.heard.add(source)
             elif self.links.socket(source) is None:
                 continue  # Its other connection will tell where to answer.
-            proper = connection.startswith(name) and connection[len(name) : len(name) + 1] in (b"", b":")
-            if source not in self.links and may_be_clone(received.message):
+            if (is_stranger := source not in self.links) and may_be_clone(received.message):
                 continue  # Only a node that knows where the member is can judge that.
-            if source not in self.links and not (proper and self._admit(source, endpoint)):
+            if is_stranger and not (proper and self._admit(source, endpoint)):
                 self._rejected("peer", f"{source} is not a peer of this node")
             elif not proper:
                 self._rejected("peer", f"a connection under another name than the message's, {source}")
@@ -433,7 +439,7 @@ class Transport:
             if taken and not sockets.waits(socket):
                 return
             try:
-                (connection, *found), last = sockets.receive_described(socket)
+                connection, (found, last) = sockets.receive_sender(socket), sockets.receive_described(socket)
             except zmq.Again:
                 return
             addressee, sender = sockets.addressee_of(last), self._sender(socket, connection, last)

@@ -57,6 +57,14 @@ class Handovers:
         """The classes in which this node has differed, and those whose state it could not hand over."""
         return list(self._warnings.values())
 
+    @property
+    def polls(self) -> bool:
+        """Whether a handover is due or in progress, so that `turn` may have work at any time."""
+        classes = self._machines.own.classes
+        return bool(classes) and (
+            self._machines.handover is not None or any(c.awaits_handover for c in classes.values())
+        )
+
     def deadline(self, now: float) -> float:
         """Return when to call `turn` next, if nothing happens before."""
         return inf if self._export is None else now + LOOK_EVERY_MS

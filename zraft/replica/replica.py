@@ -275,7 +275,7 @@ class Replica:
         self, source: NodeId, message: PeerMessage, address: str = "", generation: Generation = ORIGINAL
     ) -> None:
         """Handle a message from a peer or from its guard. `address` is where the peer says that it is."""
-        if type(message) not in _ROUTINE:
+        if type(message) not in _ROUTINE and (type(message) is not AppendEntries or self.pending.watches.is_waiting):
             self._quiet_until = -inf
         if isinstance(message, Notice):
             self.lease_holder.notices.take(source, message)
@@ -399,15 +399,22 @@ class Replica:
     # -- one turn ------------------------------------------------------------------------------------------------------
 
     def turn(self) -> None:
-        """Carry out everything that is ready, as far as the budget of a turn allows; see `zraft.replica.budget`."""
+        """Carry out everything that is ready, as far as the budget of a turn allows; see `zraft.replica.budget`.
+
+        Most turns are *quiet*: heartbeats, entries and their answers concern only the core. The other parts run after other
+        input, at their deadlines, and when the core commits or confirms something.
+        """
         self.busy = False
         if self._now >= self._quiet_until:
-            self._full_turn(self._budget())
+            self._quiet_until = self._now + QUIET_MS_MAX
+            self._start_due_work(is_late := self._budget())
+            self._work(is_late)
             return
+        self.moves.led_at = self._now if self._led else max(self.moves.led_at, self.raft.role.timer_from)
         while (ready := self.raft.ready()) is not None:
             if not ready.is_routine:
                 self._carry_out(ready, is_late := self._budget())
-                self._full_turn(is_late)
+                self._work(is_late)
                 return
             self._send_and_write(ready)
             if ready.write is None:
@@ -418,18 +425,14 @@ class Replica:
         """Renew the script lease. No other part has work."""
         invariants.check(self.raft)
         self._compaction.after_heartbeat = False
-        if self._led or self.raft.hears_leader():
-            self.moves.led_at = self._now
         lease = self.lease_holder
         if self._led or lease.is_stale or self._now >= lease.deadline:
             self.busy = lease.turn(self._environment.clock.now_ms())
         self.deadline = min(self.raft.deadline, lease.deadline, self._parts_deadline)
 
-    def _full_turn(self, is_late: IsLate) -> None:
-        """Give every part its turn."""
-        now_ms = self._environment.clock.now_ms
-        if self.pending.deadline < inf:
-            self.pending.handle_early(self._now)
+    def _start_due_work(self, is_late: IsLate) -> None:
+        """Let the parts that act by themselves send and propose."""
+        self.pending.handle_early(self._now)
         if self._led:
             self._propose(is_late)
         if self._pilot is not None:
@@ -440,6 +443,10 @@ class Replica:
         self._verifier.turn(self._now)
         if self._replay_check.is_comparing:
             self._replay_check.turn(self._now)
+
+    def _work(self, is_late: IsLate) -> None:
+        """Carry out what the core has decided, run the jobs, and plan the next turn."""
+        now_ms = self._environment.clock.now_ms
         while not self.busy and (ready := self.raft.ready()) is not None:
             self._carry_out(ready, is_late)
         applied, last = self.raft.log.last_applied, self.raft.log.last_index
@@ -448,7 +455,8 @@ class Replica:
         self.busy = self.busy or self.raft.log.last_applied != applied  # The core may have something to say to that.
         self.busy = self.busy or self.raft.log.last_index != last  # A read has proposed a tick.
         self.pending.turn(self._now)
-        self._query_watches.turn(self._now)
+        if self._now >= self._parts_deadline:
+            self._query_watches.turn(self._now)
         invariants.check(self.raft)
         now = now_ms()
         self.busy = self.lease_holder.turn(now) or self.busy
@@ -477,13 +485,13 @@ class Replica:
             self._quiet_until = -inf
         else:
             look_at = inf if self._pilot is None else self._pilot.look_at
-            self._quiet_until = min(due, look_at, self._verifier.due_at, now + QUIET_MS_MAX)
+            self._quiet_until = min(due, look_at, self._verifier.due_at, self._quiet_until)
 
     def _polls(self) -> bool:
         """Return whether a part waits for something that has no deadline, and so must look after each heartbeat."""
         if self.raft.role.leader is None or self._compaction.deadline < inf or self._replay_check.is_comparing:
             return True
-        if self._led and (not self._levels.is_done or self._leader_tasks.polls or self._machines.handover is not None):
+        if self._led and (not self._levels.is_done or self._leader_tasks.polls or self._handovers.polls):
             return True
         return self.moves.polls
 
@@ -609,7 +617,7 @@ class Replica:
             self.pending.leadership_lost()
             self._query_watches.refuse_all("leadership moved")
             self._handovers.close()
-        before, self._led = self._publisher.role, leads
+        before, self._led, self._quiet_until = self._publisher.role, leads, -inf
         self._publisher.term, self._publisher.role = change.term, change.role
         data = {"role": change.role, "term": change.term, "leader": change.leader, "reason": change.reason}
         self._publisher.publish("role", **data, prev_role=before)

@@ -113,7 +113,7 @@ class Received(NamedTuple):
     """The generation that the header names."""
 
 
-class _Header(NamedTuple):
+class _Header(msgspec.Struct, frozen=True, gc=False):
     """The content of a valid header."""
 
     source: str

@@ -314,6 +314,11 @@ def receive(socket: zmq.Socket[bytes]) -> list[bytes]:
     return found
 
 
+def receive_sender(router: zmq.Socket[bytes]) -> bytes:
+    """Return the first frame of a ROUTER's next message. More frames always follow, so this needs no `zmq.Frame`."""
+    return _recv(router, _NOBLOCK)
+
+
 def receive_described(socket: zmq.Socket[bytes]) -> tuple[list[bytes], zmq.Frame]:
     """Do the same as `receive`, and also return the last frame, which has the properties of the connection."""
     frame = _recv(socket, _NOBLOCK, False)
