@@ -18,9 +18,8 @@ from zraft.cli.hostoptions import LeaderMode
 from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.target import find_path
-from zraft.cluster import faults, launch, output, resize
+from zraft.cluster import faults, launch, output
 from zraft.cluster.control import ControlClient, listens
-from zraft.cluster.restart import restart as restart_nodes
 from zraft.cluster.rundirectory import FILE, with_recorded_control
 from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config
@@ -248,6 +247,8 @@ def restart(
     The file is read again: the command prints what has changed, and what needs zraft cluster down and up.
     """
     settings = _load_running(directory, config_file)
+    from zraft.cluster.restart import restart as restart_nodes  # noqa: PLC0415 - as in `add`
+
     for line in restart_nodes(settings, node, launch.patience_s(settings)):
         print(line, flush=True)
 
@@ -342,6 +343,8 @@ def add(
     """
     if name is not None and count > 1:
         raise ConfigError("--name is for one node; add the others without it")
+    from zraft.cluster import resize  # noqa: PLC0415 - it loads the whole client, which a start does not need
+
     resize.add(_load_running(directory, config_file), [name] * count, timeout, lambda line: print(line, flush=True))
 
 
@@ -361,6 +364,8 @@ def remove(
     """
     settings = _load_running(directory, config_file)
     said: list[str] = []
+    from zraft.cluster import resize  # noqa: PLC0415 - as in `add`
+
     print(resize.remove(settings, node, timeout, lambda warning: said.append(confirm_removal(warning, yes=yes))))
     for line in filter(None, said):
         print(line, file=sys.stderr)

@@ -4,6 +4,8 @@ During a transfer the leader accepts no proposals. It waits until its successor 
 start an election at once. A transfer ends after an election timeout at the latest, whether it has succeeded or not.
 """
 
+from operator import attrgetter
+
 import msgspec
 
 from zraft.raft.messages import TimeoutNow
@@ -180,7 +182,7 @@ class LeadershipTransfer:
 
     def _preferred(self) -> NodeId | None:
         progress, committed = self._reconfiguration.progress, self._state.log.commit_index
-        if all(each.priority <= self._state.priority for each in progress.values()):
+        if max(map(attrgetter("priority"), progress.values()), default=0) <= self._state.priority:
             return None
         able = [peer for peer in self.successors() if progress[peer].match_index >= committed]
         best = max(able, key=lambda peer: progress[peer].priority, default=None)

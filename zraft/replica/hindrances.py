@@ -67,7 +67,8 @@ class Hindrances:
             if mark is None or mark.progress is not progress:
                 mark = _Mark(progress, is_refilled=mark is not None)
             self._marks[node] = mark
-            self._update(node, mark, passed_ms if self._gets_entries(node, leader) else 0.0)
+            is_behind = progress is None or progress.match_index < self._raft.log.last_index
+            self._update(node, mark, passed_ms if is_behind and self._gets_entries(node, leader) else 0.0)
 
     def of(self, node: NodeId) -> Hindrance | None:
         """Return why a member does not help this leader to commit; None if it does, or if this node does not lead."""
