@@ -105,6 +105,7 @@ def test_standby_behind_another_host_removes_only_the_holder(zraft_client, start
         ("child = subprocess.Popen(['sleep', '60'])", "pass"),
         ("", "child = subprocess.Popen(['sleep', '60'])"),
         ("", "os.system('sleep 60 &')"),
+        ("from os import system", "system('sleep 60 &')"),
         ("", "os.fork() or time.sleep(60)"),
         ("", "os.posix_spawnp('sleep', ['sleep', '60'], {})"),
         ("", "multiprocessing.get_context('spawn').Process(target=time.sleep, args=[60]).start()"),
@@ -113,6 +114,10 @@ def test_standby_behind_another_host_removes_only_the_holder(zraft_client, start
 def test_holder_with_a_child_keeps_its_ttl(zraft_client, start, before, work):
     tell(holder := start(before), work)
     assert keeps_its_key(zraft_client, start, killed(holder))
+
+
+def test_ordinary_program_gets_no_audit_hook(start):
+    tell(start("hooks = []; sys.addaudithook = hooks.append"), "assert not hooks")
 
 
 def test_stopped_holder_has_not_ended(zraft_client, start):

@@ -41,7 +41,7 @@ class Reaper:
             _Ahead(entry, note.process, note.witness)
             for entry in entries
             if (note := read_note(entry.value)) and note.process and note.process.scope == own.scope
-            if note.process != own
+            if note.process != own and witness.exists(note.witness)
         ]
         if self._ahead:
             threading.Thread(target=self._run, name="zraft-singleton-reaper", daemon=True).start()
@@ -62,7 +62,7 @@ class Reaper:
                 readable([self._bell.fileno()], _RETRY_S)
                 halt_unless(self._process)
             else:
-                self._ahead = [each for each in self._ahead if each not in ended and witness.is_unmarked(each.witness)]
+                self._ahead = [each for each in self._ahead if each not in ended and witness.exists(each.witness)]
 
     def _wait(self) -> list[_Ahead]:
         """Return the entries whose process has ended; wait first if there is none."""
@@ -87,4 +87,6 @@ class Reaper:
                 same = Compare(entry.key, "create_revision", "=", entry.create_revision)
                 if self._kv.transaction(when=[same], then=[Delete(entry.key)]).succeeded:
                     log.info("pid %d has ended, so its key %s is removed", process.pid, printable(entry.key))
-                witness.remove(name)
+            elif witness.exists(name):
+                log.info("pid %d has ended, but has had a child, so its key stays for its TTL", process.pid)
+            witness.remove(name)

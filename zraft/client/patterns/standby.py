@@ -10,6 +10,7 @@ from zraft.client.operations import Program
 from zraft.client.patterns.reaper import Reaper
 from zraft.client.patterns.witness import Witness
 from zraft.machines.kv.commands import KeyValue
+from zraft.system import spawns
 
 Report = Callable[[KeyValue, bool], None]
 """Takes the holder's entry, and whether this program is next."""
@@ -63,6 +64,7 @@ class StandbyLock(Lock):
 
     def __init__(self, caller: Caller, name: bytes, ttl_s: float, report: Report) -> None:
         super().__init__(caller, name, ttl_s, kind=SINGLETON)
+        spawns.install()  # In the program's thread, before the threads of its singletons start.
         self._report = report
 
     def _new_turn(self, lease: Lease) -> Turn:

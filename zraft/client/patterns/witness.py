@@ -38,7 +38,6 @@ class Witness:
             log.info("a singleton of this process fails over only after its TTL: no shared memory (%s)", error)
             self.identity = None
             return
-        spawns.install()
         with suppress(OSError):  # Another process was faster.
             _remove_abandoned()
 
@@ -73,10 +72,15 @@ class Witness:
                     os.ftruncate(self._descriptor, 1)
 
 
+def exists(name: str) -> bool:
+    """Return whether this host has a witness."""
+    return name.isalnum() and os.path.lexists(f"{_LISTED_IN}/{_PREFIX}{name}")
+
+
 def is_unmarked(name: str) -> bool:
     """Return whether this host has a witness, without a mark."""
     try:
-        return name.isalnum() and os.lstat(f"{_LISTED_IN}/{_PREFIX}{name}").st_size == 0
+        return os.lstat(f"{_LISTED_IN}/{_PREFIX}{name}").st_size == 0
     except OSError:
         return False
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from zraft.gateway.etcd.service import Requests
 
-_COUNT_MAX, _BYTES_MAX = 256, 16 << 10
+_COUNT_MAX, _BYTES_MAX = 64, 16 << 10
 """A batch ends with the request that reaches one of these."""
 
 
