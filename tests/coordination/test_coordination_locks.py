@@ -194,7 +194,7 @@ def test_program_whose_place_is_deleted_gets_no_turn(client: Client, other: Clie
         lambda client: client.kv.put("a", b"", lease="abc"),
         lambda client: client.kv.transaction(when=[("a", "version", "=", 1)]),
         lambda client: client.kv.transaction(when=Compare("a", "version", "=", 1)),
-        lambda client: client.kv.transaction(when=[Compare("a", "value", "=", "1")]),
+        lambda client: client.kv.transaction(when=[Compare("a", "value", "=", 1)]),
         lambda client: client.kv.transaction(then=["a"]),
         lambda client: client.lease(ttl_s="10"),
         lambda client: client.kv.watch("a", start_revision=2**70),
