@@ -286,6 +286,6 @@ def test_watches_of_one_stream_begin_in_order_and_in_batches(yard):
         for key in ("7", "again", total):
             caller.put(f"/many/{key}")
         told = {each["watch_id"]: each["events"][0]["kv"]["key"] for each in (stream.next(), stream.next())}
-        figures("etcd: watches of one stream", watches=total, seconds=time.monotonic() - began)
+        figures("etcd: watches of one stream", f"{total} begin in {time.monotonic() - began:.1f} s")
     assert numbers == [*range(1, 301), 7, 7, *range(301, total + 1)] and reads() - before < total / 2
     assert told == {"7": b64("/many/again"), str(total): b64(f"/many/{total}")}
