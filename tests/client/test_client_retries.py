@@ -9,9 +9,10 @@ import pytest
 
 from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
 from zraft.client.client import Client
+from zraft.client.session import Call, ClientSession
 from zraft.errors import Unavailable
 from zraft.wire import requests
-from zraft.wire.requests import Outcome, Reply
+from zraft.wire.requests import From, Outcome, Reply
 
 Connect = Callable[..., Client]
 SHORT_S = 0.3
@@ -154,3 +155,10 @@ def test_client_reconnects_to_a_restarted_cluster(cluster: FakeCluster, connect:
     future = kv.submit_put("a", b"2")
     cluster.start()
     assert future.result() == 2
+
+
+def test_stale_read_does_not_wait_behind_a_read_that_needs_a_quorum() -> None:
+    session = ClientSession(1.0)
+    for source in (From.ANY, From.STALE):
+        session.queue_of("kv", source).append(Call("kv", b"", bytes, source))
+    assert [each.message.source for each in session.due(0.0)] == [From.ANY, From.STALE]

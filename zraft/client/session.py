@@ -324,8 +324,10 @@ class ClientSession:
         """Chooses the node to ask; replaced once the nodes are known."""
         self.writes: deque[Call[Any]] = deque()
         """Commands that wait for a batch. Any thread appends; only the thread that runs the event loop removes."""
-        self._keep_alives, self._reading, self._reading_any = self._lanes = _Lane(), _Lane(), _Lane()
-        """For keep-alives, for other queries to the leader, and for those that any node may answer. Used as `writes` is."""
+        self._lanes = _Lane(), _Lane(), _Lane(), _Lane()
+        self._keep_alives, self._reading, self._reading_any, self._reading_stale = self._lanes
+        """For keep-alives, for other queries to the leader, for those that any node may answer, and for stale reads,
+        which must not wait behind a read that needs a quorum. Used as `writes` is."""
         self._watching = _Lane()
         """For watched queries."""
         self._replace_at = 0.0
@@ -361,7 +363,7 @@ class ClientSession:
         if machine == QUERY_WATCHES:
             return self._watching.queue
         if source != From.LEADER:
-            return self._reading_any.queue
+            return self._reading_stale.queue if source == From.STALE else self._reading_any.queue
         return self._keep_alives.queue if machine == LEASE_TIMES else self._reading.queue
 
     # Sending
@@ -384,12 +386,15 @@ class ClientSession:
 
     def order(self, request: PendingRequest, now: float) -> list[NodeId]:
         """Return the nodes to send `request` to, best first."""
-        if request is self._reading_any.request:
+        if self._is_for_any(request):
             return self.route.order_for_any(now, request.avoid)
         order = self.route.order(now, request.avoid)
         if request is self._keep_alives.request and request.avoid is None:
             order.sort(key=lambda node: node != self._renewed_by)  # A busy leader is silent to other requests only.
         return order
+
+    def _is_for_any(self, request: PendingRequest) -> bool:
+        return request is self._reading_any.request or request is self._reading_stale.request
 
     def sent(self, request: PendingRequest, id: int, node: NodeId, now: float) -> None:
         """Record that an attempt was handed to ZeroMQ."""
@@ -423,7 +428,7 @@ class ClientSession:
             self._writing,
             self._reading.request,
         )
-        slots += (self._reading_any.request, self._watching.request, self._closing)
+        slots += (self._reading_any.request, self._reading_stale.request, self._watching.request, self._closing)
         return list(filter(None, slots))
 
     @property
@@ -433,6 +438,7 @@ class ClientSession:
             self._keep_alives.queue,
             self._reading.queue,
             self._reading_any.queue,
+            self._reading_stale.queue,
             self._watching.queue,
         )
 
@@ -503,7 +509,7 @@ class ClientSession:
             return
         del request.attempts[reply.id]
         self.header = reply.header or self.header
-        if request is self._reading_any.request:
+        if self._is_for_any(request):
             self._received_any(request, node, reply, now)
             return
         if reply.outcome == Outcome.UNKNOWN and reply.message.endswith(OVERTAKEN):  # By another client, then.
@@ -553,7 +559,8 @@ class ClientSession:
             self._denied(request, reply)
             return
         if reply.outcome != Outcome.REFUSED:
-            self._settle_queries(request, node, reply, self._reading_any.queue, now)
+            lane = self._reading_stale if request is self._reading_stale.request else self._reading_any
+            self._settle_queries(request, node, reply, lane.queue, now)
             return
         self.route.refused_any(node, reply.message)
         if request.current == reply.id:
@@ -671,7 +678,7 @@ class ClientSession:
         """Take in which leader a node follows. Retry the requests that wait at a leader of an earlier term."""
         for request in self._pending():
             node = request.attempts.get(request.current or 0)
-            if node and request is not self._reading_any.request and self.route.replaces(node, leader, term, now):
+            if node and not self._is_for_any(request) and self.route.replaces(node, leader, term, now):
                 request.retry(now)
 
     def shut_out(self, error: ClusterReplaced | KeyRefused) -> None:
@@ -808,8 +815,9 @@ class ClientSession:
             if not call.done():
                 call.set_exception(_interrupted_error())
         fresh = ClientSession(self._patience_s, self._random, self._sequence_base)
-        fresh.writes, fresh._keep_alives.queue, fresh._reading.queue, fresh._reading_any.queue = self._queues[:-1]
-        fresh._watching.queue = self._watching.queue
+        fresh.writes, fresh._watching.queue = self.writes, self._watching.queue
+        for lane, old in zip(fresh._lanes, self._lanes, strict=True):
+            lane.queue = old.queue
         for queue in fresh._queues:
             for call in [call for call in queue if call.done()]:
                 queue.remove(call)
