@@ -1,6 +1,6 @@
 """One node without I/O: connects the Raft core with disk, state machines, clients and leader scripts.
 
-`Replica._carry_out` is the only function that carries out a `Ready`. The node process supplies the real clock, network,
+Only `Replica._carry_out` and its first step carry out a `Ready`. The node process supplies the real clock, network,
 disk and guard; a simulator supplies virtual ones. The code between them is the same.
 """
 
