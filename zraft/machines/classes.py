@@ -6,10 +6,6 @@ from typing import TYPE_CHECKING, TypeGuard
 if TYPE_CHECKING:
     from zraft.machines.replicated.adapter import Adapter
 
-EXACT = "the codec of zraft 0.11"
-"""Is in the edition of each class from feature level 6 on. Until it is in force, the `legacy` codec is used."""
-GRAPHS = "the codec of zraft 0.12"
-"""The same from feature level 7 on; see `Rules.is_current`."""
 SHELL_MARK = b"\xc1zraft/shell"
 """Begins each query of ``zraft machine``. No msgpack begins so."""
 

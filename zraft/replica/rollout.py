@@ -1,6 +1,6 @@
 """What the members have of the users' machines, as their leader has heard: what can come into force, and who holds up the rest."""
 
-from zraft.machines.classes import EXACT, GRAPHS
+from zraft.machines.codecnames import EXACT, GRAPHS
 from zraft.machines.user.versions import THE_MACHINE, OwnMachines, common, merged
 from zraft.raft.leader import Leader
 from zraft.raft.types import AS, AS_DEFAULT, Edition, Editions, NodeId

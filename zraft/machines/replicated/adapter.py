@@ -21,7 +21,7 @@ from zoneinfo import ZoneInfoNotFoundError
 import msgspec
 
 from zraft.errors import InvalidRequest, WrongArgument
-from zraft.machines.classes import EXACT, GRAPHS
+from zraft.machines.codecnames import EXACT, GRAPHS
 from zraft.machines.failures import MissingZone
 from zraft.machines.machine import Applied, not_in_force
 from zraft.machines.replicated import legacy, snapshots

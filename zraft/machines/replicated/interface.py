@@ -14,7 +14,7 @@ from msgspec import UNSET
 from msgspec.structs import asdict
 
 from zraft.errors import ConfigError, InvalidRequest, MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
-from zraft.machines.classes import EXACT, GRAPHS
+from zraft.machines.codecnames import EXACT, GRAPHS
 from zraft.machines.replicated import legacy
 from zraft.machines.replicated.answers import Errors, Form, Raised, decode_graph, rebuilt
 from zraft.machines.replicated.base import Replicated

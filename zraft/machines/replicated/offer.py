@@ -6,7 +6,7 @@ from typing import Any, get_origin
 import msgspec
 from msgspec import inspect as types
 
-from zraft.machines.classes import EXACT, GRAPHS
+from zraft.machines.codecnames import EXACT, GRAPHS
 from zraft.machines.replicated import defaults, narrowing
 from zraft.machines.replicated.answers import hints_in
 from zraft.machines.replicated.base import Replicated
