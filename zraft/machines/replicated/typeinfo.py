@@ -169,7 +169,7 @@ class _Translator(types._Translator):
                     self.cache[kind].fields = tuple(models.fields_of(kind, self.translate))
                 return self.cache[kind]
             info = super()._translate_inner(kind, args, **limits)  # type: ignore[no-untyped-call]
-        except HINT_ERRORS as error:
+        except (*HINT_ERRORS, KeyError) as error:
             return _unusable(kind, error)
         if len(self.cache) > known and models.validates(kind):
             declared = models.declared(kind)
@@ -213,6 +213,8 @@ def _unusable(kind: Any, error: BaseException) -> Unusable:
     for name, each in getattr(kind, "__dataclass_fields__", {}).items():
         if "InitVar" in str(each.type):
             return Unusable(kind, "an InitVar is not stored; make it a field", name)
+    if isinstance(error, KeyError):  # From msgspec before 0.23, for a field of attrs.
+        return Unusable(kind, "it has no type annotation; add one", str(error.args[0]))
     return Unusable(kind, str(error))
 
 
