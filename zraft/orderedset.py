@@ -117,7 +117,7 @@ class OrderedSet(MutableSet[Item]):
     def __xor__(self, other: AbstractSet[Any]) -> Self:
         return self.symmetric_difference(other) if isinstance(other, AbstractSet) else NotImplemented
 
-    __ror__, __rand__, __rxor__ = __or__, __and__, __xor__  # type: ignore[assignment]
+    __ror__, __rand__, __rxor__ = __or__, __and__, __xor__  # type: ignore[assignment, unused-ignore]
 
     def __rsub__(self, other: AbstractSet[Any]) -> Self:
         return type(self)(other).difference(self) if isinstance(other, AbstractSet) else NotImplemented

@@ -38,7 +38,7 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
     def open(self) -> int | None:
         """Return a descriptor that is readable once the pid's process has ended; None if the system gives none."""
         try:
-            return os.pidfd_open(self.pid)
+            return int(os.pidfd_open(self.pid))  # type: ignore[attr-defined, unused-ignore]
         except (AttributeError, OSError):
             return None
 

@@ -64,7 +64,7 @@ def _audit(event: str, arguments: object, events: frozenset[str] = _EVENTS) -> N
 def may_have_children() -> bool:
     """Return whether this process has a child, or is just starting a child. No child is reaped."""
     try:
-        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)  # type: ignore[attr-defined, unused-ignore]
     except ChildProcessError:
         return monotonic() < _announced_at[0] + _STARTING_S
     return True
