@@ -33,8 +33,8 @@ from benchclusters import etcd, run
 from processortime import processor_s
 
 from zraft import Client
-from zraft.client import load
-from zraft.client.load import Load, Speed
+from zraft.client.admin import load
+from zraft.client.admin.load import Load, Speed
 
 BAR_LENGTH = 40
 LOADER = Path(__file__).with_name("etcd_load.go")

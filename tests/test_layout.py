@@ -92,7 +92,8 @@ MAY_IMPORT = {
     "replica": "raft config.endpoints wire storage.writequeue machines hooks discovery.survey",
     "node": "raft config wire storage machines hooks discovery replica",
     "simulation": "raft config.machinelist wire storage machines hooks discovery replica"
-    " client.operations client.session client.transactions client.leases client.locks client.watches",
+    " client.calls.operations client.calls.call client.transport.session client.transport.retries"
+    " client.transactions client.leases client.locks client.watches",
     "client": "raft.types config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex"
     " machines.replicated",
     "cluster": "raft.types config wire storage machines hooks client",
@@ -514,7 +515,7 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (import_circles, "wire/events.py", "from zraft.node import server"),
     (
         import_circles,
-        "client/session.py",
+        "client/transport/session.py",
         "from typing import TYPE_CHECKING\nif TYPE_CHECKING:\n  from zraft.client.client import Client",
     ),
     (raft_order, "raft/log.py", "from zraft.raft.leader import Leader"),
@@ -524,11 +525,11 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (raft_order, "raft/novelty.py", ""),
     (sockets_stay_outside, "replica/replica.py", "def late():\n  import zmq"),
     (sockets_stay_outside, "simulation/network.py", "from zraft.wire.sockets import SocketFactory"),
-    (only_wire_makes_sockets, "client/status.py", "import zmq\nzmq.Context.instance()"),
+    (only_wire_makes_sockets, "client/transport/status.py", "import zmq\nzmq.Context.instance()"),
     (only_wire_makes_sockets, "gateway/ui/live.py", "from zmq.asyncio import Context\nContext()"),
     (only_wire_makes_sockets, "node/connectionlimit.py", "socket.context.socket(kind)"),
     (only_wire_makes_sockets, "hooks/guard/notices.py", "import zmq\nmaker.socket(zmq.DEALER)"),
-    (only_wire_makes_sockets, "client/leader.py", "socket.get_monitor_socket()"),
+    (only_wire_makes_sockets, "client/observe/leader.py", "socket.get_monitor_socket()"),
     (guard_stands_alone, "hooks/guard/guard.py", "import msgspec"),
     (guard_stands_alone, "hooks/guard/keeper.py", "from zraft.hooks.guard import notices"),
     (guard_stands_alone, "hooks/guard/run.py", "from zraft.hooks.programs import Program"),

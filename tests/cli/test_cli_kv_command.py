@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from tests.client.fake_cluster import FakeCluster
-from zraft.client.topology import Topology
+from zraft.client.transport.topology import Topology
 from zraft.errors import ConfigError
 
 pytestmark = pytest.mark.processes

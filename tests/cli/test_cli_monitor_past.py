@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from zraft.client.verdict import Level
+from zraft.client.observe.verdict import Level
 from zraft.cluster.processlog import LOST
 from zraft.monitor.model import MonitorModel, Scene
 from zraft.wire.events import Event

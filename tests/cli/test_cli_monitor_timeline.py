@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from zraft.client.verdict import groups_of
+from zraft.client.observe.verdict import groups_of
 from zraft.monitor.timeline import CLUSTER, happenings, is_relevant
 from zraft.wire.events import Event
 

@@ -12,9 +12,9 @@ import pytest
 from tests.awaiting import eventually
 from tests.cli.command_process import Process
 from tests.client.publishing_node import FakeNode, status
-from zraft.client.leader import Leader, Leadership, find_leader, transfer
-from zraft.client.status import ask_all, grown, newest
-from zraft.client.subscriptions import Subscriptions
+from zraft.client.observe.leader import Leader, Leadership, find_leader, transfer
+from zraft.client.observe.subscriptions import Subscriptions
+from zraft.client.transport.status import ask_all, grown, newest
 from zraft.config import Config, Node
 from zraft.errors import ConfigError
 from zraft.raft.types import Endpoints

@@ -15,7 +15,7 @@ import msgspec
 import pytest
 
 from zraft.cli import log, snapshot
-from zraft.client.backup import BackupLost
+from zraft.client.admin.backup import BackupLost
 from zraft.config import Config
 from zraft.errors import StorageError
 from zraft.machines.kv import commands

@@ -13,7 +13,7 @@ import pytest
 import zraft
 from zraft.cli import target as find
 from zraft.cli.status import as_json, block, table
-from zraft.client import status as statuses
+from zraft.client.transport import status as statuses
 from zraft.wire.requests import Status, StatusRequest
 from zraft.wire.scriptlease import ScriptRun
 

@@ -14,8 +14,9 @@ from tests.awaiting import PATIENCE_S, eventually
 from tests.client.fake_cluster import MUTE, SERVE, SWALLOW
 from tests.client.fake_store import FAILS, FakeStore, fake_store
 from zraft import AsyncClient, Client
-from zraft.client import keepalive, leases
+from zraft.client import leases
 from zraft.client.transactions import Put
+from zraft.client.transport import keepalive
 from zraft.client.watches import Watch
 from zraft.errors import ClusterReplaced, Compacted, OutcomeUnknown, Unavailable, ZraftError
 from zraft.machines.kv.commands import LEASE_TIMES, Range

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.client.recorder import event
-from zraft.client.eventlog import Reading, merged, readings
+from zraft.client.observe.eventlog import Reading, merged, readings
 from zraft.wire import events
 from zraft.wire.requests import Outcome, PastEvents, Reply
 

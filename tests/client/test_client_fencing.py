@@ -14,8 +14,8 @@ import pytest
 
 from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
 from zraft.cli import fence
+from zraft.client.admin.fencing import Fenced, show_token
 from zraft.client.client import Client
-from zraft.client.fencing import Fenced, show_token
 from zraft.errors import ConfigError, InvalidRequest, Unavailable
 from zraft.wire import requests
 

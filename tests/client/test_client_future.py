@@ -22,7 +22,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.awaiting import eventually
-from zraft.client.future import QuickFuture, Wakeup
+from zraft.client.calls.future import QuickFuture, Wakeup
 
 ROUNDS = 2_000
 

@@ -7,8 +7,8 @@ import pytest
 
 from tests.client.recorder import Recorder, event
 from zraft.client.history import HistoryClient
-from zraft.client.session import Call, NextQuery
-from zraft.client.topology import Topology
+from zraft.client.transport.session import Call, NextQuery
+from zraft.client.transport.topology import Topology
 from zraft.config import Config
 from zraft.errors import InvalidRequest, Unavailable
 from zraft.machines.history.store import History

@@ -7,9 +7,9 @@ from threading import Event
 import pytest
 
 from tests.client.fake_cluster import FakeNode
-from zraft.client import keptchannels
-from zraft.client.keptchannels import Kept
-from zraft.client.status import survey
+from zraft.client.transport import keptchannels
+from zraft.client.transport.keptchannels import Kept
+from zraft.client.transport.status import survey
 from zraft.wire.requests import Hello
 
 

@@ -8,9 +8,9 @@ import pytest
 import zmq
 
 from tests.awaiting import eventually
-from zraft.client import leader as asking
-from zraft.client import leader as leadership
-from zraft.client.leader import Leader, Leadership
+from zraft.client.observe import leader as asking
+from zraft.client.observe import leader as leadership
+from zraft.client.observe.leader import Leader, Leadership
 from zraft.errors import ClusterReplaced, Unavailable, ZraftError
 from zraft.wire import events
 from zraft.wire.requests import Status

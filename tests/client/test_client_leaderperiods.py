@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from zraft.client.leaderperiods import RELUCTANT, leader_periods
+from zraft.client.observe.leaderperiods import RELUCTANT, leader_periods
 from zraft.machines.history.commands import Leadership
 from zraft.wire.events import Event
 

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 from tests.client.fake_cluster import SERVE, SWALLOW, FakeCluster, FakeNode
-from zraft.client import eventloop as wire
 from zraft.client.client import Client
+from zraft.client.transport import eventloop as wire
 from zraft.config import Node
 from zraft.errors import InvalidRequest, OutcomeUnknown, Unavailable
 from zraft.raft.types import Endpoints

@@ -9,7 +9,7 @@ import pytest
 
 from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
 from zraft.client.client import Client
-from zraft.client.session import Call, ClientSession
+from zraft.client.transport.session import Call, ClientSession
 from zraft.errors import Unavailable
 from zraft.wire import requests
 from zraft.wire.requests import From, Outcome, Reply

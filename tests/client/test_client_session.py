@@ -5,8 +5,8 @@ import itertools
 import msgspec
 import pytest
 
-from zraft.client.route import Route
-from zraft.client.session import BACKOFF_UPPER_S, BATCH_COUNT_MAX, Call, ClientSession, PendingRequest
+from zraft.client.transport.route import Route
+from zraft.client.transport.session import BACKOFF_UPPER_S, BATCH_COUNT_MAX, Call, ClientSession, PendingRequest
 from zraft.errors import KeyRefused, OutcomeUnknown, SessionExpired, Unavailable
 from zraft.machines.kv.commands import LEASE_TIMES
 from zraft.wire import requests

@@ -3,7 +3,7 @@
 import time
 
 from tests.client.fake_cluster import FakeCluster
-from zraft.client.status import survey
+from zraft.client.transport.status import survey
 from zraft.wire import requests
 
 

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 import zmq
 
-from zraft.client.subscriptions import Feed, Sources
+from zraft.client.observe.subscriptions import Feed, Sources
 from zraft.wire import events
 from zraft.wire.events import Event
 

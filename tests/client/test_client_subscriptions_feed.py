@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zraft.client.subscriptions import ASK_EVERY_MS, PATIENCE_MS, Feed
+from zraft.client.observe.subscriptions import ASK_EVERY_MS, PATIENCE_MS, Feed
 from zraft.wire.events import Event, Publisher
 
 pytestmark = pytest.mark.long

@@ -5,8 +5,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from zraft.client.status import elected
-from zraft.client.verdict import Level, Process, judge
+from zraft.client.observe.verdict import Level, Process, judge
+from zraft.client.transport.status import elected
 from zraft.raft.types import Endpoints
 from zraft.wire.comparison import Difference
 from zraft.wire.generations import Generation, Side

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from zraft.client import watchcheck
-from zraft.client.watchcheck import ClusterCheck
 from zraft.client.watches import revision_call
+from zraft.client.watching import watchcheck
+from zraft.client.watching.watchcheck import ClusterCheck
 from zraft.errors import Unavailable
 from zraft.wire.requests import Header, Outcome, Reply
 

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from zraft.client.watcher import Watcher
 from zraft.client.watches import Watch
+from zraft.client.watching.watcher import Watcher
 from zraft.machines.kv.commands import Change, KeyValue
 from zraft.system.host import this_process
 

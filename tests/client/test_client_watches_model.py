@@ -13,9 +13,10 @@ from hypothesis import strategies as st
 from tests.awaiting import PATIENCE_S, eventually
 from tests.client.fake_store import FakeStore, fake_store
 from zraft import Client
-from zraft.client import watcher, watches, watchlanes
+from zraft.client import watches
 from zraft.client.transactions import Delete, Put
 from zraft.client.watches import Watch, widened
+from zraft.client.watching import watcher, watchlanes
 from zraft.errors import Compacted, Unavailable
 from zraft.machines.kv import changes, commands
 from zraft.machines.kv.commands import Change, KeyValue, News

@@ -7,7 +7,7 @@ import pytest
 
 from tests.awaiting import eventually
 from zraft import config
-from zraft.client.eventlog import Past, completed
+from zraft.client.observe.eventlog import Past, completed
 from zraft.cluster import processlog
 from zraft.cluster.localrecords import LocalRecords
 from zraft.cluster.processlog import LOST, ProcessLog, ProcessLogReader

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from tests.cluster.statuses import status
-from zraft.client.status import elected, leading
+from zraft.client.transport.status import elected, leading
 from zraft.cluster.nodestate import Backoff, ManagedNode
 from zraft.cluster.status import describe, ready_line
 from zraft.raft.types import Endpoints

@@ -11,8 +11,8 @@ import pytest
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Clusters, lent
 from zraft import AsyncClient, Client, StoreFull, config, errors
-from zraft.client import watcher
 from zraft.client.transactions import Delete, Get, Nested, Put
+from zraft.client.watching import watcher
 from zraft.gateway import metrics
 from zraft.gateway.backend import Backend
 from zraft.machines.kv.commands import Range

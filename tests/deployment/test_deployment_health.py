@@ -12,7 +12,7 @@ from tests.cli.whole_command import run
 from tests.ports import free_port
 from zraft import config
 from zraft.cli.target import local_node
-from zraft.client import health
+from zraft.client.observe import health
 from zraft.config.secret import write_secret
 from zraft.errors import ConfigError, Unavailable
 from zraft.keys import new_pair

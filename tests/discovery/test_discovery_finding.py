@@ -13,9 +13,9 @@ from tests.awaiting import eventually
 from tests.discovery.named_rig import CLUSTER, NAME, ROOT, address
 from zraft import Client, Unavailable, config
 from zraft.cli import commands
-from zraft.client import eventloop
-from zraft.client.leader import SILENT_MS, Leadership
-from zraft.client.subscriptions import Subscriptions
+from zraft.client.observe.leader import SILENT_MS, Leadership
+from zraft.client.observe.subscriptions import Subscriptions
+from zraft.client.transport import eventloop
 from zraft.discovery.finding import cluster_in, located
 from zraft.discovery.survey import Sighting, Survey
 from zraft.discovery.surveyor import Surveyor

@@ -22,7 +22,7 @@ from tests.gateway import gateway_rig
 from tests.ports import free_port
 from tests.promises.promises_memory import memory
 from zraft import config
-from zraft.client.status import Elected, ask_statuses, elected
+from zraft.client.transport.status import Elected, ask_statuses, elected
 
 UNAVAILABLE, EXHAUSTED = 14, 8
 _WITH_LIMITS = """

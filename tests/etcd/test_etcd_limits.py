@@ -24,7 +24,7 @@ from tests.etcd.faults_rig import (
 from tests.etcd.frames import PREFACE
 from zraft import Client
 from zraft.client import watches
-from zraft.client.status import ask_statuses
+from zraft.client.transport.status import ask_statuses
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.api import REQUEST_BYTES_MAX
 from zraft.gateway.etcd.http2 import STREAMS_PER_CONNECTION_MAX

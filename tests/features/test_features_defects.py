@@ -12,7 +12,7 @@ from tests.raft.raft_rig import Packet, Rig
 from tests.replica import virtual_environment
 from tests.replica.replies import value_in
 from tests.replica.virtual_cluster import CLIENT, ELECTION_MS, HEARTBEAT_MS, VirtualCluster, VirtualNode
-from zraft.client.subscriptions import Feed
+from zraft.client.observe.subscriptions import Feed
 from zraft.errors import ProtocolError
 from zraft.hooks.guardprocess import GuardProcess
 from zraft.machines.kv.commands import Delete, Deleted, Get, Put, decode_deleted

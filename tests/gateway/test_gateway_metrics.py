@@ -12,7 +12,7 @@ from tests.awaiting import eventually
 from tests.cluster.cluster_rig import Clusters, lent
 from tests.gateway.gateway_rig import Gateway
 from tests.gateway.metrics_rig import needs_promtool, numbers, scrape
-from zraft.client.voters import voters_of
+from zraft.client.transport.voters import voters_of
 from zraft.gateway.metrics import Reading, text_of
 from zraft.wire.counters import WATCH, Counters, RequestCounts
 from zraft.wire.requests import Status

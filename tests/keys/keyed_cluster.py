@@ -14,7 +14,7 @@ from tests.awaiting import PATIENCE_S, eventually
 from tests.cluster.cluster_rig import Clusters, lent
 from tests.ports import free_port
 from zraft import Client, config
-from zraft.client.keyfile import create_key_file
+from zraft.client.admin.keyfile import create_key_file
 from zraft.config.secret import write_secret
 from zraft.keys import KeyPair, Keyring, new_pair
 from zraft.wire.link import Channel, Connector

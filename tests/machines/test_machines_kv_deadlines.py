@@ -5,7 +5,7 @@ from random import Random
 import msgspec
 import pytest
 
-from zraft.client.pages import Pages
+from zraft.client.calls.pages import Pages
 from zraft.errors import AccessDenied, InvalidRequest, StoreFull, TooLarge
 from zraft.machines.featurelevel import DEADLINES, EXACT_DEADLINES
 from zraft.machines.kv import commands

@@ -21,7 +21,7 @@ from tests.awaiting import PATIENCE_S, eventually
 from tests.patterns.jobs import Events, in_line
 from tests.ports import free_port
 from zraft import AsyncClient, Client, run_node
-from zraft.client.keyfile import create_key_file
+from zraft.client.admin.keyfile import create_key_file
 from zraft.errors import AccessDenied, InvalidRequest, TooLarge, WrongArgument
 
 pytestmark = pytest.mark.processes

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from tests.awaiting import PATIENCE_S
 from tests.promises.promises_rig import Cluster, size
-from zraft.client.eventlog import read_past
+from zraft.client.observe.eventlog import read_past
 
 SECONDS = size(5, 60)
 MIB = 1 << 20

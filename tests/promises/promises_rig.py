@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, Self, TypeVar
 import msgspec
 
 from zraft import Client, config
-from zraft.client.status import ask, survey
+from zraft.client.transport.status import ask, survey
 from zraft.config import Config
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest

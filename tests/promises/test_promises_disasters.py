@@ -16,7 +16,7 @@ from tests.promises.promises_hosts import Host, configure, local_nodes
 from tests.promises.promises_joined import listen
 from tests.promises.promises_rig import LIMIT_S, ROOT, ZRAFT, size, wait_for
 from zraft import Client, config
-from zraft.client.status import ask_statuses
+from zraft.client.transport.status import ask_statuses
 from zraft.errors import Unavailable
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(2 * LIMIT_S)]

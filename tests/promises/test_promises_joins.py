@@ -18,7 +18,7 @@ from tests.promises.promises_hosts import Host
 from tests.promises.promises_joined import init, listen, members, on
 from tests.promises.promises_rig import LIMIT_S, ZRAFT, Place, wait_for
 from zraft import Client, config
-from zraft.client.tokens import ask_to_join, read_token
+from zraft.client.admin.tokens import ask_to_join, read_token
 from zraft.config.members import read_members
 from zraft.config.secret import read_secret
 from zraft.errors import InvalidRequest, Unavailable

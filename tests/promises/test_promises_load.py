@@ -13,8 +13,8 @@ import pytest
 
 from tests.promises.promises_rig import LIMIT_S, ZRAFT, Cluster, Worker, figures, size, wait_for
 from zraft import Client
-from zraft.client.status import survey
 from zraft.client.transactions import Compare, Delete, Get, Nested, Put, encoded
+from zraft.client.transport.status import survey
 from zraft.client.watches import Watch
 from zraft.errors import Compacted, OutcomeUnknown, StoreFull, Unavailable
 from zraft.machines.kv import commands as kv

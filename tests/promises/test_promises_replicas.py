@@ -15,7 +15,7 @@ from tests.promises.promises_bridge import Machine, needs_bridge
 from tests.promises.promises_compose import Compose, needs_name_server
 from tests.promises.promises_rig import LIMIT_S, PATIENCE_S, figures, wait_for
 from zraft import Client, Unavailable, config
-from zraft.client.status import ask_all
+from zraft.client.transport.status import ask_all
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(2 * LIMIT_S), needs_bridge, needs_name_server]
 REMOVE_AFTER_S = config.Discovery().remove_after_ms / 1_000

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, size
-from zraft.client import load
+from zraft.client.admin import load
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone, pytest.mark.timeout(LIMIT_S)]
 

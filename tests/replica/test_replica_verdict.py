@@ -10,9 +10,9 @@ import pytest
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from tests.replica.virtual_members import at, pretend_older
 from tests.replica.virtual_state import levels
-from zraft.client.headcount import headcount
-from zraft.client.verdict import Level, Verdict, judge
-from zraft.client.voters import why_no_writes
+from zraft.client.observe.headcount import headcount
+from zraft.client.observe.verdict import Level, Verdict, judge
+from zraft.client.transport.voters import why_no_writes
 from zraft.discovery.survey import Survey
 from zraft.gateway.metrics import Reading, text_of
 from zraft.monitor.noderow import Cluster, Seen, node_row

@@ -8,7 +8,7 @@ from tests.awaiting import eventually
 from tests.cluster.cluster_rig import lent
 from tests.replicated.mistaken import place
 from zraft import Client, config
-from zraft.client.subscriptions import Subscriptions
+from zraft.client.observe.subscriptions import Subscriptions
 from zraft.errors import MachineFailed
 
 pytestmark = pytest.mark.processes

@@ -22,7 +22,8 @@ from tests.cluster.cluster_rig import Clusters
 from tests.replicated.plain_machine import Board
 from tests.replicated.proxied import Job, Queue, Taken, running
 from zraft import AsyncClient, Client, InvalidRequest, Unavailable, config
-from zraft.client import querywatch, session
+from zraft.client import querywatch
+from zraft.client.transport import session
 from zraft.errors import TooLarge, WrongArgument
 from zraft.wire.link import Channel
 from zraft.wire.requests import QUERY_WATCHES, Queries

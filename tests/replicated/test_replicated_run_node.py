@@ -16,7 +16,7 @@ import pytest
 import zraft
 from tests.awaiting import alive, eventually
 from tests.cluster.cluster_rig import Clusters, lent
-from zraft.client.status import ask_statuses
+from zraft.client.transport.status import ask_statuses
 from zraft.config import Config, Node
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 

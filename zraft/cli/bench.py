@@ -7,9 +7,9 @@ import typer
 
 from zraft.cli.options import AsJson, ConfigFile
 from zraft.cli.target import client_config
-from zraft.client import load
+from zraft.client.admin import load
+from zraft.client.admin.load import Load, Speed
 from zraft.client.client import Client
-from zraft.client.load import Load, Speed
 
 app = typer.Typer(add_completion=False)
 

@@ -9,8 +9,8 @@ import typer
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile
 from zraft.cli.target import chosen, find_config, unanswered
-from zraft.client import drift
-from zraft.client.status import ask_all
+from zraft.client.observe import drift
+from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.config.effective import Report
 from zraft.errors import AccessDenied, Unavailable, ZraftError

@@ -12,8 +12,8 @@ import typer
 from zraft.cli.awaited import awaited
 from zraft.cli.options import SINCE_HELP, AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.target import chosen, client_config
-from zraft.client.eventlog import completed, follow, merged, read_past, readings
-from zraft.client.status import refreshed
+from zraft.client.observe.eventlog import completed, follow, merged, read_past, readings
+from zraft.client.transport.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, Unavailable

@@ -7,8 +7,8 @@ import typer
 
 from zraft.cli.options import ConfigFile, Timeout
 from zraft.cli.target import client_config
+from zraft.client.admin.fencing import TOKEN_MAX, show_token
 from zraft.client.client import Client
-from zraft.client.fencing import TOKEN_MAX, show_token
 from zraft.errors import ConfigError
 from zraft.system.execute import become, inherited_environment
 

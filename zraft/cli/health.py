@@ -6,7 +6,7 @@ import typer
 
 from zraft.cli.options import ConfigFile, LocalNode, Timeout
 from zraft.cli.target import load_config, local_node
-from zraft.client.health import check
+from zraft.client.observe.health import check
 from zraft.text import one_line
 
 app = typer.Typer(add_completion=False)

@@ -16,11 +16,11 @@ from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.target import client_config, find_config, load_config
 from zraft.cli.terminal import Line, grid, text_or_dash
-from zraft.client import drift
 from zraft.client.client import Client
 from zraft.client.history import HookRun, hook_runs
-from zraft.client.leader import Leader, find_leader
-from zraft.client.status import refreshed
+from zraft.client.observe import drift
+from zraft.client.observe.leader import Leader, find_leader
+from zraft.client.transport.status import refreshed
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
 from zraft.config.schema import HOOK_EVENTS

@@ -13,7 +13,7 @@ from zraft.cli import hostoptions as options
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
-from zraft.client.tokens import Token, looks_like_token, read_token
+from zraft.client.admin.tokens import Token, looks_like_token, read_token
 from zraft.cluster import joining, resize
 from zraft.cluster.host import Machine
 from zraft.cluster.scriptflags import Scripts

@@ -13,8 +13,8 @@ from zraft import namedfiles
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.target import client_config
 from zraft.cli.terminal import Line, grid
+from zraft.client.admin.keyfile import create_key_file, described, encrypted, send_key_file
 from zraft.client.client import Client
-from zraft.client.keyfile import create_key_file, described, encrypted, send_key_file
 from zraft.config import load
 from zraft.errors import ConfigError
 from zraft.machines.keys.commands import JOIN, Key

@@ -10,7 +10,7 @@ from zraft.cli.awaited import awaited
 from zraft.cli.leaderwatch import watch
 from zraft.cli.options import AsJson, ConfigFile
 from zraft.cli.target import client_config, find_config
-from zraft.client.leader import Leader, find_leader, transfer
+from zraft.client.observe.leader import Leader, find_leader, transfer
 from zraft.errors import ConfigError, NotFound
 
 app = typer.Typer(add_completion=False)

@@ -12,7 +12,7 @@ from zraft.cli.options import AsJson, ConfigFile, Timeout, since_ms
 from zraft.cli.target import find_config
 from zraft.cli.terminal import Line, duration
 from zraft.client.client import Client
-from zraft.client.leaderperiods import LeaderPeriod
+from zraft.client.observe.leaderperiods import LeaderPeriod
 from zraft.cluster.localrecords import LocalRecords
 from zraft.text import iso
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import zmq
 
-from zraft.client.leader import SILENT_MS, Leader, Leadership
+from zraft.client.observe.leader import SILENT_MS, Leader, Leadership
 from zraft.config import Config
 from zraft.errors import ConfigError
 from zraft.hooks.runner import Runner

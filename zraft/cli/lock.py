@@ -21,7 +21,7 @@ from zraft.cli.target import client_config
 from zraft.client.client import Client
 from zraft.client.lockholders import ONCE
 from zraft.client.locks import Lock
-from zraft.client.locktimes import LockTimes, checked_times
+from zraft.client.patterns.locktimes import LockTimes, checked_times
 from zraft.config import Config
 from zraft.errors import ClusterReplaced, ConfigError, OutcomeUnknown, SessionExpired, Unavailable, ZraftError
 from zraft.hooks.guard.children import kill_all_descendants

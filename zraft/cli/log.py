@@ -19,7 +19,7 @@ from zraft import config as configuration
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.streams import say
 from zraft.cli.target import chosen, config_here, find_config
-from zraft.client.status import read_status, survey
+from zraft.client.transport.status import read_status, survey
 from zraft.config import Config
 from zraft.errors import ConfigError, NotFound, StorageError, Unavailable
 from zraft.machines.registry import DESCRIBERS, mount

@@ -20,7 +20,7 @@ from zraft.cli.target import client_config, find_config, load_config
 from zraft.cli.terminal import Line, grid, text_or_dash
 from zraft.client.client import Client
 from zraft.client.members import absolute
-from zraft.client.status import ask_all, newest, other_node_at
+from zraft.client.transport.status import ask_all, newest, other_node_at
 from zraft.cluster import moving, resize
 from zraft.cluster.control import listens
 from zraft.cluster.launch import patience_s

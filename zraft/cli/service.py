@@ -14,7 +14,7 @@ from zraft.cli import gateway as of_gateway
 from zraft.cli.events import print_note
 from zraft.cli.options import ConfigFile, LocalNode
 from zraft.cli.target import load_config, local_node
-from zraft.client import drift
+from zraft.client.observe import drift
 from zraft.config import Config
 from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.environment import VARIABLES

@@ -18,9 +18,9 @@ from zraft import namedfiles
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile, Machines
 from zraft.cli.target import config_here, find_config, load_config, suggesting_stale, unanswered
-from zraft.client.backup import fetch_state
-from zraft.client.sides import main_side
-from zraft.client.status import ask_all, ask_statuses
+from zraft.client.admin.backup import fetch_state
+from zraft.client.transport.sides import main_side
+from zraft.client.transport.status import ask_all, ask_statuses
 from zraft.cluster.backup import write_pieces
 from zraft.cluster.recovery import clock_warning
 from zraft.cluster.recovery import restore as restore_cluster

@@ -13,11 +13,11 @@ from zraft.cli.options import NUMBER_MAX, AsJson, ConfigFile
 from zraft.cli.supervised import processes as ask_supervisor
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
-from zraft.client import drift
-from zraft.client.headcount import STAYS_OUT
-from zraft.client.sides import main_side, split_brain
-from zraft.client.status import StoreUse, ask_all, ask_statuses, differences, is_removed, machine_texts
-from zraft.client.verdict import Level, Process, Verdict, judge
+from zraft.client.observe import drift
+from zraft.client.observe.headcount import STAYS_OUT
+from zraft.client.observe.verdict import Level, Process, Verdict, judge
+from zraft.client.transport.sides import main_side, split_brain
+from zraft.client.transport.status import StoreUse, ask_all, ask_statuses, differences, is_removed, machine_texts
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.errors import ConfigError, Unavailable

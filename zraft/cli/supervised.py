@@ -3,7 +3,7 @@
 import os
 from collections.abc import Mapping
 
-from zraft.client.verdict import Process
+from zraft.client.observe.verdict import Process
 from zraft.cluster.control import ControlClient, listens
 from zraft.config import Config
 from zraft.errors import ZraftError

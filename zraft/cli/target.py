@@ -10,9 +10,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from zraft import config
-from zraft.client.ownnodes import use_own_nodes
-from zraft.client.route import NO_MAJORITY_ADVICE
-from zraft.client.status import refreshed, survey
+from zraft.client.transport.ownnodes import use_own_nodes
+from zraft.client.transport.route import NO_MAJORITY_ADVICE
+from zraft.client.transport.status import refreshed, survey
 from zraft.config import Config
 from zraft.config.environment import read_text
 from zraft.config.members import with_members
@@ -170,7 +170,7 @@ def local_node(settings: Config, option: Path | None, node: str | None) -> str |
     if node is None and settings.discovery.dns is not None:
         return None
     if node is None and len(settings.nodes) > 1:
-        from zraft.client.health import node_here  # noqa: PLC0415 - few commands need it
+        from zraft.client.observe.health import node_here  # noqa: PLC0415 - few commands need it
 
         return node_here(settings)
     return listed_node(settings, option, node)

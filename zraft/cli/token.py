@@ -10,8 +10,8 @@ import typer
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.target import find_config
 from zraft.cli.terminal import Line, grid
+from zraft.client.admin.tokens import LASTS_S, Token, looks_like_token, name_of, read_token
 from zraft.client.client import Client
-from zraft.client.tokens import LASTS_S, Token, looks_like_token, name_of, read_token
 from zraft.config.secret import keyring_of
 from zraft.errors import ConfigError, NotFound
 from zraft.keys import new_pair

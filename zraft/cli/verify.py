@@ -8,7 +8,7 @@ import typer
 from zraft.cli.options import AsJson, ConfigFile
 from zraft.cli.target import find_config
 from zraft.cli.terminal import Line, grid
-from zraft.client import verification
+from zraft.client.admin import verification
 from zraft.errors import StorageError, Unavailable
 from zraft.text import ascii_json, one_line
 from zraft.wire.comparison import Verification

@@ -1,23 +1,14 @@
 """The client library: everything that sends requests to nodes or subscribes to their events.
 
-`Client` (`client`) and `DistDict` (`distdict`) are the public entry points. A call passes through these modules:
+The modules at this level hold the classes that programs use. Begin with `client`, `asynchronous` and `distdict`.
 
-1. `kv`, `catalog`, `escort` or `history` describes it as a call with `operations`; `caller` does that work, or a
-   task of `asynchronous`.
-2. `session` collects calls in batches, numbers the batches so that a retry is not applied twice, and handles deadlines.
-3. `route` chooses the node to ask, and `topology` knows the nodes and their endpoints.
-4. `eventloop` has the sockets, and `connection` chooses the thread that serves them.
+* `patterns`: singleton, once and semaphore, built on `locks`.
+* `calls`: turns a method into calls, and waits for their results in a thread or a task.
+* `transport`: batches the calls, sends them to the right node, and retries them.
+* `watching`: the threads and connections of `watches`.
+* `observe` and `admin`: for the commands of operators, the monitor and the gateway.
 
-`leases`, `keepalive`, `watches` and `watcher` keep leases alive and follow changes, with threads for the whole client; `locks` builds on them,
-and `patterns` on that.
-`proxy` and `querywatch` make the calls for a user's own machine, and `arguments` checks them.
-
-Other modules send requests of their own, outside the client's session:
-
-* `leaderrequest` asks the leader, for `members`, `backup` and hook pauses.
-* `status` asks many nodes at once, and finds the leader in their answers.
-* `subscriptions`, `eventlog` and `leader` follow the events of nodes, for ``zraft monitor``, ``events`` and ``leader``.
-* `fencing` checks fencing tokens, using the key-value store.
+A module whose docstring begins with "Alias" keeps a released import path, also for pickles.
 """
 
 import importlib

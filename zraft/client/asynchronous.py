@@ -14,14 +14,14 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, cast
 
-from zraft.client.arguments import checked
-from zraft.client.awaiting import awaited, call, perform, real_timeout
+from zraft.client.calls.arguments import checked
+from zraft.client.calls.awaiting import awaited, call, perform, real_timeout
+from zraft.client.calls.mailbox import Mailbox
+from zraft.client.calls.operations import Result
 from zraft.client.client import Client, Machine
 from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end
 from zraft.client.locks import Election, Lock, Turn
-from zraft.client.mailbox import Mailbox
-from zraft.client.operations import Result
 from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton
 from zraft.client.patterns.runs import Callbacks
 from zraft.client.proxy import Proxy, RemoteMethod, target_of

@@ -12,20 +12,20 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 import zmq
 
 from zraft import config as configuration
-from zraft.client.arguments import checked, checked_source
-from zraft.client.caller import Caller
+from zraft.client.calls.arguments import checked, checked_source
+from zraft.client.calls.caller import Caller
+from zraft.client.calls.operations import Program, operation, submitting
 from zraft.client.kv import KeyValueClient
-from zraft.client.leaderrequest import LeaderClient
 from zraft.client.leaseclient import LeaseClient
 from zraft.client.leases import Lease
 from zraft.client.lockholders import Contender, contenders
 from zraft.client.locks import Election, Lock
 from zraft.client.members import MembersClient
-from zraft.client.operations import Program, operation, submitting
-from zraft.client.session import Call
-from zraft.client.status import ask, read_status
-from zraft.client.topology import Topology
-from zraft.client.watcher import Watcher
+from zraft.client.transport.leaderrequest import LeaderClient
+from zraft.client.transport.session import Call
+from zraft.client.transport.status import ask, read_status
+from zraft.client.transport.topology import Topology
+from zraft.client.watching.watcher import Watcher
 from zraft.config import Config, Limits
 from zraft.config.places import FILE, run_directory
 from zraft.config.secret import keyring_of_variable
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from zraft.client.escort import EscortClient
     from zraft.client.history import HistoryClient
     from zraft.client.keys import KeysClient
-    from zraft.client.locktimes import LockTimes
+    from zraft.client.patterns.locktimes import LockTimes
     from zraft.client.patterns.once import Once
     from zraft.client.patterns.semaphore import Semaphore
     from zraft.client.patterns.singleton import Singleton
@@ -242,7 +242,7 @@ class Client:
         return Semaphore(self._caller, name, slots, ttl_s)
 
     def _lock_times(self, ttl_s: float, grace_s: float) -> "LockTimes":
-        from zraft.client.locktimes import checked_times  # noqa: PLC0415
+        from zraft.client.patterns.locktimes import checked_times  # noqa: PLC0415
 
         return checked_times(self._config or Config(()), ttl_s, grace_s, ("ttl_s", "grace_s"))
 

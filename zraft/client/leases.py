@@ -15,8 +15,8 @@ from contextlib import suppress
 from types import TracebackType
 from typing import NamedTuple, Protocol, Self
 
-from zraft.client.future import Wakeup
-from zraft.client.operations import Program, Wait
+from zraft.client.calls.future import Wakeup
+from zraft.client.calls.operations import Program, Wait
 from zraft.errors import ZraftError
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import KeepAlive

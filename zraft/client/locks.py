@@ -22,14 +22,14 @@ from math import inf
 from types import TracebackType
 from typing import Self
 
-from zraft.client.caller import Caller
-from zraft.client.deadlocks import check_endless_wait
-from zraft.client.future import Wakeup
+from zraft.client.calls.caller import Caller
+from zraft.client.calls.future import Wakeup
+from zraft.client.calls.operations import Program, Wait, operation, steps
 from zraft.client.kv import KeyValueClient
 from zraft.client.leaseclient import LeaseClient
 from zraft.client.leases import Lease, Loss, awaiting_end
 from zraft.client.lockholders import own_note, with_note
-from zraft.client.operations import Program, Wait, operation, steps
+from zraft.client.patterns.deadlocks import check_endless_wait
 from zraft.client.transactions import Compare, Get, Nested, Put, end_of_prefix, raw
 from zraft.client.watches import Watch
 from zraft.errors import AccessDenied, ClusterReplaced, Compacted, InvalidRequest, Unavailable

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import msgspec
 
-from zraft.client.caller import Caller
-from zraft.client.leaderrequest import LeaderClient, read_result
+from zraft.client.calls.caller import Caller
+from zraft.client.transport.leaderrequest import LeaderClient, read_result
 from zraft.config import endpoints as parsing
 from zraft.errors import InvalidRequest
 from zraft.raft.types import Endpoints, NodeId

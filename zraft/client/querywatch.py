@@ -10,10 +10,10 @@ from typing import Any, Generic
 
 import msgspec
 
-from zraft.client.caller import Caller
-from zraft.client.future import Wakeup
-from zraft.client.operations import Program, Result, Wait, operation
-from zraft.client.session import BACKOFF_UPPER_S, Call
+from zraft.client.calls.caller import Caller
+from zraft.client.calls.future import Wakeup
+from zraft.client.calls.operations import Program, Result, Wait, operation
+from zraft.client.transport.session import BACKOFF_UPPER_S, Call
 from zraft.errors import ClusterReplaced, InvalidRequest, OutcomeUnknown, Unavailable, WrongArgument
 from zraft.system.clock import monotonic
 from zraft.wire.querywatch import Watched, answer_digest

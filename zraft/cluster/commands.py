@@ -7,7 +7,7 @@ for, and the loop of the supervisor resumes it.
 from collections.abc import Callable, Generator, Mapping
 from typing import Any, NamedTuple, Protocol
 
-from zraft.client.status import Elected, leading
+from zraft.client.transport.status import Elected, leading
 from zraft.cluster.control import ReceivedRequest, Request
 from zraft.cluster.nodestate import ManagedNode, State
 from zraft.config import Config, nodelist

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
-from zraft.client.status import ask_all, survey
+from zraft.client.transport.status import ask_all, survey
 from zraft.config import Config
 from zraft.errors import InvalidRequest, NotFound, Unavailable
 from zraft.raft.types import NodeId

@@ -8,9 +8,9 @@ import os
 from collections.abc import Callable
 
 from zraft import config
+from zraft.client.admin.tokens import Token, ask_to_join
 from zraft.client.client import Client
-from zraft.client.status import ask_statuses
-from zraft.client.tokens import Token, ask_to_join
+from zraft.client.transport.status import ask_statuses
 from zraft.cluster import launch, ownmachines, resize
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.host import Machine

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple, NoReturn
 
 from zraft import config
-from zraft.client.status import Elected
+from zraft.client.transport.status import Elected
 from zraft.cluster.control import ControlClient, Reply, error_of, listens
 from zraft.cluster.gateways import addresses, check_gateways, describe_unsupervised, supervised, wait_until_open
 from zraft.cluster.nodestate import NOT_RESTARTED

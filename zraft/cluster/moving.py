@@ -6,7 +6,7 @@ the orders, also while it runs. The next leader puts them into the log; see `zra
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from zraft.client.status import TIMEOUT_S, ask, read_status
+from zraft.client.transport.status import TIMEOUT_S, ask, read_status
 from zraft.cluster.host import endpoints_at
 from zraft.config import Config, nodelist
 from zraft.config.members import read_members, read_orders, write_orders

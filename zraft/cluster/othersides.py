@@ -3,8 +3,8 @@
 import time
 from collections.abc import Iterator, Sequence
 
-from zraft.client.sides import side_of
-from zraft.client.status import TIMEOUT_S, ask, elected, read_status
+from zraft.client.transport.sides import side_of
+from zraft.client.transport.status import TIMEOUT_S, ask, elected, read_status
 from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.errors import InvalidRequest, KeyRefused

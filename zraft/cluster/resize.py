@@ -9,7 +9,7 @@ import msgspec
 
 from zraft import config
 from zraft.client.client import Client
-from zraft.client.status import ask_all, differences
+from zraft.client.transport.status import ask_all, differences
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.launch import patience_s
 from zraft.cluster.nodestate import State

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import msgspec
 
-from zraft.client import drift
-from zraft.client.status import ask_statuses
+from zraft.client.observe import drift
+from zraft.client.transport.status import ask_statuses
 from zraft.cluster import rolling
 from zraft.cluster.control import ControlClient
 from zraft.cluster.gateways import OPEN_MS, addresses, wait_until_open

@@ -3,8 +3,8 @@
 import time
 from collections.abc import Iterator
 
-from zraft.client.status import ask_statuses, is_removed
-from zraft.client.verification import verify
+from zraft.client.admin.verification import verify
+from zraft.client.transport.status import ask_statuses, is_removed
 from zraft.cluster.control import ControlClient
 from zraft.config import Config
 from zraft.errors import Unavailable, ZraftError

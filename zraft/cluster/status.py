@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import zmq
 
-from zraft.client.status import Elected, elected, is_removed, leading, read_status
+from zraft.client.transport.status import Elected, elected, is_removed, leading, read_status
 from zraft.cluster.nodestate import ManagedNode, State
 from zraft.config import Config, listening
 from zraft.config.endpoints import on_this_machine

@@ -12,8 +12,8 @@ from random import Random
 
 import zmq
 
-from zraft.client.status import Elected, leading
-from zraft.client.verdict import Process, Verdict, judge
+from zraft.client.observe.verdict import Process, Verdict, judge
+from zraft.client.transport.status import Elected, leading
 from zraft.cluster import status
 from zraft.cluster.commands import Task, steps
 from zraft.cluster.control import ControlServer, ReceivedRequest

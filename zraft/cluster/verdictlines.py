@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from zraft.client.verdict import Level, Verdict
+from zraft.client.observe.verdict import Level, Verdict
 
 LASTING_MS = 3_000
 """Elections and restarts take less time, and are no news."""

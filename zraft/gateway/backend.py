@@ -13,9 +13,9 @@ import msgspec
 
 from zraft.client.asynchronous import AsyncClient
 from zraft.client.client import Client
-from zraft.client.keptchannels import Kept
-from zraft.client.sides import split_brain
-from zraft.client.status import ask_all, ask_statuses, elected, leading
+from zraft.client.transport.keptchannels import Kept
+from zraft.client.transport.sides import split_brain
+from zraft.client.transport.status import ask_all, ask_statuses, elected, leading
 from zraft.config import Config
 from zraft.errors import Unavailable
 from zraft.gateway.shared import Shared

@@ -19,10 +19,10 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from zraft.client.headcount import Headcount, headcount
-from zraft.client.sides import split_brain
-from zraft.client.status import TIMEOUT_S, StoreUse, survey
-from zraft.client.status import differences as known_differences
+from zraft.client.observe.headcount import Headcount, headcount
+from zraft.client.transport.sides import split_brain
+from zraft.client.transport.status import TIMEOUT_S, StoreUse, survey
+from zraft.client.transport.status import differences as known_differences
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import FRESH_S, Backend, Statuses
 from zraft.gateway.shared import Shared

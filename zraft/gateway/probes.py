@@ -22,8 +22,8 @@ from fastapi import APIRouter, Query
 from fastapi.responses import JSONResponse, PlainTextResponse
 
 from zraft import __version__
-from zraft.client.health import EMPTY_READ, trouble, why_not_ready
-from zraft.client.status import TIMEOUT_S, ask_statuses, survey
+from zraft.client.observe.health import EMPTY_READ, trouble, why_not_ready
+from zraft.client.transport.status import TIMEOUT_S, ask_statuses, survey
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import Backend
 from zraft.gateway.shared import Shared

@@ -14,7 +14,7 @@ import uvicorn
 import uvloop  # noqa: F401 - uvicorn would miss it only later, and with a traceback
 from loguru import logger
 
-from zraft.client.status import ask_all
+from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.errors import ConfigError
 from zraft.gateway.accepted import Accepted, Connections

@@ -8,8 +8,8 @@ from math import inf
 
 import msgspec
 
-from zraft.client.sides import split_brain
-from zraft.client.status import elected, read_status
+from zraft.client.transport.sides import split_brain
+from zraft.client.transport.status import elected, read_status
 from zraft.cluster.status import ready_line
 from zraft.monitor.timeline import (
     CLUSTER,

@@ -12,8 +12,8 @@ from typing import Any, NamedTuple, Protocol
 
 import zmq
 
-from zraft.client.eventlog import completed, read_past
-from zraft.client.subscriptions import Feed, Sources
+from zraft.client.observe.eventlog import completed, read_past
+from zraft.client.observe.subscriptions import Feed, Sources
 from zraft.cluster.control import listens
 from zraft.cluster.localrecords import LocalRecords
 from zraft.cluster.processlog import ProcessLogReader

@@ -9,12 +9,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.client.elections import Election, merged_elections
-from zraft.client.headcount import headcount
 from zraft.client.history import hook_runs
-from zraft.client.leaderperiods import leader_periods
-from zraft.client.status import newest, read_status
-from zraft.client.verdict import Level, Process, Verdict, groups_of, judge
+from zraft.client.observe.elections import Election, merged_elections
+from zraft.client.observe.headcount import headcount
+from zraft.client.observe.leaderperiods import leader_periods
+from zraft.client.observe.verdict import Level, Process, Verdict, groups_of, judge
+from zraft.client.transport.status import newest, read_status
 from zraft.cluster.processlog import LOST
 from zraft.monitor.clusterview import ClusterView, Row
 from zraft.monitor.noderow import Cluster, NodeRow, Seen, node_row

@@ -3,9 +3,9 @@
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from zraft.client.headcount import OTHER_GENERATION, STAYS_OUT, Headcount
-from zraft.client.sides import main_side, split_brain
-from zraft.client.verdict import Process, brief
+from zraft.client.observe.headcount import OTHER_GENERATION, STAYS_OUT, Headcount
+from zraft.client.observe.verdict import Process, brief
+from zraft.client.transport.sides import main_side, split_brain
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken

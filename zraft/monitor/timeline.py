@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Any, NamedTuple
 
-from zraft.client.leaderperiods import LeaderPeriod, leader_periods
-from zraft.client.verdict import brief, groups_of
+from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
+from zraft.client.observe.verdict import brief, groups_of
 from zraft.raft.types import NodeId, Role, Term
 from zraft.text import spoken
 from zraft.wire.events import Event

@@ -336,7 +336,7 @@ class Client:
 class Request:
     """A request of a client, with all its attempts.
 
-    It behaves like `zraft.client.session`. Each attempt has its own id. After a timeout another node is asked, and
+    It behaves like `zraft.client.transport.session`. Each attempt has its own id. After a timeout another node is asked, and
     hints to the leader are followed. The request has certainly failed only if each attempt was refused
     (`open_attempts`).
 

@@ -1,4 +1,4 @@
-"""The leases of a simulated client: drives the product's `Renewals` in virtual time, as `zraft.client.keepalive` does."""
+"""The leases of a simulated client: drives the product's `Renewals` in virtual time, as `zraft.client.transport.keepalive` does."""
 
 from zraft.client.leases import Lease, Renewals
 from zraft.machines.kv import commands as kv

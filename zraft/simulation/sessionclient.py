@@ -1,4 +1,4 @@
-"""A client of a simulation that runs the client's own protocol code, `zraft.client.session`.
+"""A client of a simulation that runs the client's own protocol code, `zraft.client.transport.session`.
 
 The clients of `clients` are written for the simulator alone: they do more than a real client would, such as several requests at once in one
 session. This one shows that the product's client keeps its word: ``Unavailable`` means that nothing happened, and no command is applied
@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from zraft.client.session import Call, ClientSession, PendingRequest
+from zraft.client.transport.session import Call, ClientSession, PendingRequest
 from zraft.errors import InvalidRequest, ProtocolError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
 from zraft.simulation.clientprocess import ClientProcess, Timer

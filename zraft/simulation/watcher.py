@@ -1,6 +1,6 @@
-"""The watches of a simulated client: drives the product's `WatchQueries` in virtual time, as `zraft.client.watcher.Watcher` does."""
+"""The watches of a simulated client: drives the product's `WatchQueries` in virtual time, as `zraft.client.watching.watcher.Watcher` does."""
 
-from zraft.client.operations import Program
+from zraft.client.calls.operations import Program
 from zraft.client.watches import SILENCE_S, Watch, WatchQueries
 from zraft.errors import ProtocolError, Unavailable
 from zraft.simulation.clientprocess import ClientProcess, Timer

@@ -21,6 +21,5 @@ module         what                                  without the calls of Linux
 `disk`         write and sync files                  F_FULLFSYNC on macOS, else `fsync`
 `resources`    limits, memory and priority           children keep a raised limit; the use of memory is unknown
 `traffic`      the bytes under way on a connection   unknown; a slow network counts as a silent node
-`unixsockets`  names that are in no directory        names in a temporary directory
 =============  ====================================  ==========================================================
 """

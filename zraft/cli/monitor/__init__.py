@@ -21,7 +21,7 @@ from zraft.cli.monitor.screen import Screen
 from zraft.cli.options import SINCE_HELP, ConfigFile, since_ms
 from zraft.cli.status import table
 from zraft.cli.target import chosen, find_coming, find_config, places, unanswered
-from zraft.client.status import ask_all
+from zraft.client.transport.status import ask_all
 from zraft.config import Config
 from zraft.errors import ConfigError
 from zraft.monitor.feed import LiveFeed

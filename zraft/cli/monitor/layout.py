@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from zraft.cli.status import block
 from zraft.cli.terminal import duration, paint
-from zraft.client.elections import Candidacy, Election
-from zraft.client.status import StoreUse, machine_texts
-from zraft.client.verdict import Level
+from zraft.client.observe.elections import Candidacy, Election
+from zraft.client.observe.verdict import Level
+from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.monitor.model import Scene
 from zraft.monitor.noderow import NodeRow
 from zraft.monitor.timeline import Happening

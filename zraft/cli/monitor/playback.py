@@ -9,7 +9,7 @@ from zraft.cli.monitor.layout import Look, frame
 from zraft.cli.monitor.printer import EventPrinter
 from zraft.cli.monitor.recording import Player, Recorder
 from zraft.cli.monitor.screen import Screen
-from zraft.client.eventlog import completed, merged, read_past
+from zraft.client.observe.eventlog import completed, merged, read_past
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
 from zraft.config.secret import keyring_of

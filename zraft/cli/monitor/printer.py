@@ -8,7 +8,7 @@ import zmq
 
 from zraft.cli.events import event_as_json, event_as_text, is_shown
 from zraft.cli.monitor.layout import clock
-from zraft.client.subscriptions import Feed, Sources
+from zraft.client.observe.subscriptions import Feed, Sources
 from zraft.cluster.processlog import ProcessLogReader
 from zraft.config import Config
 from zraft.monitor.chronicle import Chronicle

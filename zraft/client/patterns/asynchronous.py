@@ -10,12 +10,12 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Self
 
-from zraft.client.awaiting import awaited, call, perform
-from zraft.client.caller import Caller
+from zraft.client.calls.awaiting import awaited, call, perform
+from zraft.client.calls.caller import Caller
+from zraft.client.calls.operations import described
 from zraft.client.locks import Lock
-from zraft.client.locktimes import LockTimes
-from zraft.client.operations import described
 from zraft.client.patterns import blocks
+from zraft.client.patterns.locktimes import LockTimes
 from zraft.client.patterns.once import Once, is_failure
 from zraft.client.patterns.runs import Callback, Callbacks, Run
 from zraft.client.patterns.semaphore import Semaphore, Slot

@@ -8,7 +8,7 @@ import logging
 import threading
 from collections.abc import Iterable
 
-from zraft.client.caller import Caller
+from zraft.client.calls.caller import Caller
 from zraft.client.kv import KeyValueClient
 from zraft.client.transactions import end_of_prefix
 from zraft.client.watches import Watch

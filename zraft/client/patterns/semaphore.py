@@ -11,11 +11,11 @@ from types import TracebackType
 
 import msgspec
 
-from zraft.client.caller import Caller
+from zraft.client.calls.caller import Caller
+from zraft.client.calls.operations import Program, operation, steps
 from zraft.client.leases import Lease
 from zraft.client.lockholders import SEMAPHORE, own_note, read_note
 from zraft.client.locks import Lock, Turn, waiting_time
-from zraft.client.operations import Program, operation, steps
 from zraft.client.patterns import blocks, owners
 from zraft.client.transactions import end_of_prefix, raw
 from zraft.client.watches import Watch

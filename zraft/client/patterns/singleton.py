@@ -11,17 +11,16 @@ from math import inf
 from types import TracebackType
 from typing import Self
 
-from zraft.client import deadlocks
-from zraft.client.caller import Caller
+from zraft.client.calls.caller import Caller
 from zraft.client.leases import Lease
 from zraft.client.lockholders import SINGLETON, own_note, read_note
 from zraft.client.locks import key_in_line
-from zraft.client.locktimes import LockTimes
-from zraft.client.patterns import exits
+from zraft.client.patterns import deadlocks, exits
 from zraft.client.patterns.lifecycle import Facts, Lifecycle, State
+from zraft.client.patterns.locktimes import LockTimes
 from zraft.client.patterns.runs import Run, log
+from zraft.client.patterns.servers import warn_of_reloader
 from zraft.client.patterns.standby import StandbyLock, StandbyTurn
-from zraft.client.servers import warn_of_reloader
 from zraft.client.transactions import raw
 from zraft.errors import (
     ClusterReplaced,

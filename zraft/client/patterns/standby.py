@@ -2,11 +2,11 @@
 
 from collections.abc import Callable
 
-from zraft.client.caller import Caller
+from zraft.client.calls.caller import Caller
+from zraft.client.calls.operations import Program
 from zraft.client.leases import Lease
 from zraft.client.lockholders import SINGLETON, own_note
 from zraft.client.locks import Attempt, Lock, Turn
-from zraft.client.operations import Program
 from zraft.client.patterns.reaper import Reaper
 from zraft.client.patterns.witness import Witness
 from zraft.machines.kv.commands import KeyValue

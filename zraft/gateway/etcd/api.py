@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
-from zraft.client.onbehalf import on_behalf_of
+from zraft.client.calls.onbehalf import on_behalf_of
 from zraft.errors import ZraftError
 from zraft.gateway.backend import Backend
 from zraft.gateway.budget import Budget, NoRoom

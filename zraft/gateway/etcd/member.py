@@ -6,8 +6,8 @@ import hashlib
 from contextlib import suppress
 
 from zraft.client.asynchronous import AsyncClient
-from zraft.client.health import EMPTY_READ
-from zraft.client.status import survey
+from zraft.client.observe.health import EMPTY_READ
+from zraft.client.transport.status import survey
 from zraft.errors import AccessDenied, FutureRevision, Unavailable
 from zraft.gateway.backend import Backend
 from zraft.gateway.etcd import messages_pb2 as pb

@@ -6,7 +6,7 @@ Each page is encoded at once, as an answer of its own with nothing but entries. 
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from zraft.client.pages import Pages
+from zraft.client.calls.pages import Pages
 from zraft.errors import Compacted, Unavailable
 from zraft.gateway.budget import NoRoom
 from zraft.gateway.etcd import messages_pb2 as pb

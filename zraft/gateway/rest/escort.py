@@ -14,10 +14,10 @@ from fastapi.responses import Response
 from fastapi.routing import APIRoute
 from pydantic import BaseModel, ConfigDict
 
-from zraft.client.caller import Caller
+from zraft.client.calls.caller import Caller
 from zraft.client.client import Client
 from zraft.client.history import Candidacy, Election, HistoryClient, LeaderPeriod
-from zraft.client.status import ask_statuses, elected
+from zraft.client.transport.status import ask_statuses, elected
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
 from zraft.errors import InvalidRequest, NotFound, Unavailable

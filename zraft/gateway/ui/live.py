@@ -18,7 +18,7 @@ from fastapi import APIRouter, FastAPI, HTTPException, Request
 from fastapi.responses import StreamingResponse
 
 from zraft import config as configuration
-from zraft.client.status import refreshed
+from zraft.client.transport.status import refreshed
 from zraft.config import Config
 from zraft.errors import AccessDenied
 from zraft.gateway.access import Right

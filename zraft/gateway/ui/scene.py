@@ -11,9 +11,9 @@ from typing import Any
 
 import msgspec
 
-from zraft.client.elections import WON, Candidacy, Election
-from zraft.client.leaderperiods import LeaderPeriod, leader_periods
-from zraft.client.status import StoreUse, machine_texts
+from zraft.client.observe.elections import WON, Candidacy, Election
+from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
+from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.config import Config
 from zraft.monitor.feed import Arrival
 from zraft.monitor.model import MonitorModel, Scene

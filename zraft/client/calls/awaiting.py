@@ -9,12 +9,12 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppres
 from types import BuiltinFunctionType
 from typing import Any, Concatenate, cast
 
-from zraft.client import onbehalf
-from zraft.client.caller import Caller
-from zraft.client.future import Wakeup
-from zraft.client.mailbox import Mailbox
-from zraft.client.operations import Parameters, Result, Wait, Work, described
-from zraft.client.session import Call
+from zraft.client.calls import onbehalf
+from zraft.client.calls.caller import Caller
+from zraft.client.calls.future import Wakeup
+from zraft.client.calls.mailbox import Mailbox
+from zraft.client.calls.operations import Parameters, Result, Wait, Work, described
+from zraft.client.transport.session import Call
 
 
 def _submitted(caller: Caller, call: Call[Result]) -> "asyncio.Future[Result]":

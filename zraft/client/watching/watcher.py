@@ -9,13 +9,13 @@ from math import inf
 from random import SystemRandom
 from typing import Any
 
-from zraft.client.connection import Connection, closed_error
-from zraft.client.future import Wakeup
-from zraft.client.operations import Program, Wait
-from zraft.client.watchcheck import ClusterCheck
+from zraft.client.calls.future import Wakeup
+from zraft.client.calls.operations import Program, Wait
+from zraft.client.transport.connection import Connection, closed_error
 from zraft.client.watches import SILENCE_S, Watch, WatchQueries, revision_call
-from zraft.client.watchlanes import Lanes
-from zraft.client.watchlink import WatchLink, hear
+from zraft.client.watching.watchcheck import ClusterCheck
+from zraft.client.watching.watchlanes import Lanes
+from zraft.client.watching.watchlink import WatchLink, hear
 from zraft.errors import AccessDenied, ClusterReplaced, ProtocolError, Unavailable
 from zraft.system.clock import monotonic
 from zraft.system.descriptors import Bell

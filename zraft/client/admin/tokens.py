@@ -15,8 +15,8 @@ from typing import Annotated
 
 import msgspec
 
-from zraft.client.leaderrequest import NOT_CONNECTED, LeaderClient, read_result
-from zraft.client.topology import Topology
+from zraft.client.transport.leaderrequest import NOT_CONNECTED, LeaderClient, read_result
+from zraft.client.transport.topology import Topology
 from zraft.config import Config, Limits
 from zraft.config.endpoints import is_canonical, is_private
 from zraft.config.validation import is_name

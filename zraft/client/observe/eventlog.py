@@ -14,7 +14,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from zraft.client.subscriptions import Subscriptions
+from zraft.client.observe.subscriptions import Subscriptions
 from zraft.config import Config
 from zraft.errors import ProtocolError
 from zraft.keys import Keyring

@@ -2,11 +2,11 @@
 
 import msgspec
 
-from zraft.client.leader import find_leader
-from zraft.client.leaderrequest import LeaderClient, read_result
-from zraft.client.sides import main_side, split_brain
-from zraft.client.status import ask_all
-from zraft.client.topology import Topology
+from zraft.client.observe.leader import find_leader
+from zraft.client.transport.leaderrequest import LeaderClient, read_result
+from zraft.client.transport.sides import main_side, split_brain
+from zraft.client.transport.status import ask_all
+from zraft.client.transport.topology import Topology
 from zraft.config import Config
 from zraft.errors import InvalidRequest, StorageError, Unavailable
 from zraft.system.clock import monotonic

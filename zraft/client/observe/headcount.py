@@ -7,9 +7,9 @@ log may not grow. So the leader says which members do not help it to commit (`St
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from zraft.client.sides import main_side
-from zraft.client.status import leading
-from zraft.client.voters import Voters, voters_of
+from zraft.client.transport.sides import main_side
+from zraft.client.transport.status import leading
+from zraft.client.transport.voters import Voters, voters_of
 from zraft.raft.types import NodeId, Role
 from zraft.wire.requests import Hindrance, Status
 

@@ -30,8 +30,8 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from zraft.client.future import QuickFuture
-from zraft.client.route import NO_MAJORITY_ADVICE, Route
+from zraft.client.calls.future import QuickFuture
+from zraft.client.transport.route import NO_MAJORITY_ADVICE, Route
 from zraft.errors import (
     ClusterReplaced,
     Compacted,

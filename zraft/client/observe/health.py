@@ -4,8 +4,8 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from zraft.client.status import TIMEOUT_S, ask, read_status
-from zraft.client.voters import why_no_writes
+from zraft.client.transport.status import TIMEOUT_S, ask, read_status
+from zraft.client.transport.voters import why_no_writes
 from zraft.config import Config, Node, listening
 from zraft.config.endpoints import on_this_machine
 from zraft.config.secret import keyring_of

@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from zraft.client.ownnodes import use_own_nodes
-from zraft.client.status import ask, refreshed
+from zraft.client.transport.ownnodes import use_own_nodes
+from zraft.client.transport.status import ask, refreshed
 from zraft.config import Config, Limits
 from zraft.config.members import with_members
 from zraft.config.secret import keyring_of

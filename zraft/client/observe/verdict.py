@@ -10,10 +10,10 @@ from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
-from zraft.client.headcount import ARRIVING, CUT_OFF, Headcount, headcount
-from zraft.client.sides import split_brain
-from zraft.client.status import differences, elected, is_removed
-from zraft.client.voters import Voters
+from zraft.client.observe.headcount import ARRIVING, CUT_OFF, Headcount, headcount
+from zraft.client.transport.sides import split_brain
+from zraft.client.transport.status import differences, elected, is_removed
+from zraft.client.transport.voters import Voters
 from zraft.discovery.hostnames import hosts_of, telling, with_hosts
 from zraft.raft.types import NodeId
 from zraft.text import spoken

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
-from zraft.client.sides import main_side
+from zraft.client.transport.sides import main_side
 from zraft.raft.types import NodeId, Role
 from zraft.wire.requests import Status
 

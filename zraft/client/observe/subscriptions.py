@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import msgspec
 import zmq
 
-from zraft.client.ownnodes import use_own_nodes
-from zraft.client.status import followed, newcomers
+from zraft.client.transport.ownnodes import use_own_nodes
+from zraft.client.transport.status import followed, newcomers
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of
 from zraft.errors import ClusterReplaced, KeyRefused

@@ -14,13 +14,13 @@ from concurrent.futures import Future
 from contextlib import closing
 from typing import Any, cast
 
-from zraft.client.connection import Connection, closed_error
-from zraft.client.keepalive import LeaseKeeper
-from zraft.client.operations import Result, Wait, Work
-from zraft.client.servers import warn_of_uwsgi
-from zraft.client.session import Call
-from zraft.client.topology import Topology
-from zraft.client.watcher import Watcher
+from zraft.client.calls.operations import Result, Wait, Work
+from zraft.client.patterns.servers import warn_of_uwsgi
+from zraft.client.transport.connection import Connection, closed_error
+from zraft.client.transport.keepalive import LeaseKeeper
+from zraft.client.transport.session import Call
+from zraft.client.transport.topology import Topology
+from zraft.client.watching.watcher import Watcher
 from zraft.config import Limits
 from zraft.errors import Unavailable
 from zraft.keys import Keyring

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
-from zraft.client.leaderrequest import LeaderClient, read_result
-from zraft.client.topology import Topology
+from zraft.client.transport.leaderrequest import LeaderClient, read_result
+from zraft.client.transport.topology import Topology
 from zraft.config import Config
 from zraft.errors import InvalidRequest, Unavailable
 from zraft.raft.types import NodeId

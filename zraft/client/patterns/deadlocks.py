@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Callable
 
-from zraft.client.caller import Caller
+from zraft.client.calls.caller import Caller
 from zraft.errors import InvalidRequest
 from zraft.machines.kv.commands import printable
 from zraft.system.host import this_process

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from zraft.client.status import ask_all, is_removed
+from zraft.client.transport.status import ask_all, is_removed
 from zraft.config import Config
 from zraft.config.effective import MUST_AGREE, Report, Setting, differences, settings_of
 from zraft.config.loading import load_file_alone

@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from zraft.client.keptchannels import channels_for
-from zraft.client.ownnodes import use_own_nodes
-from zraft.client.sides import main_side
-from zraft.client.voters import voters_of
+from zraft.client.transport.keptchannels import channels_for
+from zraft.client.transport.ownnodes import use_own_nodes
+from zraft.client.transport.sides import main_side
+from zraft.client.transport.voters import voters_of
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of
 from zraft.errors import ProtocolError

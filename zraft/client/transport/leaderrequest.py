@@ -10,8 +10,8 @@ from typing import TypeVar
 
 import msgspec
 
-from zraft.client.route import NO_MAJORITY_ADVICE
-from zraft.client.topology import Topology, read_endpoints, read_moved
+from zraft.client.transport.route import NO_MAJORITY_ADVICE
+from zraft.client.transport.topology import Topology, read_endpoints, read_moved
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic

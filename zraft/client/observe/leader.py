@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from zraft.client.status import ask_all, elected, survey
-from zraft.client.subscriptions import Subscriptions
+from zraft.client.observe.subscriptions import Subscriptions
+from zraft.client.transport.status import ask_all, elected, survey
 from zraft.config import Config
 from zraft.errors import ClusterReplaced, ConfigError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
