@@ -11,7 +11,7 @@ import pytest
 
 from tests.client.fake_cluster import FakeCluster
 from zraft.client.client import Client
-from zraft.client.transport.session import BATCH_BYTES_MAX, BATCH_COUNT_MAX
+from zraft.client.transport.batches import BATCH_BYTES_MAX, BATCH_COUNT_MAX
 from zraft.errors import ConfigError, InvalidRequest, Unavailable, ZraftError
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import KeyValue

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from tests.client.recorder import Recorder, event
+from zraft.client.calls.call import Call, NextQuery
 from zraft.client.history import HistoryClient
-from zraft.client.transport.session import Call, NextQuery
 from zraft.client.transport.topology import Topology
 from zraft.config import Config
 from zraft.errors import InvalidRequest, Unavailable

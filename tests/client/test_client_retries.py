@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
+from zraft.client.calls.call import Call
 from zraft.client.client import Client
-from zraft.client.transport.session import Call, ClientSession
+from zraft.client.transport.session import ClientSession
 from zraft.errors import Unavailable
 from zraft.wire import requests
 from zraft.wire.requests import From, Outcome, Reply

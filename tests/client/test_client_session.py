@@ -5,8 +5,11 @@ import itertools
 import msgspec
 import pytest
 
+from zraft.client.calls.call import Call
+from zraft.client.transport.batches import BATCH_COUNT_MAX
+from zraft.client.transport.retries import BACKOFF_UPPER_S, PendingRequest
 from zraft.client.transport.route import Route
-from zraft.client.transport.session import BACKOFF_UPPER_S, BATCH_COUNT_MAX, Call, ClientSession, PendingRequest
+from zraft.client.transport.session import ClientSession
 from zraft.errors import KeyRefused, OutcomeUnknown, SessionExpired, Unavailable
 from zraft.machines.kv.commands import LEASE_TIMES
 from zraft.wire import requests

@@ -6,9 +6,9 @@ from typing import Any, Generic, TypedDict, TypeVar, Unpack
 
 import msgspec
 
+from zraft.client.calls.call import Call, NextQuery
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import operation, submitting
-from zraft.client.transport.session import Call, NextQuery
 from zraft.errors import InvalidRequest, NotFound
 from zraft.machines.catalog import commands
 from zraft.machines.catalog.commands import (

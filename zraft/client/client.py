@@ -13,6 +13,7 @@ import zmq
 
 from zraft import config as configuration
 from zraft.client.calls.arguments import checked, checked_source
+from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program, operation, submitting
 from zraft.client.kv import KeyValueClient
@@ -22,7 +23,6 @@ from zraft.client.lockholders import Contender, contenders
 from zraft.client.locks import Election, Lock
 from zraft.client.members import MembersClient
 from zraft.client.transport.leaderrequest import LeaderClient
-from zraft.client.transport.session import Call
 from zraft.client.transport.status import ask, read_status
 from zraft.client.transport.topology import Topology
 from zraft.client.watching.watcher import Watcher

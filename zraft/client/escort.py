@@ -4,9 +4,9 @@ from collections.abc import Callable
 
 import msgspec
 
+from zraft.client.calls.call import Call, NextQuery
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import operation, submitting
-from zraft.client.transport.session import Call, NextQuery
 from zraft.errors import InvalidRequest
 from zraft.machines.escort import commands
 from zraft.machines.escort.commands import EVERY_MS, Marching, Number, Row, units, vector

@@ -2,10 +2,10 @@
 
 from math import ceil
 
+from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import operation
 from zraft.client.transactions import raw
-from zraft.client.transport.session import Call
 from zraft.errors import InvalidRequest, NotFound
 from zraft.machines.keys import commands
 from zraft.machines.keys.commands import LASTS_MS_MAX, MACHINE, Create, Key, ListKeys, Revoke, encode

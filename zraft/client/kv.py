@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from functools import partial
 
+from zraft.client.calls.call import Call, NextQuery
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program, described, operation, read_nothing, steps, submitting
 from zraft.client.calls.pages import Pages
@@ -21,7 +22,6 @@ from zraft.client.transactions import (
     raw,
     stored,
 )
-from zraft.client.transport.session import Call, NextQuery
 from zraft.client.watches import Backlog, Watch, revision_call
 from zraft.errors import EmptyKey, InvalidRequest, TooLarge
 from zraft.machines.kv import commands

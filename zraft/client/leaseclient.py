@@ -3,12 +3,12 @@
 import threading
 from random import SystemRandom
 
+from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program, operation, steps
 from zraft.client.leases import Lease, LeaseView
 from zraft.client.transactions import number_of
 from zraft.client.transport.keepalive import revoking
-from zraft.client.transport.session import Call
 from zraft.errors import InvalidRequest
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Grant, KeepAlive, ListLeases, encode

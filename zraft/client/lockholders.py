@@ -15,12 +15,12 @@ from typing import Annotated, Any, NamedTuple
 
 import msgspec
 
+from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program, Result, Wait, described, steps
 from zraft.client.kv import KeyValueClient
 from zraft.client.leaseclient import LeaseClient
 from zraft.client.transactions import Nested, Put, end_of_prefix, number_of, raw
-from zraft.client.transport.session import Call
 from zraft.config import Limits
 from zraft.errors import AccessDenied, InvalidRequest
 from zraft.machines.kv import commands

@@ -10,10 +10,11 @@ from typing import Any, Generic
 
 import msgspec
 
+from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.future import Wakeup
 from zraft.client.calls.operations import Program, Result, Wait, operation
-from zraft.client.transport.session import BACKOFF_UPPER_S, Call
+from zraft.client.transport.retries import BACKOFF_UPPER_S
 from zraft.errors import ClusterReplaced, InvalidRequest, OutcomeUnknown, Unavailable, WrongArgument
 from zraft.system.clock import monotonic
 from zraft.wire.querywatch import Watched, answer_digest

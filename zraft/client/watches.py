@@ -23,8 +23,8 @@ from typing import NamedTuple, Protocol, Self
 
 import msgspec
 
+from zraft.client.calls.call import Call
 from zraft.client.calls.operations import Program, operation
-from zraft.client.transport.session import Call
 from zraft.errors import Compacted, ProtocolError, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CHANGES, MACHINE, Change, KeyValue, News

@@ -11,7 +11,9 @@ from typing import Any, Protocol
 
 import msgspec
 
-from zraft.client.transport.session import Call, ClientSession, PendingRequest
+from zraft.client.calls.call import Call
+from zraft.client.transport.retries import PendingRequest
+from zraft.client.transport.session import ClientSession
 from zraft.errors import InvalidRequest, ProtocolError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
 from zraft.simulation.clientprocess import ClientProcess, Timer

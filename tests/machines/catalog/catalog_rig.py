@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Any
 
+from zraft.client.calls.call import NextQuery
 from zraft.client.catalog import Metadata, Pages
-from zraft.client.transport.session import NextQuery
 from zraft.errors import InvalidRequest
 from zraft.machines.catalog import commands
 from zraft.machines.catalog.commands import (

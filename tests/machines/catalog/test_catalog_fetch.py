@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from tests.machines.catalog.catalog_rig import Book, change_topic
 from tests.machines.catalog.catalog_steps import SMALL, STEPS, Step, begun, tried
+from zraft.client.calls.call import NextQuery
 from zraft.client.catalog import Metadata, Pages, apply_delta
-from zraft.client.transport.session import NextQuery
 from zraft.errors import InvalidRequest, NotFound
 from zraft.machines.catalog import changes, commands
 from zraft.machines.catalog.commands import BrokerKey, Fetch, Page, TopicKey

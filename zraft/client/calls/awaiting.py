@@ -10,11 +10,11 @@ from types import BuiltinFunctionType
 from typing import Any, Concatenate, cast
 
 from zraft.client.calls import onbehalf
+from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.future import Wakeup
 from zraft.client.calls.mailbox import Mailbox
 from zraft.client.calls.operations import Parameters, Result, Wait, Work, described
-from zraft.client.transport.session import Call
 
 
 def _submitted(caller: Caller, call: Call[Result]) -> "asyncio.Future[Result]":

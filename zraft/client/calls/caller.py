@@ -14,11 +14,11 @@ from concurrent.futures import Future
 from contextlib import closing
 from typing import Any, cast
 
+from zraft.client.calls.call import Call
 from zraft.client.calls.operations import Result, Wait, Work
 from zraft.client.patterns.servers import warn_of_uwsgi
 from zraft.client.transport.connection import Connection, closed_error
 from zraft.client.transport.keepalive import LeaseKeeper
-from zraft.client.transport.session import Call
 from zraft.client.transport.topology import Topology
 from zraft.client.watching.watcher import Watcher
 from zraft.config import Limits

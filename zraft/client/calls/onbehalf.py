@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
 
-from zraft.client.transport.session import Call, NextQuery
+from zraft.client.calls.call import Call, NextQuery
 from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, User, for_user
 
 USER: ContextVar[User | None] = ContextVar("user", default=None)

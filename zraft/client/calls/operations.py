@@ -11,7 +11,7 @@ from collections.abc import Callable, Generator
 from concurrent.futures import Future
 from typing import Any, Concatenate, NamedTuple, ParamSpec, TypeVar, get_args
 
-from zraft.client.transport.session import Call
+from zraft.client.calls.call import Call
 
 Result = TypeVar("Result")
 Part = TypeVar("Part")

@@ -7,6 +7,7 @@ import threading
 from types import TracebackType
 from typing import NoReturn
 
+from zraft.client.calls.call import Call
 from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program, operation, steps
 from zraft.client.kv import KeyValueClient
@@ -14,7 +15,6 @@ from zraft.client.lockholders import ONCE, own_note
 from zraft.client.locks import Lock, Turn
 from zraft.client.patterns import blocks
 from zraft.client.transactions import Compare, Get, Nested, Put, encoded, expiring, milliseconds, raw
-from zraft.client.transport.session import Call
 from zraft.errors import LockLost, OutcomeUnknown, SessionExpired, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import Read, TransactionResult, printable

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 import msgspec
 import zmq
 
-from zraft.client.transport.session import ClientSession, PendingRequest
+from zraft.client.transport.retries import PendingRequest
+from zraft.client.transport.session import ClientSession
 from zraft.client.transport.topology import Topology, read_endpoints, read_moved, read_term, read_topology
 from zraft.errors import ClusterReplaced, KeyRefused, ProtocolError
 from zraft.keys import Keyring

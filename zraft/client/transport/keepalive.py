@@ -16,11 +16,11 @@ from functools import partial
 from math import inf
 from typing import Any
 
+from zraft.client.calls.call import Call
 from zraft.client.calls.future import QuickFuture, Wakeup
 from zraft.client.calls.operations import read_nothing
 from zraft.client.leases import AGAIN_MS, Lease, Loss, Renewals
 from zraft.client.transport.connection import LAST_CALLS_S, Connection, closed_error
-from zraft.client.transport.session import Call
 from zraft.errors import AccessDenied, ClusterReplaced, InvalidRequest, Unavailable
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Revoke, printable

@@ -21,286 +21,58 @@ lower numbers notices it and opens another session.
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
-from math import inf
 from random import Random
-from threading import Condition
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
-from zraft.client.calls.future import QuickFuture
-from zraft.client.transport.route import NO_MAJORITY_ADVICE, Route
+from zraft.client.calls.call import Call
+from zraft.client.transport.batches import (
+    BATCH_COUNT_MAX,
+    DEFERRED,
+    Lane,
+    is_answer_list,
+    is_carried_out,
+    take_batch,
+)
+from zraft.client.transport.failures import (
+    closed_error,
+    closed_under_way_error,
+    fail_all,
+    interrupted_error,
+    invalid_answer,
+    session_expired_error,
+    unavailable_error,
+    unknown_outcome_error,
+)
+from zraft.client.transport.retries import RANDOM, PendingRequest
+from zraft.client.transport.route import Route
+from zraft.client.transport.watchedqueries import REPLACE_EACH_S, take_watched
 from zraft.errors import (
     ClusterReplaced,
-    Compacted,
     InvalidRequest,
     KeyRefused,
     OutcomeUnknown,
-    SessionExpired,
-    TooLarge,
     Unavailable,
     ZraftError,
 )
-from zraft.machines.kv.commands import LEASE_TIMES, UNKNOWN_COMMAND, UNKNOWN_QUERY
+from zraft.machines.kv.commands import LEASE_TIMES
 from zraft.raft.types import NodeId
-from zraft.system.host import this_process
 from zraft.wire import requests
-from zraft.wire.handshakes import NO_MAJORITY
-from zraft.wire.names import UNRESOLVED
 from zraft.wire.requests import (
     FOREIGN_SESSION,
     OVERTAKEN,
     QUERY_WATCH_S,
     QUERY_WATCHES,
-    REFUSALS,
-    Answer,
     From,
     Header,
     Outcome,
 )
 
-BATCH_COUNT_MAX = 1_024
-BATCH_BYTES_MAX = 1 << 20
-"""Limits of a batch. A single call may be larger."""
-WATCHED_MAX = 10_000
-"""How many queries a client may watch at a time. Together they may have `BATCH_BYTES_MAX`."""
-_REPLACE_EACH_S = 20e-6
-"""A request costs the leader by its watched queries. So it is not replaced for so long, for each of them."""
-BACKOFF_LOWER_S, BACKOFF_UPPER_S = 0.005, 0.1
-"""The first and the longest pause after a refusal. It keeps clients from flooding a cluster without a leader."""
-_RANDOM = Random()  # noqa: S311 - only for the length of pauses
-_DONE = int(Answer.DONE)
-_DEFERRED = bytes([Answer.DEFERRED])
-_HINTS_MAX = 2
-"""How many hints to follow in a row without a pause. Two nodes may name each other as leader for a while."""
 _log = logging.getLogger("zraft.client")
 _encode = msgspec.msgpack.Encoder().encode
-Result = TypeVar("Result")
-
-
-class NextQuery:
-    """What a call's `read` returns when a result is incomplete: the call then asks for the next part.
-
-    Parameters
-    ----------
-    payload
-        The query for the next part.
-    instead
-        Called with the reason if that query is refused; returns another query, or None to fail the call.
-    """
-
-    def __init__(self, payload: bytes, instead: "Callable[[str], NextQuery | None] | None" = None) -> None:
-        self.payload = payload
-        self.instead = instead
-
-
-class Call(QuickFuture[Result]):
-    """One command or query, and the future of its result.
-
-    Parameters
-    ----------
-    machine
-        The state machine that applies the command or answers the query.
-    payload
-        The encoded command or query.
-    read
-        Converts the bytes that the state machine returned. For a query it may return `NextQuery`.
-    source
-        For a query: which nodes may answer it. None for a command.
-    """
-
-    deadline = inf
-    """When the call fails if it is not answered; in seconds, on the monotonic clock. Set when it is submitted."""
-    page_s = 0.0
-    """How long each further page of a query may take; 0 if `deadline` holds for all."""
-    process: int | None = None
-    """The process that has submitted it."""
-    header: Header | None = None
-    """Revision and term with which the node has answered, also for an error; None from a version before 0.6.0."""
-    _instead: Callable[[str], NextQuery | None] | None = None
-    """Of the `NextQuery` under way."""
-    extra_s = 0.0
-    """How much longer it may take than other calls."""
-    is_wanted = True
-    """False once the program no longer waits for a watched query, which is then not sent again."""
-    misreadings: tuple[type[Exception], ...] = (msgspec.MsgspecError, TypeError, IndexError, ValueError, AttributeError)
-    """The errors of `read` which mean that the answer cannot be decoded. Others go to the caller as they are."""
-
-    def __init__(self, machine: str, payload: bytes, read: Callable[[bytes], Any], source: From | None = None) -> None:
-        QuickFuture.__init__(self)
-        self.source = source
-        self.machine = machine
-        self.payload = payload
-        self.read = read
-        self._is_started = False
-        """Whether the call was part of a batch. It may have returned to a queue since."""
-
-    @property
-    def _condition(self) -> Condition:  # type: ignore[override]
-        """As in the base class. A thread is about to wait, which would be for ever in a forked process."""
-        if self.process not in (None, this_process()) and not self.done():
-            self.process = None
-            self.set_exception(OutcomeUnknown("this call was made before a fork; only the parent gets its answer"))
-        return super()._condition
-
-    def start(self) -> bool:
-        """Mark the call as sent, so that it cannot be cancelled any more; return False if it was cancelled before."""
-        if not self._is_started:
-            self._is_started = self.set_running_or_notify_cancel()
-        return self._is_started
-
-    def settle(self, answer: bytes, unreadable: type[ZraftError], node: NodeId | None = None) -> bool:
-        """Set the result or the error that `answer` holds; return False if the call must be sent again.
-
-        Parameters
-        ----------
-        answer
-            A `requests.Answer` as one byte, then the result or the text of the error.
-        unreadable
-            The error to set if the answer cannot be decoded.
-        node
-            The node that has answered.
-        """
-        try:
-            kind = answer[0]
-            value = self.read(answer[1:]) if kind == _DONE else answer[1:].decode("utf-8", "replace")
-        except self.misreadings as error:
-            failure = unreadable(f"the node's answer cannot be read: {error}")
-            failure.__cause__ = error
-            self.set_exception(failure)
-            return True
-        except (Exception, SystemExit) as error:  # noqa: BLE001 - `read` may be the user's: its errors go to the caller
-            self.set_exception(error)
-            return True
-        if kind == _DONE:
-            if type(value) is NextQuery:
-                self.payload, self._instead = value.payload, value.instead
-                return False
-            self._finish(value, None)
-        elif kind == Answer.DEFERRED:
-            return False
-        elif self._instead is not None and (other := self._instead(value)) is not None:
-            self.payload, self._instead = other.payload, other.instead
-            return False
-        else:
-            self.set_exception(_refusal_error(kind, value, node))
-        return True
-
-    def set_exception(self, exception: BaseException | None) -> None:
-        """Set the error, and free the pages that were read. The traceback would keep them until the collector runs."""
-        self.read, self._instead = bytes, None
-        super().set_exception(exception)
-
-    def fail_queued(self, error: ZraftError) -> None:
-        """Fail the call while it waits in a queue."""
-        if self.start():
-            self.set_exception(error)
-
-
-class PendingRequest:
-    """A request that is sent to one node after the other until one answers it.
-
-    Each attempt has a request id of its own. `unresolved` decides how the calls fail if no attempt is answered: at 0
-    nothing happened, above 0 the outcome is unknown.
-
-    Parameters
-    ----------
-    message
-        The request. Its `id` is 0: the sender numbers each attempt, so that each answer can be assigned to its attempt.
-    batch
-        For commands, the third frame: the same bytes in every attempt.
-    calls
-        The calls that the request answers, in the order of their deadlines.
-    random
-        Draws the length of pauses.
-    """
-
-    def __init__(
-        self,
-        message: requests.Request,
-        batch: bytes | None = None,
-        calls: Iterable[Call[Any]] = (),
-        *,
-        random: Random | None = None,
-    ) -> None:
-        self._random = random or _RANDOM
-        self.message = message
-        self.batch = batch
-        self.calls = list(calls)
-        self.expired = 0
-        """How many of `calls`, from the first, have failed because of their deadline."""
-        self.attempts: dict[int, NodeId] = {}
-        """Request ids whose answer still counts, and the node of each."""
-        self.unresolved = 0
-        """Attempts that were handed to ZeroMQ and not refused."""
-        self.current: int | None = None
-        """The attempt under way; None while the next one is due at `retry_at`."""
-        self.sent_at = 0.0
-        self.silent_at = 0.0
-        """When the current attempt is given up."""
-        self.retry_at = 0.0
-        self.needs_connection = False
-        """Whether no node was connected at the last attempt. The next connection triggers another attempt."""
-        self.avoid: NodeId | None = None
-        """The node of the last attempt: the next attempt prefers others."""
-        self._backoff_s = BACKOFF_LOWER_S
-        self._hints = 0
-        """Hints followed since the last pause."""
-
-    def sent(self, id: int, node: NodeId, silent_at: float) -> None:
-        """Record that an attempt was handed to ZeroMQ."""
-        self.attempts[id] = node
-        self.unresolved += 1
-        self.needs_connection = False
-        self.current, self.silent_at, self.avoid = id, silent_at, node
-
-    def follow_hint(self, now: float) -> None:
-        """Retry at once, because a node has named the leader; after too many such hints in a row, pause first."""
-        self._hints += 1
-        if self._hints > _HINTS_MAX:
-            self.back_off(now)
-        else:
-            self.retry(now)
-
-    def retry(self, now: float) -> None:
-        """Make the next attempt due now."""
-        self.current, self.retry_at = None, now
-
-    def back_off(self, now: float) -> None:
-        """Make the next attempt due after a pause. The pause doubles each time, and is random to spread clients."""
-        self._hints = 0
-        self.current, self.retry_at = None, now + self._backoff_s * self._random.uniform(0.5, 1.0)
-        self._backoff_s = min(2 * self._backoff_s, BACKOFF_UPPER_S)
-
-    def wait_for_connection(self, now: float) -> None:
-        """Make the next attempt due when a node connects, or after BACKOFF_UPPER_S if none reports a connection."""
-        self.needs_connection, self.retry_at = True, now + BACKOFF_UPPER_S
-
-    def wakes_at(self) -> float:
-        """Return when the request needs attention if no answer arrives."""
-        at = self.retry_at if self.current is None else self.silent_at
-        return min(at, self.calls[self.expired].deadline) if self.expired < len(self.calls) else at
-
-    def expire(self, now: float, make_error: Callable[[], ZraftError]) -> bool:
-        """Fail the calls whose deadline has passed; return whether any call is left."""
-        while self.expired < len(self.calls) and self.calls[self.expired].deadline <= now:
-            self.calls[self.expired].set_exception(make_error())
-            self.expired += 1
-        return self.expired < len(self.calls)
-
-    def waiting(self) -> list[Call[Any]]:
-        """Return the calls that have not failed."""
-        return self.calls[self.expired :]
-
-
-class _Lane:
-    """Queries that wait for each other: one request of them is under way at a time."""
-
-    def __init__(self) -> None:
-        self.queue: deque[Call[Any]] = deque()
-        self.request: PendingRequest | None = None
 
 
 class ClientSession:
@@ -319,16 +91,16 @@ class ClientSession:
     def __init__(self, patience_s: float, random: Random | None = None, sequence_base: int = 0) -> None:
         self._sequence_base = sequence_base
         self._patience_s = patience_s
-        self._random = random or _RANDOM
+        self._random = random or RANDOM
         self.route = Route((), patience_s)
         """Chooses the node to ask; replaced once the nodes are known."""
         self.writes: deque[Call[Any]] = deque()
         """Commands that wait for a batch. Any thread appends; only the thread that runs the event loop removes."""
-        self._lanes = _Lane(), _Lane(), _Lane(), _Lane()
+        self._lanes = Lane(), Lane(), Lane(), Lane()
         self._keep_alives, self._reading, self._reading_any, self._reading_stale = self._lanes
         """For keep-alives, for other queries to the leader, for those that any node may answer, and for stale reads,
         which must not wait behind a read that needs a quorum. Used as `writes` is."""
-        self._watching = _Lane()
+        self._watching = Lane()
         """For watched queries."""
         self._replace_at = 0.0
         """When new ones may replace its request."""
@@ -443,7 +215,8 @@ class ClientSession:
         )
 
     def _next_batch(self) -> PendingRequest | None:
-        calls = self._take(self.writes, self._batch_count_max)
+        calls = self._taken = []
+        take_batch(self.writes, calls, self._batch_count_max)
         if not calls:
             return None
         assert self._session is not None, "a batch needs a session"
@@ -453,7 +226,8 @@ class ClientSession:
         return PendingRequest(requests.Commands(0), _encode(batch), calls, random=self._random)
 
     def _next_queries(self, queue: deque[Call[Any]]) -> PendingRequest | None:
-        calls = self._take(queue, BATCH_COUNT_MAX)
+        calls = self._taken = []
+        take_batch(queue, calls, BATCH_COUNT_MAX)
         if not calls:
             return None
         queries = requests.Queries(
@@ -463,37 +237,15 @@ class ClientSession:
 
     def _replace_watched(self, now: float) -> None:
         """Form one request of the watched queries under way and the new ones; fail those beyond the limits."""
-        lane, size = self._watching, 0
+        lane = self._watching
         if (previous := lane.request) is not None:
             lane.queue.extendleft(reversed(previous.waiting()))
             self._finish(previous)
         calls = self._taken = []
-        for _ in range(len(lane.queue)):  # Not those that other threads submit meanwhile.
-            call = lane.queue[0]
-            if call.is_wanted and (len(calls) >= WATCHED_MAX or size + len(call.payload) > BATCH_BYTES_MAX):
-                call.fail_queued(_watched_too_much_error())
-            elif call.is_wanted and call.start():
-                calls.append(call)
-                size += len(call.payload)
-            lane.queue.popleft()  # Last, as in `_take`.
+        take_watched(lane.queue, calls)
         queries = requests.Queries(0, QUERY_WATCHES, [call.payload for call in calls])
         lane.request = PendingRequest(queries, None, calls, random=self._random) if calls else None
-        self._replace_at = now + _REPLACE_EACH_S * len(calls)
-
-    def _take(self, queue: deque[Call[Any]], count_max: int) -> list[Call[Any]]:
-        """Remove and return the calls of the next batch: for one machine and source, within the limits."""
-        calls = self._taken = []
-        size = 0
-        machine, source = queue[0].machine, queue[0].source
-        while queue and len(calls) < count_max:
-            call = queue[0]
-            size += len(call.payload)
-            if call.machine != machine or call.source != source or (size > BATCH_BYTES_MAX and calls):
-                break
-            if call.start():
-                calls.append(call)
-            queue.popleft()  # Last, so that an interrupt loses no call.
-        return calls
+        self._replace_at = now + REPLACE_EACH_S * len(calls)
 
     # Receiving
 
@@ -523,7 +275,7 @@ class ClientSession:
             return
         self.route.served(node, 0 if reply.header is None else reply.header.term)
         if request is self._writing:
-            if send_due is not None and len(self.writes) >= BATCH_COUNT_MAX and _is_carried_out(request, reply):
+            if send_due is not None and len(self.writes) >= BATCH_COUNT_MAX and is_carried_out(request, reply):
                 self._answered = request.calls
                 self._finish(request)
                 send_due(now)
@@ -576,9 +328,9 @@ class ClientSession:
             self._settle_batch(request, "", msgspec.structs.replace(reply, outcome=Outcome.SESSION_EXPIRED))
         elif is_open:
             why = f"the command was sent and not answered, so it was applied once or never; {reply.message}"
-            _fail_all(request.waiting(), partial(OutcomeUnknown, why))
+            fail_all(request.waiting(), partial(OutcomeUnknown, why))
         else:
-            _fail_all(request.waiting(), partial(requests.denial, reply))
+            fail_all(request.waiting(), partial(requests.denial, reply))
         self._finish(request)
 
     def _opened(self, request: PendingRequest, reply: requests.Reply, now: float) -> None:
@@ -596,24 +348,24 @@ class ClientSession:
             _log.log(level, "session %s has expired; %s", self._session, lost)
             self._session = None
             if request.unresolved:
-                _fail_all(waiting, _session_expired_error)
+                fail_all(waiting, session_expired_error)
             else:
                 self.writes.extendleft(reversed(waiting))
-        elif reply.outcome == Outcome.DONE and _is_answer_list(reply.result, len(request.calls)):
+        elif reply.outcome == Outcome.DONE and is_answer_list(reply.result, len(request.calls)):
             deferred, header = [], reply.header
             for call, answer in zip(waiting, reply.result[request.expired :], strict=True):
                 call.header = header
-                if answer == _DEFERRED:
+                if answer == DEFERRED:
                     deferred.append(call)
                 elif not call.settle(answer, OutcomeUnknown, node):
-                    call.set_exception(OutcomeUnknown(_invalid_answer(reply)))
+                    call.set_exception(OutcomeUnknown(invalid_answer(reply)))
             self.writes.extendleft(reversed(deferred))
-            taken = reply.result.index(_DEFERRED) if reply.result[-1] == _DEFERRED else self._batch_count_max
+            taken = reply.result.index(DEFERRED) if reply.result[-1] == DEFERRED else self._batch_count_max
             self._batch_count_max = min(max(1, 2 * taken), BATCH_COUNT_MAX)
         elif reply.outcome == Outcome.INVALID:
-            _fail_all(waiting, lambda: InvalidRequest(reply.message))
+            fail_all(waiting, lambda: InvalidRequest(reply.message))
         else:
-            _fail_all(waiting, lambda: OutcomeUnknown(_invalid_answer(reply)))
+            fail_all(waiting, lambda: OutcomeUnknown(invalid_answer(reply)))
         self._finish(request)  # Last, so that an interrupt loses no call.
 
     def _settle_queries(
@@ -624,23 +376,23 @@ class ClientSession:
         One that has got a page begins its time again, behind the others. One that was deferred keeps its time and its place.
         """
         waiting = request.waiting()
-        if reply.outcome == Outcome.DONE and _is_answer_list(reply.result, len(request.calls)):
+        if reply.outcome == Outcome.DONE and is_answer_list(reply.result, len(request.calls)):
             for call in waiting:
                 call.header = reply.header
             deferred = []
             for call, answer in zip(waiting, reply.result[request.expired :], strict=True):
                 if call.settle(answer, Unavailable, node):
                     continue
-                if answer == _DEFERRED or not call.page_s:
+                if answer == DEFERRED or not call.page_s:
                     deferred.append(call)
                 else:
                     call.deadline = now + call.page_s
                     queue.append(call)
             queue.extendleft(reversed(deferred))
         elif reply.outcome == Outcome.INVALID:
-            _fail_all(waiting, lambda: InvalidRequest(reply.message))
+            fail_all(waiting, lambda: InvalidRequest(reply.message))
         else:
-            _fail_all(waiting, lambda: Unavailable(_invalid_answer(reply)))
+            fail_all(waiting, lambda: Unavailable(invalid_answer(reply)))
         self._finish(request)
 
     def _finish(self, request: PendingRequest) -> None:
@@ -691,7 +443,7 @@ class ClientSession:
         for request in self._pending():
             if request.current is None:  # The others get their own refusal in a moment.
                 is_unknown = request is self._writing and request.unresolved > 0
-                _fail_all(request.waiting(), partial(OutcomeUnknown, unknown) if is_unknown else partial(kind, why))
+                fail_all(request.waiting(), partial(OutcomeUnknown, unknown) if is_unknown else partial(kind, why))
                 self._finish(request)
         for queue in self._queues:
             for _ in range(len(queue)):  # Not those that callbacks submit meanwhile.
@@ -706,7 +458,7 @@ class ClientSession:
         """
         if not (pending := self._pending()) and not any(self._queues):
             return
-        unavailable = partial(_unavailable_error, self.route, now)
+        unavailable = partial(unavailable_error, self.route, now)
         for request in pending:
             if request.current is not None and request.silent_at <= now:
                 node = request.attempts[request.current]
@@ -740,7 +492,7 @@ class ClientSession:
         If no attempt can have an effect, they fail as "nothing happened". So the batch must not be sent again with them:
         the others go into the next one.
         """
-        make_error = _unknown_outcome_error if batch.unresolved else _unavailable_error
+        make_error = unknown_outcome_error if batch.unresolved else unavailable_error
         before = batch.expired
         is_left = batch.expire(now, partial(make_error, self.route, now))
         if is_left and (batch.unresolved or batch.expired == before):
@@ -785,10 +537,10 @@ class ClientSession:
             _log.warning("the client is closed, so %d commands that have no answer yet fail", count)
         if self._writing:
             unknown = self._writing.unresolved > 0
-            _fail_all(self._writing.waiting(), lambda: _closed_under_way_error() if unknown else _closed_error())
+            fail_all(self._writing.waiting(), lambda: closed_under_way_error() if unknown else closed_error())
         for reading in [lane.request for lane in (*self._lanes, self._watching)]:
             if reading:
-                _fail_all(reading.waiting(), _closed_error)
+                fail_all(reading.waiting(), closed_error)
         self.fail_queued()
         for request in self._pending():
             self._finish(request)
@@ -801,7 +553,7 @@ class ClientSession:
                     call = queue.popleft()
                 except IndexError:
                     break  # Another thread has removed the last call.
-                call.fail_queued(_closed_error())
+                call.fail_queued(closed_error())
 
     def restart(self) -> "ClientSession":
         """Fail the calls under way, and return a new `ClientSession` with the queued ones.
@@ -813,7 +565,7 @@ class ClientSession:
             under_way += request.calls
         for call in under_way:
             if not call.done():
-                call.set_exception(_interrupted_error())
+                call.set_exception(interrupted_error())
         fresh = ClientSession(self._patience_s, self._random, self._sequence_base)
         fresh.writes, fresh._watching.queue = self.writes, self._watching.queue
         for lane, old in zip(fresh._lanes, self._lanes, strict=True):
@@ -822,87 +574,3 @@ class ClientSession:
             for call in [call for call in queue if call.done()]:
                 queue.remove(call)
         return fresh
-
-
-def _is_carried_out(request: PendingRequest, reply: requests.Reply) -> bool:
-    """Return whether a reply answers all commands of a batch, so that none goes back into the queue."""
-    is_done = reply.outcome == Outcome.DONE and _is_answer_list(reply.result, len(request.calls))
-    return is_done and _DEFERRED not in reply.result
-
-
-def _is_answer_list(result: object, length: int) -> bool:
-    return isinstance(result, list) and len(result) == length
-
-
-def _fail_all(calls: list[Call[Any]], make_error: Callable[[], ZraftError]) -> None:
-    """Fail each call with an error object of its own."""
-    for call in calls:
-        call.set_exception(make_error())
-
-
-def _refusal_error(code: int, reason: str, node: NodeId | None) -> ZraftError:
-    """Return the error for a refusal. Newer nodes name the members that lag; an older one does not know that it does."""
-    if reason in (UNKNOWN_COMMAND, UNKNOWN_QUERY) and node is not None:
-        newer = "; a TTL, increment and once need 0.11" if reason == UNKNOWN_COMMAND else ""
-        reason += f", or {node} runs an older version{newer}; this needs zraft 0.2 or later on all nodes: see zraft status {node}"
-    if code == Answer.COMPACTED:
-        oldest = reason.rpartition(" ")[2]
-        return Compacted(reason, int(oldest) if oldest.isdecimal() else 0)
-    return REFUSALS.get(code, InvalidRequest)(reason)
-
-
-def _unavailable_error(route: Route, now: float) -> Unavailable:
-    if leader := route.busy_leader(now):
-        return Unavailable(f"the request was not served in time; nothing happened; {_busy_advice(leader)}")
-    if route.absence:
-        return Unavailable(f"{route.absence}; nothing happened")
-    advice = "is the cluster running? zraft cluster up" if route.is_disconnected else NO_MAJORITY_ADVICE
-    if NO_MAJORITY in route.reasons():
-        advice = "is a majority of the nodes up? zraft status on a node"
-    if UNRESOLVED in route.reasons():
-        advice = "give the address of that node in the configuration, or try again once its name can be looked up"
-    return Unavailable(
-        f"no node{route.of_cluster} served the request in time ({route.reasons()}); nothing happened; {advice}"
-    )
-
-
-def _unknown_outcome_error(route: Route, now: float) -> OutcomeUnknown:
-    leader = route.busy_leader(now)
-    return OutcomeUnknown(
-        f"the command was sent and not answered in time ({_busy_advice(leader) if leader else route.reasons()}); "
-        "it is applied once or never; read the data back, or repeat the command if applying it twice does no harm"
-    )
-
-
-def _busy_advice(leader: NodeId) -> str:
-    return f"the leader {leader} is busy with earlier calls of this client: make fewer at a time, or raise timeout_s"
-
-
-def _watched_too_much_error() -> TooLarge:
-    return TooLarge(
-        f"a client can watch {WATCHED_MAX:,} queries at a time, with {BATCH_BYTES_MAX:,} bytes in all; "
-        "watch fewer or shorter ones, or open another client"
-    )
-
-
-def _session_expired_error() -> SessionExpired:
-    return SessionExpired(
-        "the session expired while a command was in flight; it was applied before that or never; "
-        "read back the data that it changes"
-    )
-
-
-def _closed_error() -> Unavailable:
-    return Unavailable("the client was closed before the call was served; nothing happened")
-
-
-def _closed_under_way_error() -> OutcomeUnknown:
-    return OutcomeUnknown("the client was closed while the command was in flight; it is applied once or never")
-
-
-def _interrupted_error() -> OutcomeUnknown:
-    return OutcomeUnknown("the thread that sent the call was interrupted; the call is carried out once or never")
-
-
-def _invalid_answer(reply: requests.Reply) -> str:
-    return f"a node sent an invalid answer (outcome {reply.outcome}); check that all nodes run the same version"

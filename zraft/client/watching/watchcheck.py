@@ -11,8 +11,8 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 
+from zraft.client.calls.call import Call
 from zraft.client.transport.connection import Connection
-from zraft.client.transport.session import Call
 from zraft.errors import AccessDenied, ClusterReplaced, Unavailable
 from zraft.system.clock import monotonic
 from zraft.wire.requests import From, Header, Reply

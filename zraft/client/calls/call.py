@@ -1,0 +1,160 @@
+"""`Call`: one command or query, and the future of its result."""
+
+from collections.abc import Callable
+from math import inf
+from threading import Condition
+from typing import Any, TypeVar
+
+import msgspec
+
+from zraft.client.calls.future import QuickFuture
+from zraft.errors import (
+    Compacted,
+    InvalidRequest,
+    OutcomeUnknown,
+    ZraftError,
+)
+from zraft.machines.kv.commands import UNKNOWN_COMMAND, UNKNOWN_QUERY
+from zraft.raft.types import NodeId
+from zraft.system.host import this_process
+from zraft.wire.requests import (
+    REFUSALS,
+    Answer,
+    From,
+    Header,
+)
+
+_DONE = int(Answer.DONE)
+
+
+Result = TypeVar("Result")
+
+
+class NextQuery:
+    """What a call's `read` returns when a result is incomplete: the call then asks for the next part.
+
+    Parameters
+    ----------
+    payload
+        The query for the next part.
+    instead
+        Called with the reason if that query is refused; returns another query, or None to fail the call.
+    """
+
+    def __init__(self, payload: bytes, instead: "Callable[[str], NextQuery | None] | None" = None) -> None:
+        self.payload = payload
+        self.instead = instead
+
+
+class Call(QuickFuture[Result]):
+    """One command or query, and the future of its result.
+
+    Parameters
+    ----------
+    machine
+        The state machine that applies the command or answers the query.
+    payload
+        The encoded command or query.
+    read
+        Converts the bytes that the state machine returned. For a query it may return `NextQuery`.
+    source
+        For a query: which nodes may answer it. None for a command.
+    """
+
+    deadline = inf
+    """When the call fails if it is not answered; in seconds, on the monotonic clock. Set when it is submitted."""
+    page_s = 0.0
+    """How long each further page of a query may take; 0 if `deadline` holds for all."""
+    process: int | None = None
+    """The process that has submitted it."""
+    header: Header | None = None
+    """Revision and term with which the node has answered, also for an error; None from a version before 0.6.0."""
+    _instead: Callable[[str], NextQuery | None] | None = None
+    """Of the `NextQuery` under way."""
+    extra_s = 0.0
+    """How much longer it may take than other calls."""
+    is_wanted = True
+    """False once the program no longer waits for a watched query, which is then not sent again."""
+    misreadings: tuple[type[Exception], ...] = (msgspec.MsgspecError, TypeError, IndexError, ValueError, AttributeError)
+    """The errors of `read` which mean that the answer cannot be decoded. Others go to the caller as they are."""
+
+    def __init__(self, machine: str, payload: bytes, read: Callable[[bytes], Any], source: From | None = None) -> None:
+        QuickFuture.__init__(self)
+        self.source = source
+        self.machine = machine
+        self.payload = payload
+        self.read = read
+        self._is_started = False
+        """Whether the call was part of a batch. It may have returned to a queue since."""
+
+    @property
+    def _condition(self) -> Condition:  # type: ignore[override]
+        """As in the base class. A thread is about to wait, which would be for ever in a forked process."""
+        if self.process not in (None, this_process()) and not self.done():
+            self.process = None
+            self.set_exception(OutcomeUnknown("this call was made before a fork; only the parent gets its answer"))
+        return super()._condition
+
+    def start(self) -> bool:
+        """Mark the call as sent, so that it cannot be cancelled any more; return False if it was cancelled before."""
+        if not self._is_started:
+            self._is_started = self.set_running_or_notify_cancel()
+        return self._is_started
+
+    def settle(self, answer: bytes, unreadable: type[ZraftError], node: NodeId | None = None) -> bool:
+        """Set the result or the error that `answer` holds; return False if the call must be sent again.
+
+        Parameters
+        ----------
+        answer
+            A `requests.Answer` as one byte, then the result or the text of the error.
+        unreadable
+            The error to set if the answer cannot be decoded.
+        node
+            The node that has answered.
+        """
+        try:
+            kind = answer[0]
+            value = self.read(answer[1:]) if kind == _DONE else answer[1:].decode("utf-8", "replace")
+        except self.misreadings as error:
+            failure = unreadable(f"the node's answer cannot be read: {error}")
+            failure.__cause__ = error
+            self.set_exception(failure)
+            return True
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - `read` may be the user's: its errors go to the caller
+            self.set_exception(error)
+            return True
+        if kind == _DONE:
+            if type(value) is NextQuery:
+                self.payload, self._instead = value.payload, value.instead
+                return False
+            self._finish(value, None)
+        elif kind == Answer.DEFERRED:
+            return False
+        elif self._instead is not None and (other := self._instead(value)) is not None:
+            self.payload, self._instead = other.payload, other.instead
+            return False
+        else:
+            self.set_exception(_refusal_error(kind, value, node))
+        return True
+
+    def set_exception(self, exception: BaseException | None) -> None:
+        """Set the error, and free the pages that were read. The traceback would keep them until the collector runs."""
+        self.read, self._instead = bytes, None
+        super().set_exception(exception)
+
+    def fail_queued(self, error: ZraftError) -> None:
+        """Fail the call while it waits in a queue."""
+        if self.start():
+            self.set_exception(error)
+
+
+def _refusal_error(code: int, reason: str, node: NodeId | None) -> ZraftError:
+    """Return the error for a refusal. Newer nodes name the members that lag; an older one does not know that it does."""
+    if reason in (UNKNOWN_COMMAND, UNKNOWN_QUERY) and node is not None:
+        newer = "; a TTL, increment and once need 0.11" if reason == UNKNOWN_COMMAND else ""
+        reason += f", or {node} runs an older version{newer}; this needs zraft 0.2 or later on all nodes: see zraft status {node}"
+    if code == Answer.COMPACTED:
+        oldest = reason.rpartition(" ")[2]
+        return Compacted(reason, int(oldest) if oldest.isdecimal() else 0)
+    return REFUSALS.get(code, InvalidRequest)(reason)

@@ -1,0 +1,49 @@
+"""Forms batches of queued calls, and checks the shape of their answers."""
+
+from collections import deque
+from typing import Any
+
+from zraft.client.calls.call import Call
+from zraft.client.transport.retries import PendingRequest
+from zraft.wire import requests
+from zraft.wire.requests import (
+    Answer,
+    Outcome,
+)
+
+BATCH_COUNT_MAX = 1_024
+BATCH_BYTES_MAX = 1 << 20
+"""Limits of a batch. A single call may be larger."""
+DEFERRED = bytes([Answer.DEFERRED])
+
+
+class Lane:
+    """Queries that wait for each other: one request of them is under way at a time."""
+
+    def __init__(self) -> None:
+        self.queue: deque[Call[Any]] = deque()
+        self.request: PendingRequest | None = None
+
+
+def take_batch(queue: deque[Call[Any]], calls: list[Call[Any]], count_max: int) -> None:
+    """Move the next batch from `queue` to `calls`: for one machine and source, within the limits."""
+    size = 0
+    machine, source = queue[0].machine, queue[0].source
+    while queue and len(calls) < count_max:
+        call = queue[0]
+        size += len(call.payload)
+        if call.machine != machine or call.source != source or (size > BATCH_BYTES_MAX and calls):
+            break
+        if call.start():
+            calls.append(call)
+        queue.popleft()  # Last, so that an interrupt loses no call.
+
+
+def is_carried_out(request: PendingRequest, reply: requests.Reply) -> bool:
+    """Return whether a reply answers all commands of a batch, so that none goes back into the queue."""
+    is_done = reply.outcome == Outcome.DONE and is_answer_list(reply.result, len(request.calls))
+    return is_done and DEFERRED not in reply.result
+
+
+def is_answer_list(result: object, length: int) -> bool:
+    return isinstance(result, list) and len(result) == length

@@ -1,0 +1,73 @@
+"""The errors of calls that got no usable answer. Each message says whether the call may have had an effect."""
+
+from collections.abc import Callable
+from typing import Any
+
+from zraft.client.calls.call import Call
+from zraft.client.transport.route import NO_MAJORITY_ADVICE, Route
+from zraft.errors import (
+    OutcomeUnknown,
+    SessionExpired,
+    Unavailable,
+    ZraftError,
+)
+from zraft.raft.types import NodeId
+from zraft.wire import requests
+from zraft.wire.handshakes import NO_MAJORITY
+from zraft.wire.names import UNRESOLVED
+
+
+def fail_all(calls: list[Call[Any]], make_error: Callable[[], ZraftError]) -> None:
+    """Fail each call with an error object of its own."""
+    for call in calls:
+        call.set_exception(make_error())
+
+
+def unavailable_error(route: Route, now: float) -> Unavailable:
+    if leader := route.busy_leader(now):
+        return Unavailable(f"the request was not served in time; nothing happened; {_busy_advice(leader)}")
+    if route.absence:
+        return Unavailable(f"{route.absence}; nothing happened")
+    advice = "is the cluster running? zraft cluster up" if route.is_disconnected else NO_MAJORITY_ADVICE
+    if NO_MAJORITY in route.reasons():
+        advice = "is a majority of the nodes up? zraft status on a node"
+    if UNRESOLVED in route.reasons():
+        advice = "give the address of that node in the configuration, or try again once its name can be looked up"
+    return Unavailable(
+        f"no node{route.of_cluster} served the request in time ({route.reasons()}); nothing happened; {advice}"
+    )
+
+
+def unknown_outcome_error(route: Route, now: float) -> OutcomeUnknown:
+    leader = route.busy_leader(now)
+    return OutcomeUnknown(
+        f"the command was sent and not answered in time ({_busy_advice(leader) if leader else route.reasons()}); "
+        "it is applied once or never; read the data back, or repeat the command if applying it twice does no harm"
+    )
+
+
+def _busy_advice(leader: NodeId) -> str:
+    return f"the leader {leader} is busy with earlier calls of this client: make fewer at a time, or raise timeout_s"
+
+
+def session_expired_error() -> SessionExpired:
+    return SessionExpired(
+        "the session expired while a command was in flight; it was applied before that or never; "
+        "read back the data that it changes"
+    )
+
+
+def closed_error() -> Unavailable:
+    return Unavailable("the client was closed before the call was served; nothing happened")
+
+
+def closed_under_way_error() -> OutcomeUnknown:
+    return OutcomeUnknown("the client was closed while the command was in flight; it is applied once or never")
+
+
+def interrupted_error() -> OutcomeUnknown:
+    return OutcomeUnknown("the thread that sent the call was interrupted; the call is carried out once or never")
+
+
+def invalid_answer(reply: requests.Reply) -> str:
+    return f"a node sent an invalid answer (outcome {reply.outcome}); check that all nodes run the same version"
