@@ -36,7 +36,7 @@ from bench import free_ports, run
 from bench_snapshots import snapshot_costs
 
 import zraft
-from zraft.client.admin.load import Speed, median
+from zraft.client.load import Speed, median  # The released path: --against runs this file with older commits.
 
 NODES = 3
 KEYS = [f"key{number}" for number in range(1_000)]

@@ -17,6 +17,7 @@ from zraft.machines import featurelevel
 from zraft.machines.machine import Applied, Errand
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.interface import interface_of
+from zraft.machines.schemas import missing_from
 from zraft.machines.snapshotformat import contents
 from zraft.machines.state import Machines
 from zraft.raft import follower
@@ -401,8 +402,8 @@ def test_entry_for_a_machine_that_is_not_in_force_stops_no_node() -> None:
 
 def test_record_may_get_another_name_but_not_lose_a_field() -> None:
     in_force = Edition(1, ("Item.name", "Item.weight", "the field items"))
-    assert not Edition(1, ("Thing.name", "the field items")).lacks(in_force)
-    assert Edition(1, ("Item.name",)).lacks(in_force) == ["Item.weight", "the field items"]
+    assert not missing_from(Edition(1, ("Thing.name", "the field items")), in_force)
+    assert missing_from(Edition(1, ("Item.name",)), in_force) == ["Item.weight", "the field items"]
 
 
 @pytest.mark.parametrize(
@@ -430,8 +431,8 @@ def test_hint_may_take_more_but_not_less(old: Any, new: Any, lost: list[str]) ->
         Adapter(msgspec.defstruct("Own", [("value", list[hint], [])], bases=(zraft.Replicated,))).edition
         for hint in (old, new)
     )
-    assert after.lacks(before) == [f"the field value as {kind}" for kind in lost]
-    assert Edition().lacks(before) == ["the field value"]
+    assert missing_from(after, before) == [f"the field value as {kind}" for kind in lost]
+    assert missing_from(Edition(), before) == ["the field value"]
 
 
 def test_status_shows_the_versions() -> None:
@@ -544,5 +545,5 @@ def test_query_at_any_moment_of_a_first_start_is_not_turned_down(count: int) -> 
 @pytest.mark.parametrize(("old", "new"), [(1.5, 2.5), ("x" * 99 + "a", "x" * 99 + "b")])
 def test_default_of_a_field_stays(old: Any, new: Any) -> None:
     before, after = (holding("Item", ("value", type(old), each)).edition for each in (old, new))
-    (lost,) = after.lacks(before)
+    (lost,) = missing_from(after, before)
     assert lost.startswith("Item.value as optional with the default ") and len(lost) < 100

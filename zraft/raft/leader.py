@@ -240,9 +240,7 @@ class Leader:
         for peer, progress in self.progress.items():
             known = min(progress.match_index, state.log.commit_index)
             required = (
-                state.required_machines
-                if state.required_machines and progress.lacks_any(state.required_machines)
-                else None
+                state.required_machines if state.required_machines and state.is_unfit(progress.machines) else None
             )
             promise = (progress.promised, self.reconfiguration.disk_id_of(peer) or "")
             state.send(peer, Heartbeat(state.term, known, number, required, state.heard_time_ms, *promise))
@@ -266,7 +264,7 @@ class Leader:
         """Send `peer` the entries that it lacks, as far as its window allows."""
         if not self.reconfiguration.counts(peer) or progress.is_too_old(self.state.required_level):
             return
-        if self.state.required_machines and progress.lacks_any(self.state.required_machines):
+        if self.state.required_machines and self.state.is_unfit(progress.machines):
             return
         snapshot = self.state.snapshots.newest
         waits = progress.state is ProgressState.SNAPSHOT or progress.probe_sent

@@ -81,11 +81,6 @@ class Progress:
         """Return whether it is known not to know a feature level. It could not process all entries then."""
         return self.feature_level is not None and self.feature_level < level
 
-    def lacks_any(self, required: Editions) -> bool:
-        """Return whether it is known to lack something of these users' machines. It would stop at their entries."""
-        has = self.machines
-        return has is not None and any(name not in has or has[name].lacks(each) for name, each in required.items())
-
     def is_paused(self, inflight_max: int) -> bool:
         """Return whether nothing may be sent to it now."""
         if self.state is ProgressState.PROBE:

@@ -4,6 +4,7 @@
 """
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from math import inf
 from random import Random
 from typing import NamedTuple, Protocol
@@ -124,6 +125,9 @@ class State(ABC):
     """Whether this node takes no part in elections, for a reason outside the protocol; see `Raft.abstain`."""
     is_ordered_here = False
     """Set by the caller: the operator has said that this process is the member, although the log has another address."""
+
+    lacks_any: Callable[[Editions, Editions], bool] = staticmethod(lambda offered, required: False)
+    """Set by the caller: judges whether a node's machines lack something of `required_machines`."""
 
     def __init__(
         self,
@@ -260,6 +264,10 @@ class State(ABC):
         return (self.id in each.voters or self.id in each.outgoing) and each.disk_ids.get(
             self.id
         ) == self.settings.disk_id
+
+    def is_unfit(self, offered: Editions | None) -> bool:
+        """Return whether a node with these machines is known to lack a required one. It would stop at their entries."""
+        return offered is not None and self.lacks_any(offered, self.required_machines)
 
     def may_vote_for(self, candidate_last: EntryId, registered_as: str | None) -> str:
         """Return why a candidate with that last entry can't get this node's vote; empty if it can (paper §5.4.1).

@@ -1,6 +1,5 @@
 """The data types of the protocol: terms, entries, roles, memberships and ballots."""
 
-import re
 from enum import IntEnum, StrEnum
 from typing import Annotated, NamedTuple
 
@@ -20,24 +19,6 @@ FEATURE_LEVEL = 7
 """Rises with each change of the replicated state that older versions do not understand; see `machines.featurelevel`."""
 
 
-AS = " as "
-"""In an `Edition`, joins the name of a field or argument and a kind of value that it takes."""
-AS_ANYTHING = f"{AS}anything"
-"""Follows the name of one that has `Any` in its hint."""
-AS_DEFAULT = f"{AS}optional with"
-AS_FIELDS = f"{AS_DEFAULT} the fields "
-"""Precedes a default with records, without their fields that have a default. So the records may gain fields."""
-AS_VARYING = f"{AS}optional, with another default each time"
-
-_WIDER = {"['\"].*": "str", r"-?\d+": "int", "True|False": "bool", "a tuple of .*": "list", r"\(.*": "dict"}
-"""The kinds that include a literal, a tuple of fixed length, and a TypedDict."""
-
-
-def wider_kind(kind: str) -> str:
-    """Return the kind of value in an `Edition` that includes another; empty if there is none."""
-    return next((name for pattern, name in _WIDER.items() if re.fullmatch(pattern, kind)), "")
-
-
 class Edition(msgspec.Struct, frozen=True, array_like=True):
     """What the class of a user's state machine can do: on one node, or in force; see `machines.featurelevel`."""
 
@@ -55,37 +36,6 @@ class Edition(msgspec.Struct, frozen=True, array_like=True):
     def all_names(self) -> frozenset[str]:
         """Its `names`, `details` and `extras`."""
         return frozenset(self.names + self.details + self.extras)
-
-    def lacks(self, other: "Edition") -> list[str]:
-        """Return, in words, what is missing here of another edition. A class within it may have gone as a whole."""
-        if self == other:
-            return []
-        names = self.all_names
-        records = {name.partition(".")[0] for name in names}
-
-        def is_needed(name: str) -> bool:
-            owner, is_kind, kind = name.partition(AS)
-            if not is_kind or owner not in names:
-                return not is_kind
-            if AS_DEFAULT not in name:  # If a wider kind is there, the `hints` decide.
-                return not name.endswith(AS_VARYING) and not (other.hints and self._may_cover(owner, kind, other))
-            if name in other.extras:
-                return owner + AS_VARYING not in names
-            return not any(each.startswith(owner + AS_FIELDS) for each in other.extras)
-
-        missing = [name for name in other.names + other.details + other.extras if name not in names and is_needed(name)]
-        version = [f"version {other.version}"] if self.version < other.version else []
-        owners = [name.partition(AS)[0].rpartition(".")[0] for name in missing]
-        return version + [name for name, owner in zip(missing, owners, strict=True) if not owner or owner in records]
-
-    def _may_cover(self, owner: str, kind: str, other: "Edition") -> bool:
-        """Return whether a field or argument takes a kind of value that includes a kind of another edition."""
-        has_new_row = any(
-            each.startswith((f"{owner}{AS}(", f"{owner}{AS}a tuple of")) for each in self.all_names - other.all_names
-        )
-        return owner + AS_ANYTHING in self.all_names or (
-            owner + AS + wider_kind(kind) in self.all_names and not has_new_row
-        )
 
 
 Editions = dict[str, Edition]

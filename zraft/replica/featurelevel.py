@@ -10,6 +10,7 @@ from zraft.machines.failures import no_machine
 from zraft.machines.kv import commands as kv
 from zraft.machines.machine import NOT_ENABLED, NOT_IN_FORCE
 from zraft.machines.registry import DESCRIBERS
+from zraft.machines.schemas import lacks_any
 from zraft.machines.state import OWN_SESSION, Machines, Result
 from zraft.machines.user.versions import THE_MACHINE, merged
 from zraft.raft.core import Raft
@@ -65,7 +66,7 @@ class LevelRaiser:
         """The users' machines of which this node has more than is in force."""
         self.is_done = False
         """Whether all that this node has is in force, so that there is nothing to propose."""
-        raft.machines = machines.own.offered
+        raft.machines, raft.lacks_any = machines.own.offered, lacks_any
         self.applied()
 
     def is_open(self, now: float) -> bool:

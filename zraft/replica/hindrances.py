@@ -131,7 +131,7 @@ class Hindrances:
         """Return why the leader sends no entries to a follower."""
         if progress.is_too_old(self._raft.required_level):
             return Hindrance.TOO_OLD
-        return Hindrance.LACKS_MACHINE if progress.lacks_any(self._raft.required_machines) else None
+        return Hindrance.LACKS_MACHINE if self._raft.is_unfit(progress.machines) else None
 
 
 def _stuck_line(node: NodeId, mark: _Mark) -> str:

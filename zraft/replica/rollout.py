@@ -1,9 +1,9 @@
 """What the members have of the users' machines, as their leader has heard: what can come into force, and who holds up the rest."""
 
-from zraft.machines.codecnames import EXACT, GRAPHS
+from zraft.machines.schemas import AS, AS_DEFAULT, EXACT, GRAPHS, missing_from
 from zraft.machines.user.versions import THE_MACHINE, OwnMachines, common, merged
 from zraft.raft.leader import Leader
-from zraft.raft.types import AS, AS_DEFAULT, Edition, Editions, NodeId
+from zraft.raft.types import Edition, Editions, NodeId
 
 
 class Rollout:
@@ -78,7 +78,7 @@ class Rollout:
 
 def _new_names(edition: Edition, in_force: Edition) -> list[str]:
     """Return what an edition has beyond what is in force. All members may have a new field, but with different defaults."""
-    names = in_force.lacks(edition)
+    names = missing_from(in_force, edition)
     defaults = (name for name in edition.all_names if AS_DEFAULT in name and name.partition(AS)[0] in names)
     return names + sorted(defaults)
 

@@ -46,4 +46,5 @@ def is_carried_out(request: PendingRequest, reply: requests.Reply) -> bool:
 
 
 def is_answer_list(result: object, length: int) -> bool:
+    """Return whether the result of a reply is a list with one answer for each of `length` calls."""
     return isinstance(result, list) and len(result) == length

@@ -18,9 +18,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from zraft.client.calls.call import Call
+from zraft.client.calls.call import Call, Result
 from zraft.client.transport.eventloop import Alarm, EventLoop, Interrupted
-from zraft.client.transport.session import ClientSession, Result
+from zraft.client.transport.session import ClientSession
 from zraft.client.transport.topology import Topology
 from zraft.errors import TooLarge, Unavailable, ZraftError
 from zraft.keys import Keyring

@@ -24,6 +24,7 @@ def fail_all(calls: list[Call[Any]], make_error: Callable[[], ZraftError]) -> No
 
 
 def unavailable_error(route: Route, now: float) -> Unavailable:
+    """Return the error for a call that timed out without any effect, with advice from what the nodes said."""
     if leader := route.busy_leader(now):
         return Unavailable(f"the request was not served in time; nothing happened; {_busy_advice(leader)}")
     if route.absence:
@@ -39,6 +40,7 @@ def unavailable_error(route: Route, now: float) -> Unavailable:
 
 
 def unknown_outcome_error(route: Route, now: float) -> OutcomeUnknown:
+    """Return the error for a command that timed out after it was sent."""
     leader = route.busy_leader(now)
     return OutcomeUnknown(
         f"the command was sent and not answered in time ({_busy_advice(leader) if leader else route.reasons()}); "
@@ -51,6 +53,7 @@ def _busy_advice(leader: NodeId) -> str:
 
 
 def session_expired_error() -> SessionExpired:
+    """Return the error for a command that was in flight when its session expired."""
     return SessionExpired(
         "the session expired while a command was in flight; it was applied before that or never; "
         "read back the data that it changes"
@@ -58,16 +61,20 @@ def session_expired_error() -> SessionExpired:
 
 
 def closed_error() -> Unavailable:
+    """Return the error for a call that had no effect before the client was closed."""
     return Unavailable("the client was closed before the call was served; nothing happened")
 
 
 def closed_under_way_error() -> OutcomeUnknown:
+    """Return the error for a command that was in flight when the client was closed."""
     return OutcomeUnknown("the client was closed while the command was in flight; it is applied once or never")
 
 
 def interrupted_error() -> OutcomeUnknown:
+    """Return the error for a call that was in flight when an exception, such as Ctrl-C, hit the event loop."""
     return OutcomeUnknown("the thread that sent the call was interrupted; the call is carried out once or never")
 
 
 def invalid_answer(reply: requests.Reply) -> str:
+    """Return the error message for a reply that does not fit its request."""
     return f"a node sent an invalid answer (outcome {reply.outcome}); check that all nodes run the same version"

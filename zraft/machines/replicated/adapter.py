@@ -21,7 +21,6 @@ from zoneinfo import ZoneInfoNotFoundError
 import msgspec
 
 from zraft.errors import InvalidRequest, WrongArgument
-from zraft.machines.codecnames import EXACT, GRAPHS
 from zraft.machines.failures import MissingZone
 from zraft.machines.machine import Applied, not_in_force
 from zraft.machines.replicated import legacy, snapshots
@@ -50,6 +49,7 @@ from zraft.machines.replicated.interface import (
 from zraft.machines.replicated.names import command_name, error_name, record_name
 from zraft.machines.replicated.offer import Offer
 from zraft.machines.replicated.querytime import QueryPlace
+from zraft.machines.schemas import EXACT, GRAPHS
 from zraft.raft.types import Edition
 
 CHUNK_BYTES = 100 << 10

@@ -16,7 +16,7 @@ from zraft.machines.replicated.codec.scalars import TEXTUAL
 from zraft.machines.replicated.codec.table import Refused
 from zraft.machines.replicated.hints import SEQUENCE, default_of, shortened
 from zraft.machines.replicated.typeinfo import inner_types, type_info
-from zraft.raft.types import AS_DEFAULT, AS_FIELDS, AS_VARYING
+from zraft.machines.schemas import AS_DEFAULT, AS_FIELDS, AS_VARYING
 
 CALLS = 32
 """A factory that draws one of two values goes unnoticed once in two billion times."""

@@ -14,7 +14,6 @@ from msgspec import UNSET
 from msgspec.structs import asdict
 
 from zraft.errors import ConfigError, InvalidRequest, MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
-from zraft.machines.codecnames import EXACT, GRAPHS
 from zraft.machines.replicated import legacy
 from zraft.machines.replicated.answers import Errors, Form, Raised, decode_graph, rebuilt
 from zraft.machines.replicated.base import Replicated
@@ -31,6 +30,7 @@ from zraft.machines.replicated.hints import PLAIN, UNSTORABLE, Records, is_defau
 from zraft.machines.replicated.names import argument_name, field_name, record_name, subclass_name, titles_of_namesakes
 from zraft.machines.replicated.reading import MARK, Mark, declared_in, hints_of, marked_in, parameters_of
 from zraft.machines.replicated.typeinfo import fits_msgspec
+from zraft.machines.schemas import EXACT, GRAPHS
 
 LEGACY_CODEC, EXACT_CODEC = 1, 2
 _decode_answer = msgspec.msgpack.Decoder(tuple[str | int, msgspec.Raw]).decode

@@ -15,7 +15,7 @@ from msgspec import inspect as types
 
 from zraft.machines.replicated.codec.shapes import SEQUENCE_TYPES, is_any, limits_of, scalar_type, wire_type
 from zraft.machines.replicated.typeinfo import members_of
-from zraft.raft.types import wider_kind
+from zraft.machines.schemas import wider_kind
 
 ANYTHING = "anything"
 LATER = ", later in a union"

@@ -6,7 +6,6 @@ from typing import Any, get_origin
 import msgspec
 from msgspec import inspect as types
 
-from zraft.machines.codecnames import EXACT, GRAPHS
 from zraft.machines.replicated import defaults, narrowing
 from zraft.machines.replicated.answers import hints_in
 from zraft.machines.replicated.base import Replicated
@@ -23,7 +22,8 @@ from zraft.machines.replicated.names import (
 )
 from zraft.machines.replicated.reading import parameters_of
 from zraft.machines.replicated.typeinfo import is_collection, parts_of, type_info, usable_info
-from zraft.raft.types import AS, AS_ANYTHING, Edition
+from zraft.machines.schemas import AS, AS_ANYTHING, EXACT, GRAPHS
+from zraft.raft.types import Edition
 
 _Slot = tuple[types.Type, Any]
 """The type and the default of a field or argument."""

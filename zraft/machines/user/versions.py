@@ -15,8 +15,9 @@ from zraft.machines.classes import is_adapter
 from zraft.machines.failures import refusal_answer
 from zraft.machines.machine import Observer, StateMachine, not_in_force
 from zraft.machines.registry import DESCRIBERS
+from zraft.machines.schemas import AS, AS_DEFAULT, missing_from
 from zraft.machines.user.chunks import restore
-from zraft.raft.types import AS, AS_DEFAULT, Edition, Editions, Entry, EntryKind
+from zraft.raft.types import Edition, Editions, Entry, EntryKind
 from zraft.text import one_line
 from zraft.wire.requests import Batch, BatchHead, MachineView
 
@@ -160,7 +161,7 @@ class OwnMachines:
                     f"the class of the state machine {name} is too old: it has version {own.version}, and version "
                     f"{edition.version} is enabled; give this node the class that the others have"
                 )
-            if lacking := own.lacks(edition):
+            if lacking := missing_from(own, edition):
                 raise UnfitMachine(
                     f"the class of the state machine {name} is too old, or has lost something: it lacks {listed(lacking)}, which "
                     f"the cluster's data may need; put that back, even if you use it no more. {_AFRESH}"
