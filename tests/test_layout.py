@@ -89,7 +89,7 @@ MAY_IMPORT = {
     "machines": "raft.types config wire",
     "hooks": "raft.types config wire",
     "discovery": "raft.types config wire",
-    "replica": "raft config.endpoints wire storage.writequeue machines hooks discovery.survey",
+    "replica": "raft config.endpoints wire storage.writequeue machines hooks discovery.lookup",
     "node": "raft config wire storage machines hooks discovery replica",
     "simulation": "raft config.machinelist wire storage machines hooks discovery replica"
     " client.calls.operations client.calls.call client.transport.session client.transport.retries"

@@ -131,11 +131,11 @@ class OrderedSet(MutableSet[Item]):
         return self
 
     @classmethod
-    def __get_pydantic_core_schema__(cls, hint: Any, handler: Any) -> Any:
+    def __get_pydantic_core_schema__(cls, annotation: Any, handler: Any) -> Any:
         """Have pydantic validate and show an ordered set as a list."""
         from pydantic_core import core_schema  # noqa: PLC0415 - only pydantic calls this
 
-        items = core_schema.list_schema(handler.generate_schema(next(iter(get_args(hint)), Any)))
+        items = core_schema.list_schema(handler.generate_schema(next(iter(get_args(annotation)), Any)))
         listed = core_schema.no_info_before_validator_function(
             lambda v: list(cls(v)) if isinstance(v, AbstractSet) else v, items
         )

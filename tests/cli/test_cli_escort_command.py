@@ -115,7 +115,7 @@ def test_history_is_printed_as_table_or_json(shell: Shell) -> None:
 
 def test_march_waits_until_it_arrives(shell: Shell, fakes: Fakes, cluster: FakeCluster) -> None:
     def step() -> None:
-        march = fakes.cluster.machines.errand("escort", fakes.random)
+        march = fakes.cluster.machines.next_scheduled("escort", fakes.random)
         if march is not None:
             fakes.attend()
 

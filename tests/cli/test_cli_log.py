@@ -32,7 +32,7 @@ class Answering:
         self.compacts_to, self.after = compacts_to, after
         self.answers = 0
 
-    def survey(
+    def ask_nodes(
         self, config: Config, request: Callable[[int], StatusRequest], *, nodes: list[str], timeout_s: float
     ) -> dict[str, Reply | None]:
         assert (config, nodes) == (CONFIG, ["n1"])
@@ -56,7 +56,7 @@ def test_log_show_prints_each_entry_once_in_order(last: int, data: st.DataObject
     begin = data.draw(st.integers(1, last))
     end = data.draw(st.integers(begin, last))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(log, "survey", node.survey)
+        patch.setattr(log, "ask_nodes", node.ask_nodes)
         patch.setattr(log, "_ENTRIES_PER_REQUEST", data.draw(st.integers(1, 15)))
         shown = [each.index for each in log._fetch_entries(CONFIG, "n1", 1.0, begin, end)]
     assert shown == sorted(set(shown))
@@ -70,10 +70,10 @@ def test_log_show_prints_each_entry_once_in_order(last: int, data: st.DataObject
 def test_log_show_fails_if_node_stops_answering(reply: Reply | None, monkeypatch: pytest.MonkeyPatch) -> None:
     node = Answering(10, 4)
 
-    def survey(*given: Any, **named: Any) -> dict[str, Reply | None]:
-        return node.survey(*given, **named) if not node.answers else {"n1": reply}
+    def ask_nodes(*given: Any, **named: Any) -> dict[str, Reply | None]:
+        return node.ask_nodes(*given, **named) if not node.answers else {"n1": reply}
 
-    monkeypatch.setattr(log, "survey", survey)
+    monkeypatch.setattr(log, "ask_nodes", ask_nodes)
     entries = partial(log._fetch_entries, CONFIG, "n1", 1.0)(1, 10)
     with pytest.raises(Unavailable, match="n1 does not answer"):
         list(entries)

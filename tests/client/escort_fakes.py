@@ -30,7 +30,7 @@ class Fakes:
         """Apply the commands that the escort requests, as the leader does."""
         for _ in range(errands):
             with self.cluster.changed:
-                errand = self.cluster.machines.errand("escort", self.random)
+                errand = self.cluster.machines.next_scheduled("escort", self.random)
                 assert errand is not None
                 self.commit(errand.command)
 

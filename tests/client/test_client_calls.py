@@ -254,11 +254,11 @@ def test_cancelled_call_is_not_sent(cluster: FakeCluster, connect: Connect) -> N
     kv.put("a", b"1")
     leader = cluster.nodes["n1"]
     leader.hold = True
-    under_way = kv.submit_put("a", b"2")
+    in_flight = kv.submit_put("a", b"2")
     cluster.wait_for(lambda: leader.kept)
     waiting, kept = kv.submit_put("a", b"3"), kv.submit_put("b", b"4")
     assert waiting.cancel()
-    assert not under_way.cancel()
+    assert not in_flight.cancel()
     leader.hold = False
     assert kept.result() == 3
     assert kv.get("a") == b"2"

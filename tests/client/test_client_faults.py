@@ -233,11 +233,11 @@ def test_close_fails_calls_by_whether_they_were_sent(cluster: FakeCluster, conne
     kv = client.kv
     kv.put("a", b"1")
     cluster.nodes["n1"].hold = True
-    under_way, reading = kv.submit_put("a", b"2"), kv.submit_get("a")
+    in_flight, reading = kv.submit_put("a", b"2"), kv.submit_get("a")
     cluster.wait_for(lambda: len(cluster.nodes["n1"].kept) > 1)
     waiting = kv.submit_put("a", b"3")
     client.close()
-    assert isinstance(under_way.exception(0), OutcomeUnknown)
+    assert isinstance(in_flight.exception(0), OutcomeUnknown)
     assert isinstance(reading.exception(0), Unavailable)
     assert isinstance(waiting.exception(0), Unavailable)
 

@@ -9,7 +9,7 @@ import pytest
 from tests.client.fake_cluster import FakeNode
 from zraft.client.transport import keptchannels
 from zraft.client.transport.keptchannels import Kept
-from zraft.client.transport.status import survey
+from zraft.client.transport.status import ask_nodes
 from zraft.wire.requests import Hello
 
 
@@ -19,7 +19,9 @@ def ask(cluster):
     kept, context = Kept(), contextvars.copy_context()
     context.run(kept.use)
     cluster.start()
-    yield lambda: {node for node, reply in context.run(survey, cluster.config, Hello, timeout_s=0.1).items() if reply}
+    yield lambda: {
+        node for node, reply in context.run(ask_nodes, cluster.config, Hello, timeout_s=0.1).items() if reply
+    }
     kept.close()
 
 

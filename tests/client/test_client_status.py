@@ -3,13 +3,13 @@
 import time
 
 from tests.client.fake_cluster import FakeCluster
-from zraft.client.transport.status import survey
+from zraft.client.transport.status import ask_nodes
 from zraft.wire import requests
 
 
 def test_survey_returns_none_for_silent_nodes(cluster: FakeCluster) -> None:
     cluster.start("n1", "n3")
-    answers = survey(cluster.config, requests.Hello, timeout_s=0.2)
+    answers = ask_nodes(cluster.config, requests.Hello, timeout_s=0.2)
     assert list(answers) == ["n1", "n2", "n3"]
     assert answers["n2"] is None
     assert [answers[name].result["node"] for name in ("n1", "n3")] == ["n1", "n3"]  # type: ignore[union-attr]
@@ -18,7 +18,7 @@ def test_survey_returns_none_for_silent_nodes(cluster: FakeCluster) -> None:
 def test_survey_ends_when_all_nodes_have_answered(cluster: FakeCluster) -> None:
     cluster.start()
     started = time.monotonic()
-    answers = survey(cluster.config, requests.Hello, nodes=["n2", "n1"], timeout_s=30)
+    answers = ask_nodes(cluster.config, requests.Hello, nodes=["n2", "n1"], timeout_s=30)
     assert time.monotonic() - started < 10
     assert list(answers) == ["n2", "n1"]
     assert None not in answers.values()
@@ -28,6 +28,6 @@ def test_survey_ends_at_its_timeout(cluster: FakeCluster) -> None:
     cluster.start()
     cluster.nodes["n2"].hold = True
     started = time.monotonic()
-    answers = survey(cluster.config, requests.Hello, timeout_s=0.2)
+    answers = ask_nodes(cluster.config, requests.Hello, timeout_s=0.2)
     assert 0.2 <= time.monotonic() - started < 2
     assert [name for name, answer in answers.items() if answer is None] == ["n2"]

@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from zraft.client.observe.verdict import Level, Process, judge
+from zraft.client.observe.verdict import Level, ProcessState, judge
 from zraft.client.transport.status import elected
 from zraft.raft.types import Endpoints
 from zraft.wire.comparison import Difference
@@ -72,17 +72,17 @@ def test_cluster_with_nodes_down_is_degraded(down: list[str], text: str, advice:
 @pytest.mark.parametrize(
     ("process", "advice"),
     [
-        (Process("backoff", "killed by SIGKILL"), "n1 is down (killed by SIGKILL) and will be restarted"),
-        (Process("running"), "n1 is down and will be restarted"),
-        (Process("stopped"), "n1 was stopped: zraft cluster start n1"),
-        (Process("paused"), "n1 is paused: zraft cluster resume n1"),
+        (ProcessState("backoff", "killed by SIGKILL"), "n1 is down (killed by SIGKILL) and will be restarted"),
+        (ProcessState("running"), "n1 is down and will be restarted"),
+        (ProcessState("stopped"), "n1 was stopped: zraft cluster start n1"),
+        (ProcessState("paused"), "n1 is paused: zraft cluster resume n1"),
         (
-            Process("failed", "/srv/n1/07.wal is damaged; keep it aside"),
+            ProcessState("failed", "/srv/n1/07.wal is damaged; keep it aside"),
             "n1 has failed: 07.wal is damaged; see zraft cluster status",
         ),
     ],
 )
-def test_supervisor_knows_why_a_node_is_down(process: Process, advice: str) -> None:
+def test_supervisor_knows_why_a_node_is_down(process: ProcessState, advice: str) -> None:
     assert verdict("n1", about={"n1": process})[2] == advice
 
 
@@ -156,23 +156,25 @@ def test_later_success_elsewhere_ends_the_failure() -> None:
 
 
 def test_minority_is_told_what_to_start() -> None:
-    stopped = dict.fromkeys(("n1", "n2", "n3"), Process("stopped"))
+    stopped = dict.fromkeys(("n1", "n2", "n3"), ProcessState("stopped"))
     assert verdict("n1", "n2", "n3", leader=None, about=stopped) == (
         Level.NO_LEADER,
         "Nothing can be written.  2 of 5 nodes up, 3 are needed.",
         "do: zraft cluster start n1   (or n2, n3)",
     )
     damaged = stopped | {
-        name: Process("failed", f"/srv/{name}/07.wal is damaged; keep it aside") for name in ("n1", "n2")
+        name: ProcessState("failed", f"/srv/{name}/07.wal is damaged; keep it aside") for name in ("n1", "n2")
     }
     assert verdict("n1", "n2", "n3", leader=None, about=damaged)[2] == "do: zraft cluster start n3"
-    damaged["n3"] = Process("failed", "/srv/n3/07.wal is damaged; keep it aside")
+    damaged["n3"] = ProcessState("failed", "/srv/n3/07.wal is damaged; keep it aside")
     assert verdict("n1", "n2", "n3", leader=None, about=damaged)[2] == (
         "n1 n2 n3 cannot start: 07.wal is damaged; see zraft cluster status; " + LAST_RESORT
     )
-    restarting = dict.fromkeys(("n1", "n2", "n3"), Process("backoff"))
+    restarting = dict.fromkeys(("n1", "n2", "n3"), ProcessState("backoff"))
     assert verdict("n1", "n2", "n3", leader=None, about=restarting)[2].endswith("are down and will be restarted")
-    assert verdict("n1", "n2", "n3", leader=None, about={"n2": Process("paused")})[2] == "do: zraft cluster resume n2"
+    assert (
+        verdict("n1", "n2", "n3", leader=None, about={"n2": ProcessState("paused")})[2] == "do: zraft cluster resume n2"
+    )
 
 
 def test_no_supervisor_starts_a_node_again() -> None:
@@ -270,11 +272,13 @@ def test_wrong_addresses_are_the_advice_if_there_is_trouble() -> None:
 
 
 def test_nodes_of_other_machines_get_no_advice_for_the_supervisor() -> None:
-    own = {"n1": Process("running")}
+    own = {"n1": ProcessState("running")}
     assert verdict("n4", about=own)[2] == "n4 does not answer; check its host"
     assert verdict("n2", about=own)[2].startswith("the others follow n2, which does not answer here")
     assert verdict("n3", "n4", "n5", leader=None, about=own)[2] == f"start n3   (or n4, n5) on its host; {LAST_RESORT}"
-    assert verdict("n1", "n4", "n5", leader=None, about={"n1": Process("stopped")})[2] == "do: zraft cluster start n1"
+    assert (
+        verdict("n1", "n4", "n5", leader=None, about={"n1": ProcessState("stopped")})[2] == "do: zraft cluster start n1"
+    )
 
 
 # -- who counts --------------------------------------------------------------------------------------------------------

@@ -53,10 +53,10 @@ def test_invalid_groups_are_refused(groups: list[list[str]], why: str) -> None:
 def test_cut_links_asks_nodes_in_parallel(monkeypatch: pytest.MonkeyPatch) -> None:
     together = Barrier(len(NODES), timeout=10)
 
-    def survey(*_: object, nodes: Sequence[str], timeout_s: float) -> dict[str, None]:
+    def ask_nodes(*_: object, nodes: Sequence[str], timeout_s: float) -> dict[str, None]:
         together.wait()
         return dict.fromkeys(nodes)
 
-    monkeypatch.setattr(faults, "survey", survey)
+    monkeypatch.setattr(faults, "ask_nodes", ask_nodes)
     settings = config.load(Path(__file__).parents[2] / "config" / "cluster.yaml")
     assert faults.cut_links(settings, between(NODES, [["n1"]]), NODES) == NODES

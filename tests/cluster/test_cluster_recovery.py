@@ -268,7 +268,7 @@ def test_recover_leaves_only_survivor_in_configuration(stopped: Place) -> None:
     stopped.begin("n2", log(9))
     carried_out(stopped)
     assert [(node.id, node.join) for node in stopped.config.nodes] == [("n2", True)]
-    assert stopped.config.founders == ()
+    assert stopped.config.initial_voters == ()
     assert stopped.config.cluster_id == int(CLUSTER, 16), "clients can continue"
 
 
@@ -390,7 +390,7 @@ def test_repeated_recover_finishes_interrupted_one(
         carried_out(stopped)
     monkeypatch.undo()
     blank = [node.id for node in stopped.config.nodes if not stopped.data(node.id).exists()]
-    assert not set(blank) & set(stopped.config.founders) - {"n3", "n4", "n5"}, "no node founds another cluster"
+    assert not set(blank) & set(stopped.config.initial_voters) - {"n3", "n4", "n5"}, "no node founds another cluster"
     begun = recover.interrupted(stopped.config)
     recover.finish(stopped.config, begun)
     if not begun:
@@ -491,7 +491,7 @@ def test_blank_node_does_not_block_interrupted_recovery(
         patched.setattr(directories, "rename_into_place", interrupt)
         with pytest.raises(Stopped):
             carried_out(stopped)
-    assert stopped.config.founders == ("n2",)
+    assert stopped.config.initial_voters == ("n2",)
     with pytest.raises(StorageError, match=r"n2.recovering .* finish that: zraft cluster recover; remove"):
         open_storage(stopped.config, "n2")
     if made == "empty":

@@ -53,7 +53,7 @@ def test_added_node_marks_all_nodes_as_joining(write) -> None:
         ("n2", True, 1),
         ("n3", True, 1),
     ]
-    assert after.founders == ()
+    assert after.initial_voters == ()
     run = f"ipc://{file.parent}/run"
     assert after.node("n3") == config.Node("n3", f"{run}/n3.peer", f"{run}/n3.client", f"{run}/n3.events", 1, True)
     assert after.cluster.name == "shop"

@@ -42,7 +42,7 @@ def main(kind: str, name: str, ttl_s: str, config: str, folder: str) -> None:
         else:
             held = client.election(name, float(ttl_s))
             assert held.campaign(b"elected") and held.proclaim(b"%d" % os.getpid())
-        lease = held.turn.lease
+        lease = held.holder.lease
         lease.on_renewal = lambda: tell("certain", lease.valid_until_ms)
         lease.on_renewal()
         descriptor = begin(Path(folder, name), held.token)

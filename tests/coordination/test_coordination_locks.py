@@ -44,17 +44,17 @@ def test_lock_has_one_holder_and_a_rising_token(client: Client, other: Client) -
 
 def test_key_is_laid_out_as_etcd_does(client: Client) -> None:
     with client.lock("job") as lock:
-        assert lock.turn is not None
+        assert lock.holder is not None
         (entry,) = client.kv.list("job/")
-        assert entry.key == b"job/%x" % lock.turn.lease.number
-        assert (entry.create_revision, entry.lease) == (lock.token, lock.turn.lease.number)
+        assert entry.key == b"job/%x" % lock.holder.lease.number
+        assert (entry.create_revision, entry.lease) == (lock.token, lock.holder.lease.number)
 
 
 def test_release_removes_a_key_that_was_put_without_its_lease(client: Client, other: Client) -> None:
     lock = client.lock("job")
     with lock:
-        assert lock.turn is not None
-        other.kv.put(lock.turn.key, b"detached from the lease")
+        assert lock.holder is not None
+        other.kv.put(lock.holder.key, b"detached from the lease")
     assert other.lock("job").acquire(timeout_s=5)
 
 
@@ -77,14 +77,14 @@ def test_threads_that_share_a_lock_object_take_turns(client: Client, other: Clie
             assert not lock.lost.is_set()
 
     with lock:
-        token, turn = lock.token, lock.turn
-        assert turn is not None
+        token, waiter = lock.token, lock.holder
+        assert waiter is not None
         waiting = threading.Thread(target=wait)
         waiting.start()
-        other.leases.end(turn.lease.number)
+        other.leases.end(waiter.lease.number)
         assert lost_before.wait(10)
         with other.lock("job", ttl_s=3):
-            assert (lock.token, lock.turn) == (token, turn) and not tokens
+            assert (lock.token, lock.holder) == (token, waiter) and not tokens
     waiting.join(20)
     assert tokens and tokens[0] > token
 
@@ -122,16 +122,16 @@ def test_deleted_key_is_noticed_after_a_compaction(client: Client, other: Client
         waiting.start()
         eventually("the other is in line", lambda: len(client.kv.list("job/")) == 2)
         client.kv.compact(client.kv.put("any", b""))
-    assert waited.wait(20) and lock.turn is not None
-    other.kv.delete(lock.turn.key)
+    assert waited.wait(20) and lock.holder is not None
+    other.kv.delete(lock.holder.key)
     assert lock.lost.wait(5)
     waiting.join(20)
 
 
 def test_lost_lock_can_be_taken_again(client: Client, other: Client) -> None:
     lock = client.lock("job", ttl_s=3)
-    assert lock.acquire() and lock.turn is not None
-    other.leases.end(lock.turn.lease.number)
+    assert lock.acquire() and lock.holder is not None
+    other.leases.end(lock.holder.lease.number)
     assert lock.lost.wait(10)
     with pytest.raises(Unavailable, match="release it first"):
         lock.acquire(timeout_s=10)
@@ -144,8 +144,8 @@ def test_lost_lock_can_be_taken_again(client: Client, other: Client) -> None:
 def test_lock_that_ends_elsewhere_is_lost(client: Client, other: Client) -> None:
     lock = client.lock("job", ttl_s=3)
     assert lock.acquire()
-    assert lock.turn is not None
-    other.leases.end(lock.turn.lease.number)
+    assert lock.holder is not None
+    other.leases.end(lock.holder.lease.number)
     assert lock.lost.wait(10)
     lock.release()
 
@@ -157,8 +157,8 @@ def test_lock_whose_key_is_deleted_is_lost_at_once(client: Client, other: Client
     waiting = threading.Thread(target=next_lock.acquire)
     waiting.start()
     eventually("the other is in line", lambda: len(client.kv.list("job/")) == 2)
-    assert lock.turn is not None
-    assert other.kv.delete(lock.turn.key)
+    assert lock.holder is not None
+    assert other.kv.delete(lock.holder.key)
     waiting.join(10)
     assert lock.lost.wait(2) and not next_lock.lost.is_set()
     lock.release()
@@ -179,8 +179,8 @@ def test_program_whose_place_is_deleted_gets_no_turn(client: Client, other: Clie
         waiting = threading.Thread(target=wait)
         waiting.start()
         eventually("the other is in line", lambda: len(client.kv.list("job/")) == 2)
-        assert lock.turn is not None
-        (key,) = [entry.key for entry in client.kv.list("job/") if entry.key != lock.turn.key]
+        assert lock.holder is not None
+        (key,) = [entry.key for entry in client.kv.list("job/") if entry.key != lock.holder.key]
         client.kv.delete(key)
         waiting.join(10)
     assert "its key was deleted" in str(failures)
@@ -255,9 +255,9 @@ def test_threads_get_a_shared_lock_in_their_order(client: Client) -> None:
     lock, order = client.lock("job"), []
 
     def take(number: int) -> None:
-        for turn in range(3):
+        for waiter in range(3):
             with lock:
-                order.append((turn, number))
+                order.append((waiter, number))
 
     with lock:
         threads = [threading.Thread(target=take, args=(number,)) for number in range(3)]
@@ -308,7 +308,7 @@ def test_waiting_goes_on_after_a_compaction(client: Client, other: Client) -> No
         for _ in range(30):
             other.kv.compact(other.kv.put("any", b""))
     waiting.join(20)
-    assert lock.turn is not None
+    assert lock.holder is not None
     lock.release()
 
 

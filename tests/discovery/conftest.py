@@ -5,7 +5,7 @@ import os
 import pytest
 
 from tests.discovery import named_rig
-from zraft.discovery import surveyor
+from zraft.discovery import resolver
 from zraft.wire import names
 
 
@@ -19,9 +19,9 @@ def name(tmp_path, monkeypatch):
         monkeypatch.setenv(key, value)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(names, "look_up", named_rig.look_up)
-    for module, table in ((names, "_hosts"), (names, "finders"), (surveyor, "_surveyors")):
+    for module, table in ((names, "_hosts"), (names, "finders"), (resolver, "_resolvers")):
         monkeypatch.setattr(module, table, {})
     yield made
     made.close()
-    for each in surveyor._surveyors.values():
+    for each in resolver._resolvers.values():
         each.stop()

@@ -128,10 +128,10 @@ class Name:
         assert self.start(*words, output=output, **variables).wait(PATIENCE_S) == code, self.said(output)
         return self.said(output)
 
-    def start_nodes(self, *, founders: str = "", cluster_id: int = CLUSTER, **hosts) -> None:
+    def start_nodes(self, *, initial_voters: str = "", cluster_id: int = CLUSTER, **hosts) -> None:
         """Start nodes at these addresses. Without founders, they join a cluster."""
         for node, host in hosts.items():
-            words = ("node", node, address(host), founders)
+            words = ("node", node, address(host), initial_voters)
             self.nodes[node] = self.start(*words, output=node, ZRAFT_CLUSTER_ID=f"{cluster_id:016x}")
 
     def start_replica(self, host, *words: str, **variables: str) -> subprocess.Popen:
@@ -150,12 +150,12 @@ class Name:
             process.wait()
 
 
-def _run_node(node: str, host: str, founders: str) -> int:
+def _run_node(node: str, host: str, initial_voters: str) -> int:
     """Run a node that listens at one address, so that several fit on this machine."""
     from zraft.node import logsinks, server  # noqa: PLC0415 - commands start faster without it
 
     loaded = config.load(None)
-    nodes = [node_of(loaded, each) for each in founders.split()] or [node_of(loaded, node, join=True)]
+    nodes = [node_of(loaded, each) for each in initial_voters.split()] or [node_of(loaded, node, join=True)]
     loaded = msgspec.structs.replace(loaded, nodes=tuple(nodes))
     logsinks.configure(loaded, node, file=None, quiet=False)
     ends = [f"tcp://{host}:{loaded.discovery.port + offset}" for offset in range(3)]

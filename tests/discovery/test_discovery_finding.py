@@ -17,8 +17,8 @@ from zraft.client.observe.leader import SILENT_MS, Leadership
 from zraft.client.observe.subscriptions import Subscriptions
 from zraft.client.transport import eventloop
 from zraft.discovery.finding import cluster_in, located
-from zraft.discovery.survey import Sighting, Survey
-from zraft.discovery.surveyor import Surveyor
+from zraft.discovery.lookup import Lookup, Sighting
+from zraft.discovery.resolver import Resolver
 from zraft.errors import ClusterReplaced, ConfigError
 from zraft.wire import names
 
@@ -30,8 +30,8 @@ def sighting(node, members="", leader=None, cluster_id=CLUSTER):
 
 
 def found_in(*sightings, cluster_id=0, failure=""):
-    survey = Survey(1, {f"10.0.0.{at}": each for at, each in enumerate(sightings)}, failure)
-    return cluster_in(survey, Surveyor(NAME, 7100, None), cluster_id)
+    lookup = Lookup(1, {f"10.0.0.{at}": each for at, each in enumerate(sightings)}, failure)
+    return cluster_in(lookup, Resolver(NAME, 7100, None), cluster_id)
 
 
 def test_the_leader_says_who_the_members_are():
@@ -46,7 +46,7 @@ def test_without_a_leader_most_nodes_say_it_and_nobody_is_gone():
 
 def test_command_in_a_replica_takes_the_cluster_of_that_replica():
     answers = {"192.0.2.1": sighting("a", "a"), "127.0.0.1": sighting("x", "x", cluster_id=0xD2)}
-    assert cluster_in(Survey(1, answers), Surveyor(NAME, 7100, None)).members == ("x",)
+    assert cluster_in(Lookup(1, answers), Resolver(NAME, 7100, None)).members == ("x",)
 
 
 def test_two_clusters_are_both_named_unless_one_is_chosen():

@@ -49,7 +49,7 @@ def move(name, **hosts):
     """Start the founders at these addresses, all at once."""
     name.kill_nodes(*name.nodes)
     name.has(*hosts.values())
-    name.start_nodes(founders="a b c", **hosts)
+    name.start_nodes(initial_voters="a b c", **hosts)
     all_follow(name, **hosts)
 
 
@@ -155,13 +155,13 @@ def test_all_follow_nodes_that_move_swap_and_are_replaced(name, followers):
 
 def test_a_client_ends_and_a_monitor_goes_on_when_another_cluster_has_the_name(name):
     name.has(1)
-    name.start_nodes(founders="a", a=1)
+    name.start_nodes(initial_voters="a", a=1)
     name.start("monitor", "--plain", output="monitor")
     with Client(timeout_s=30) as client:
         client.kv.put("k", b"v")
         name.says("monitor", " a ")
         name.kill_nodes("a")
-        name.start_nodes(founders="x", cluster_id=0xD2, x=1)
+        name.start_nodes(initial_voters="x", cluster_id=0xD2, x=1)
         with pytest.raises(ClusterReplaced, match="00000000000000d2"):
             client.kv.get("k")
     eventually(lambda: name.said("monitor"), lambda: re.search(r" x +t1 ", name.said("monitor")))

@@ -9,8 +9,8 @@ import pytest
 from tests.awaiting import PATIENCE_S, eventually
 from zraft import Client, config
 from zraft.config.secret import write_secret
-from zraft.discovery.founding import Identity
-from zraft.discovery.surveyor import surveyor_of
+from zraft.discovery.bootstrap import Identity
+from zraft.discovery.resolver import resolver_of
 from zraft.keys import new_pair
 from zraft.node import identical
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.processes
 
 
 def hellos():
-    return [each.hello for each in surveyor_of(config.load(None)).recent().answers.values() if each]
+    return [each.hello for each in resolver_of(config.load(None)).recent().answers.values() if each]
 
 
 def led(count):
@@ -121,7 +121,7 @@ def test_replica_keeps_the_pledge_that_it_has_shown_through_a_crash(name):
     replica = name.start_replica(1, ZRAFT_DISCOVERY_EXPECT="2")
     node = eventually("it answers", hellos)[0]["node"]
     proposal = {"founders": ["00000000", node], "number": 1, "cluster": f"{7:016x}"}
-    with name.greeter(2, "00000000", 0, cluster="zraft", founding={"expect": 2, "pledge": proposal, "given_up": 0}):
+    with name.greeter(2, "00000000", 0, cluster="zraft", bootstrap={"expect": 2, "pledge": proposal, "given_up": 0}):
         eventually("it pledges", lambda: [each["founding"]["pledge"] for each in hellos()] == [proposal] * 2)
         replica.kill()
     replica.wait()

@@ -15,7 +15,7 @@ from tests.etcd.etcd_rig import BY_PATH, Grpc, Json, b64, under
 from tests.etcd.faults_rig import changes_of, create, revision_of, running, unread, yard_of
 from tests.promises.promises_memory import MIB
 from tests.promises.promises_rig import figures, percentile, size
-from zraft.client.transport.status import survey
+from zraft.client.transport.status import ask_nodes
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.wire.requests import CountersRequest
 
@@ -277,7 +277,7 @@ def test_watches_of_one_stream_begin_in_order_and_in_batches(yard):
     requests[300:300] = [{"cancel_request": {"watch_id": 7}}, create(key=b64("/many/again"), watch_id=7)]
 
     def reads():
-        (reply,) = survey(yard.config, CountersRequest).values()
+        (reply,) = ask_nodes(yard.config, CountersRequest).values()
         return reply.result["requests"].get("Queries", {"received": 0})["received"]
 
     before, began = reads(), time.monotonic()

@@ -33,7 +33,7 @@ PINGS = st.builds(lambda n: {"kind": "ping", "n": n}, NUMBERS)
 
 
 SECRET = "5e" * 32
-OFFICE = {"term": 3, "released": SECRET, "died": SECRET, "lasting": True}
+SCRIPT_LEASE = {"term": 3, "released": SECRET, "died": SECRET, "lasting": True}
 USER = {"uid": 7, "gid": 8, "groups": [8, 9]}
 RUN = {
     "kind": "run",
@@ -46,7 +46,7 @@ RUN = {
     "timeout_ms": None,
     "grace_ms": 1,
     "deadline_ms": 5,
-    "office": OFFICE,
+    "office": SCRIPT_LEASE,
     "follows": None,
 }
 CLEANING = RUN | {"event": "follower", "deadline_ms": None, "office": None, "follows": 1, "afterwards": None}
@@ -125,7 +125,7 @@ def test_wrong_fields_are_named() -> None:
         "grace_ms": [None, -1],
         "deadline_ms": [-1, "1"],
         "user": [7, "root", {}, USER | {"uid": "root"}, USER | {"groups": 7}, USER | {"shell": "/bin/sh"}],
-        "office": [3, {}, *({**OFFICE, name: ""} for name in OFFICE), OFFICE | {"died": SECRET[1:]}],
+        "office": [3, {}, *({**SCRIPT_LEASE, name: ""} for name in SCRIPT_LEASE), SCRIPT_LEASE | {"died": SECRET[1:]}],
         "follows": [-1, "1"],
         "afterwards": [1, {}, LEADING, CLEANING | {"env": 1}, CLEANING | {"env": {"ZRAFT_REASON": "x"}}],
     }
@@ -145,8 +145,8 @@ def test_only_leader_runs_have_lease_fields() -> None:
 
 def test_error_text_contains_no_secrets() -> None:
     for wrong in (
-        {"office": OFFICE | {"term": -1}},
-        {"office": OFFICE, "seq": None},
+        {"office": SCRIPT_LEASE | {"term": -1}},
+        {"office": SCRIPT_LEASE, "seq": None},
         {"office": [SECRET]},
         {SECRET: 1},
     ):

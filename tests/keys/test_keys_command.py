@@ -44,7 +44,7 @@ def test_file_is_private_and_works_elsewhere(cluster: KeyedCluster, tmp_path: Pa
     assert str(cluster.place) not in file.read_text() and cluster.secret.secret not in file.read_text()
     moved = config.load(shutil.move(file, tmp_path), env={})
     assert (moved.cluster.name, moved.cluster_id, moved.warnings) == ("keyed", cluster.config.cluster_id, ())
-    assert not moved.founders, "no node can begin a cluster from it"
+    assert not moved.initial_voters, "no node can begin a cluster from it"
     with Client(moved, timeout_s=45) as client:
         client.kv.put(f"{prefix}a", b"")
     cluster.pair("join", lasts_s=600)

@@ -16,7 +16,7 @@ import pytest
 from zraft.errors import InvalidRequest, ZraftError
 from zraft.machines import failures
 from zraft.machines.failures import describe_error
-from zraft.machines.machine import Applied, Errand
+from zraft.machines.machine import Applied, ScheduledCommand
 from zraft.machines.registry import describer
 from zraft.machines.state import Machines, Result
 from zraft.raft.types import Entry, EntryKind
@@ -88,7 +88,7 @@ class Failing:
         self.fail()
         return query
 
-    def errand(self, random: Random) -> Errand | None:
+    def errand(self, random: Random) -> ScheduledCommand | None:
         self.fail()
         return self.wanted
 
@@ -139,7 +139,7 @@ def test_any_exception_becomes_an_answer_with_its_type(error: BaseException) -> 
     node.failing.wrong = error
     assert node.apply(b"a", b"fail", b"b") == Result(Outcome.DONE, [done(b"a"), failed(error), done(b"b")])
     assert node.machines.query("m", b"q") == failed(error)
-    assert node.machines.errand("m", Random(1)) is None
+    assert node.machines.next_scheduled("m", Random(1)) is None
     assert len(node.told) == 3
     assert node.told[0].startswith(type(error).__name__)
     describe = describer(node.failing)
@@ -165,7 +165,7 @@ def test_memory_error_stops_node_except_in_query() -> None:
         " from the others: give it more, and start it again"
     )
     assert node.machines.query("m", b"q") == failed(MemoryError())
-    assert node.machines.errand("m", Random(1)) is None
+    assert node.machines.next_scheduled("m", Random(1)) is None
 
 
 @pytest.fixture
@@ -184,7 +184,7 @@ def test_ctrl_c_passes_through() -> None:
     asked: list[Callable[[], object]] = [
         lambda: node.apply(b"fail"),
         lambda: node.machines.query("m", b"q"),
-        lambda: node.machines.errand("m", Random(1)),
+        lambda: node.machines.next_scheduled("m", Random(1)),
         lambda: describe(b""),
     ]
     for ask in asked:
@@ -205,7 +205,7 @@ def test_keyboard_interrupt_in_a_node_is_an_answer() -> None:
     node.failing.wrong = KeyboardInterrupt()
     assert node.apply(b"fail", b"a").value == [failed(KeyboardInterrupt()), done(b"a")]
     assert node.machines.query("m", b"q") == failed(KeyboardInterrupt())
-    assert node.machines.errand("m", Random(1)) is None
+    assert node.machines.next_scheduled("m", Random(1)) is None
     describe = describer(node.failing)
     assert describe is not None
     assert describe(b"abc") == "3 B, describe() failed: KeyboardInterrupt"
@@ -297,27 +297,27 @@ def test_stack_depth_is_that_of_the_caller() -> None:
     [
         b"command",
         (0, b"command"),
-        Errand("now", b""),  # type: ignore[arg-type]
-        Errand(0.5, b""),  # type: ignore[arg-type]
-        Errand(0, "command"),  # type: ignore[arg-type]
-        Errand(1 << 63, b""),
-        Errand(0, bytes(BATCH_BYTES_MAX + 1)),
+        ScheduledCommand("now", b""),  # type: ignore[arg-type]
+        ScheduledCommand(0.5, b""),  # type: ignore[arg-type]
+        ScheduledCommand(0, "command"),  # type: ignore[arg-type]
+        ScheduledCommand(1 << 63, b""),
+        ScheduledCommand(0, bytes(BATCH_BYTES_MAX + 1)),
     ],
     ids=lambda wanted: type(wanted).__name__,
 )
 def test_invalid_errand_is_reported_and_ignored(wanted: Any) -> None:
     node = Node()
     node.failing.wanted = wanted
-    assert node.machines.errand("m", Random(1)) is None
+    assert node.machines.next_scheduled("m", Random(1)) is None
     (line,) = node.told
     assert "errand() returned" in line
 
 
 def test_valid_errand_is_returned() -> None:
     node = Node()
-    for wanted in (None, Errand(0, b""), Errand((1 << 63) - 1, bytes(BATCH_BYTES_MAX))):
+    for wanted in (None, ScheduledCommand(0, b""), ScheduledCommand((1 << 63) - 1, bytes(BATCH_BYTES_MAX))):
         node.failing.wanted = wanted
-        assert node.machines.errand("m", Random(1)) is wanted
+        assert node.machines.next_scheduled("m", Random(1)) is wanted
     assert node.told == []
 
 

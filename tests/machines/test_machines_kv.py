@@ -12,7 +12,7 @@ from zraft.errors import InvalidRequest
 from zraft.machines.kv import commands
 from zraft.machines.kv.commands import CompareAndSet, Delete, Deleted, Get, KeyValue, List, Put, SetLimits
 from zraft.machines.kv.store import KeyValueStore
-from zraft.machines.machine import Applied, Errand
+from zraft.machines.machine import Applied, ScheduledCommand
 
 AT = Applied(1, 1, 0, 1, "n1", None)
 OWN = Applied(1, 1, 0, 0, "n1", None)
@@ -204,7 +204,7 @@ def test_store_proposes_configured_limits_until_in_force() -> None:
     store = KeyValueStore(key_bytes_max=4, value_bytes_max=10)
     assert put(store, b"12345", b"12345678901") == 1, "what is configured decides nothing by itself"
     errand = store.errand(Random(1))
-    assert errand == Errand(0, encode(SetLimits(4, 10)))
+    assert errand == ScheduledCommand(0, encode(SetLimits(4, 10)))
     store.apply(errand.command, OWN)
     assert store.errand(Random(1)) is None
     assert store.limits == SetLimits(4, 10)

@@ -7,7 +7,7 @@ import pytest
 
 from zraft.errors import ConfigError
 from zraft.machines.kv.store import KeyValueStore
-from zraft.machines.machine import Applied, Errand
+from zraft.machines.machine import Applied, ScheduledCommand
 from zraft.machines.state import Machines, Result
 from zraft.raft.types import Ballot, Entry, EntryKind
 from zraft.wire.requests import Answer, Batch, Outcome
@@ -23,10 +23,10 @@ class Eager(KeyValueStore):
         self.seen: list[Applied] = []
         self.error: Exception | None = None
 
-    def errand(self, random: Random) -> Errand | None:
+    def errand(self, random: Random) -> ScheduledCommand | None:
         if self.error is not None:
             raise self.error
-        return Errand(5, b"%d" % random.randrange(6))
+        return ScheduledCommand(5, b"%d" % random.randrange(6))
 
     def apply(self, command: bytes, at: Applied) -> bytes:
         self.seen.append(at)
@@ -74,11 +74,11 @@ def test_cluster_command_for_missing_machine_stops_node(node: Node) -> None:
 
 def test_errand_is_requested_by_name_with_given_random(node: Node) -> None:
     assert list(node.machines.proactive) == ["eager", "kv"]
-    drawn = {node.machines.errand("eager", Random(seed)) for seed in range(30)}
-    assert drawn == {Errand(5, b"%d" % number) for number in range(6)}
+    drawn = {node.machines.next_scheduled("eager", Random(seed)) for seed in range(30)}
+    assert drawn == {ScheduledCommand(5, b"%d" % number) for number in range(6)}
 
 
 def test_failing_errand_is_reported_and_returns_none(node: Node) -> None:
     node.eager.error = KeyError("k")
-    assert node.machines.errand("eager", Random(1)) is None
+    assert node.machines.next_scheduled("eager", Random(1)) is None
     assert node.failures == [("eager", "KeyError")]

@@ -119,7 +119,7 @@ class Log:
 
     def errands(self) -> None:
         for name in self.machines.proactive:
-            errand = self.machines.errand(name, self.random)
+            errand = self.machines.next_scheduled(name, self.random)
             if errand is not None:
                 self.now = max(self.now, errand.due_ms)
                 self.append(EntryKind.COMMAND, encode(Batch(0, 0, name, [errand.command])))
@@ -174,7 +174,7 @@ def test_snapshot_plus_rest_of_log_equals_whole_log(
         assert restored.apply(entry) == log.results[entry.index - 1]
         assert b"".join(restored.snapshot()) == log.snapshots[entry.index]
     for name in {*restored.proactive} - {"kv"}:  # Of all machines, it alone wants what its own options say.
-        assert restored.errand(name, Random(2)) == log.machines.errand(name, Random(2))
+        assert restored.next_scheduled(name, Random(2)) == log.machines.next_scheduled(name, Random(2))
 
 
 def begun(options: Options = USUAL) -> Log:

@@ -189,7 +189,7 @@ def test_session_expires_exactly_after_time_to_live() -> None:
     assert node.machines.sessions.next_expiry_ms is None
 
 
-@pytest.mark.parametrize("kind", [EntryKind.TICK, EntryKind.OFFICE])
+@pytest.mark.parametrize("kind", [EntryKind.TICK, EntryKind.SCRIPT_LEASE])
 def test_every_entry_advances_cluster_time(kind: EntryKind) -> None:
     node = Node()
     node.register()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from zraft.discovery.survey import Sighting, Survey
+from zraft.discovery.lookup import Lookup, Sighting
 from zraft.discovery.twins import GONE_MS, Process
 from zraft.node.namewatch import HEARD_MS, PARTIAL_MS, UNLISTED_MS, NameWatch
 from zraft.replica.reminders import AGAIN_MS, Reminders
@@ -25,20 +25,20 @@ class Story:
     name = "nodes"
 
     def __init__(self) -> None:
-        self.unlisted = self.survey = None
+        self.unlisted = self.lookup = None
         self.now_ms = 0
         self.lines: list[str] = []
         self.watch = NameWatch(self, ME, CLUSTER, self.lines.append)
 
-    def look(self) -> Survey | None:
-        return self.survey
+    def look(self) -> Lookup | None:
+        return self.lookup
 
     def shows(self, for_ms: float, *found: Sighting | None, calls: Process | None = None, **more) -> None:
         for _ in range(int(for_ms) // 1_000):
             self.now_ms += 1_000
             if calls is not None:
                 self.watch.heard(calls, self.now_ms)
-            self.survey = Survey(0, {f"10.0.0.{number}": each for number, each in enumerate(found, 1)}, **more)
+            self.lookup = Lookup(0, {f"10.0.0.{number}": each for number, each in enumerate(found, 1)}, **more)
             self.watch.look(self.now_ms)
 
     @property

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.promises.promises_rig import wait_for
-from zraft.discovery.founding import Identity, Proposal
+from zraft.discovery.bootstrap import Identity, Proposal
 from zraft.errors import StorageError
 from zraft.node.volume import IDENTITY_NAME, VOTED_NAME, take_directory
 from zraft.storage.segments import segment_name
@@ -60,7 +60,7 @@ def founder(volume: Path) -> Path:
 def test_volume_keeps_the_identity_also_as_an_editor_saves_it(tmp_path):
     file = founder(tmp_path) / IDENTITY_NAME
     file.write_text(f"\ufeff{file.read_text()} \r\n")
-    assert take_directory(tmp_path).identity.founders == (file.parent.name,)
+    assert take_directory(tmp_path).identity.initial_voters == (file.parent.name,)
 
 
 def test_volume_replaces_a_node_without_its_log_by_one_that_only_joins(tmp_path):
@@ -68,7 +68,7 @@ def test_volume_replaces_a_node_without_its_log_by_one_that_only_joins(tmp_path)
     (old / segment_name(1)).unlink()
     new = take_directory(tmp_path)
     assert new.path != old
-    assert (new.identity.cluster, new.identity.founders) == (CLUSTER, ())
+    assert (new.identity.cluster, new.identity.initial_voters) == (CLUSTER, ())
     assert f"{old}.aside-1" in new.note
     assert take_directory(tmp_path).identity.cluster is None
 

@@ -156,7 +156,7 @@ class Network:
         self.carried = 0
         """Bytes so far."""
         self._devices: dict[bytes, int] = {}
-        self._under_way: deque[tuple[float, int, bytes]] = deque()
+        self._in_flight: deque[tuple[float, int, bytes]] = deque()
 
     def host(self, rate: str | None = None) -> Host:
         """Add a host that can send so much in all, such as ``1mbit``. Its line holds packets for up to 100 ms."""
@@ -178,13 +178,13 @@ class Network:
 
     def carry(self) -> None:
         """Take the packets that were sent, and deliver those that are due."""
-        wait_s = max(0.0, self._under_way[0][0] - time.monotonic()) if self._under_way else 0.05
+        wait_s = max(0.0, self._in_flight[0][0] - time.monotonic()) if self._in_flight else 0.05
         for device in select.select(list(self._devices.values()), [], [], wait_s)[0]:
             packet = os.read(device, 1 << 16)
             if (target := self._devices.get(packet[_DESTINATION])) is not None:
-                self._under_way.append((time.monotonic() + self.round_trip_s / 2, target, packet))
-        while self._under_way and self._under_way[0][0] <= time.monotonic():
-            self.carried += os.write(*self._under_way.popleft()[1:])
+                self._in_flight.append((time.monotonic() + self.round_trip_s / 2, target, packet))
+        while self._in_flight and self._in_flight[0][0] <= time.monotonic():
+            self.carried += os.write(*self._in_flight.popleft()[1:])
 
 
 @contextmanager

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, Self, TypeVar
 import msgspec
 
 from zraft import Client, config
-from zraft.client.transport.status import ask, survey
+from zraft.client.transport.status import ask, ask_nodes
 from zraft.config import Config
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
@@ -218,7 +218,7 @@ class Cluster:
 
     def statuses(self, *nodes: NodeId, wait_s: float = 0.5) -> dict[NodeId, Status]:
         """Return the status of nodes, by default of all; nodes that do not answer in time are missing."""
-        replies = survey(self.config, StatusRequest, nodes=nodes or None, timeout_s=wait_s)
+        replies = ask_nodes(self.config, StatusRequest, nodes=nodes or None, timeout_s=wait_s)
         return {name: msgspec.convert(reply.result, Status) for name, reply in replies.items() if reply is not None}
 
     def newer(self, after: Led) -> Led | None:

@@ -14,7 +14,7 @@ import pytest
 from tests.promises.promises_rig import LIMIT_S, ZRAFT, Cluster, Worker, figures, size, wait_for
 from zraft import Client
 from zraft.client.transactions import Compare, Delete, Get, Nested, Put, encoded
-from zraft.client.transport.status import survey
+from zraft.client.transport.status import ask_nodes
 from zraft.client.watches import Watch
 from zraft.errors import Compacted, OutcomeUnknown, StoreFull, Unavailable
 from zraft.machines.kv import commands as kv
@@ -88,7 +88,7 @@ def read_some(watches: list[Watch], clients: list[Client], seen: Counter[str]) -
 
 
 def longest_turn_ms(cluster: Cluster) -> float:
-    replies = survey(cluster.config, CountersRequest, timeout_s=20).values()
+    replies = ask_nodes(cluster.config, CountersRequest, timeout_s=20).values()
     return 1_000 * max(msgspec.convert(reply.result, Counters).longest_turn_s for reply in replies)
 
 

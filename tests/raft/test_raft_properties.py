@@ -380,7 +380,7 @@ def test_confirmed_round_reports_when_it_was_sent() -> None:
     rounds.start(20.0)
     rounds.confirm(1)
     assert rounds.confirmed_sent_at == 10.0
-    assert rounds.under_way
+    assert rounds.in_flight
 
 
 # -- messages ----------------------------------------------------------------------------------------------------------

@@ -34,7 +34,7 @@ class Writer:
         self.stale: list[str] = []
         """Reads that did not see what had been acknowledged before them."""
         self._sequence = 0
-        self._under_way: tuple[int, str] | None = None
+        self._in_flight: tuple[int, str] | None = None
         self._expected: bytes | None = None
         self._asked_at = 0.0
 
@@ -44,12 +44,12 @@ class Writer:
 
     def step(self) -> None:
         """Take the answer if there is one; otherwise ask again when it is time."""
-        if self._under_way is not None:
-            id, what = self._under_way
+        if self._in_flight is not None:
+            id, what = self._in_flight
             reply = self.cluster.answer(id)
             if reply is None and self.cluster.now < self._asked_at + RETRY_MS:
                 return
-            self._under_way = None
+            self._in_flight = None
             if reply is not None and reply.outcome == Outcome.DONE:
                 self._take(what, reply.result)
                 return
@@ -76,13 +76,13 @@ class Writer:
         node = self.random.choice(running)
         self._asked_at = self.cluster.now
         if self.session is None:
-            self._under_way = self.cluster.ask(node, OpenSession(0)), "session"
+            self._in_flight = self.cluster.ask(node, OpenSession(0)), "session"
         elif self.acknowledged and self.random.random() < 0.3:
             self._expected = self.random.choice(self.acknowledged)[0]
-            self._under_way = self.cluster.ask(node, Queries(0, "kv", [encode(Get(self._expected))])), "get"
+            self._in_flight = self.cluster.ask(node, Queries(0, "kv", [encode(Get(self._expected))])), "get"
         else:
             batch = self.cluster.batch(self.session, Put(self.key, b"v"), sequence=self._sequence + 1)
-            self._under_way = self.cluster.ask(node, Commands(0), batch), "put"
+            self._in_flight = self.cluster.ask(node, Commands(0), batch), "put"
 
 
 class Trouble:

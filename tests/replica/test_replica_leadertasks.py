@@ -9,7 +9,7 @@ import pytest
 
 from tests.replica.virtual_cluster import HEARTBEAT_MS, VirtualCluster, VirtualNode
 from zraft.errors import InvalidRequest
-from zraft.machines.machine import Applied, Errand
+from zraft.machines.machine import Applied, ScheduledCommand
 from zraft.raft.messages import AppendEntries, Heartbeat, Message
 from zraft.raft.types import Entry, EntryKind, Role
 from zraft.wire.requests import Batch, Commands, Outcome, TransferRequest
@@ -40,12 +40,12 @@ class Walk:
         self.asked = 0
         self.refused: list[int] = []
 
-    def errand(self, random: Random) -> Errand | None:
+    def scheduled(self, random: Random) -> ScheduledCommand | None:
         self.asked += 1
         steps = self.steps
         if len(steps.taken) == steps.goal:
             return None
-        return Errand(
+        return ScheduledCommand(
             steps.due_ms, msgspec.msgpack.encode(("step", len(steps.taken) + 1, random.randrange(RANDOM_MAX)))
         )
 

@@ -10,7 +10,7 @@ from tests.replica.virtual_environment import CLUSTER_ID
 from tests.replica.virtual_members import at, members_in
 from tests.replica.virtual_name import REMOVE_AFTER_MS, SURVEY_MS, NamedCluster, said
 from zraft.discovery.answers import RecentAnswers
-from zraft.discovery.survey import Sighting
+from zraft.discovery.lookup import Sighting
 from zraft.machines import featurelevel
 from zraft.raft import follower
 from zraft.raft.membership import BARRED_MAX, Change, target_membership

@@ -10,10 +10,10 @@ import pytest
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from tests.replica.virtual_members import at, pretend_older
 from tests.replica.virtual_state import levels
-from zraft.client.observe.headcount import headcount
 from zraft.client.observe.verdict import Level, Verdict, judge
+from zraft.client.observe.votercount import voter_count
 from zraft.client.transport.voters import why_no_writes
-from zraft.discovery.survey import Survey
+from zraft.discovery.lookup import Lookup
 from zraft.gateway.metrics import Reading, text_of
 from zraft.monitor.noderow import Cluster, Seen, node_row
 from zraft.raft.leader import Leader
@@ -173,7 +173,7 @@ def test_hindered_voter_is_not_up_anywhere(
     write(cluster)
     cluster.run(NOTICED_MS)
     said, name = statuses(cluster), follower.id
-    found, count = judge(said), headcount(said)
+    found, count = judge(said), voter_count(said)
     assert (found.level, found.advice) == (Level.DEGRADED, f"{name} {why}: zraft status {name}")
     assert found.text.endswith("2 of 3 nodes up: none may fail.")
     row = node_row(name, Seen(0, 0, None, False), Cluster(said, {}, [], (), count))
@@ -270,7 +270,7 @@ def test_replica_that_the_name_lacks_says_so(cluster: VirtualCluster, follower: 
         follower.replica.raft,
         lambda _, line: lines.append(line),
         lambda _: False,
-        survey=lambda: Survey(1, {"10.0.0.9": None}),
+        lookup=lambda: Lookup(1, {"10.0.0.9": None}),
     )
     for node in [each for each in cluster.running if each is not follower]:
         node.kill()

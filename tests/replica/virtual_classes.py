@@ -14,7 +14,7 @@ class WithClasses(VirtualCluster):
     def __init__(self, kinds: dict[str, type], **options: Any) -> None:
         super().__init__(mount=lambda: {name: Adapter(kind) for name, kind in kinds.items()}, **options)
         self.kinds = kinds
-        self.start().until(lambda: all(node.machines.own.in_force for node in self.running), "the classes are in force")
+        self.start().until(lambda: all(node.machines.own.enabled for node in self.running), "the classes are in force")
         self.session = self.open_session(self.settled())
 
     @property

@@ -143,7 +143,7 @@ class VirtualNode:
     def conflicts(self) -> list[str]:
         return []
 
-    def survey(self) -> None:
+    def lookup(self) -> None:
         """Return no survey: the nodes are listed."""
 
     def unfit(self) -> str:

@@ -3,7 +3,7 @@
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from tests.replica.virtual_environment import CLUSTER_ID
 from tests.replica.virtual_members import at
-from zraft.discovery.survey import Sighting, Survey
+from zraft.discovery.lookup import Lookup, Sighting
 from zraft.raft.types import Membership, NodeId
 from zraft.replica.autopilot import Discovery
 
@@ -19,7 +19,7 @@ class NamedCluster(VirtualCluster):
 
     def __init__(self, count=3, seed=0, *, spares=3, expect=3, manual=False, **more) -> None:
         super().__init__(count, seed, spares=spares, **more)
-        self.discovery = Discovery(CLUSTER_ID, expect, REMOVE_AFTER_MS, manual, self._survey, at)
+        self.discovery = Discovery(CLUSTER_ID, expect, REMOVE_AFTER_MS, manual, self._lookup, at)
         self.addresses: dict[str, NodeId] = {}
         """What the name has, and who is there."""
         self.strangers: dict[str, Sighting | None] = {}
@@ -27,7 +27,7 @@ class NamedCluster(VirtualCluster):
         self.failure = ""
         self.hangs = False
         """No survey ends."""
-        self.survey: Survey | None = None
+        self.lookup: Lookup | None = None
         for id in self.ids[:count]:
             self.launch(id)
 
@@ -43,12 +43,12 @@ class NamedCluster(VirtualCluster):
     def unlist(self, id: NodeId) -> None:
         self.addresses = {address: node for address, node in self.addresses.items() if node != id}
 
-    def _survey(self) -> Survey | None:
+    def _lookup(self) -> Lookup | None:
         number = int(self.now // SURVEY_MS)
-        if not self.hangs and (self.survey is None or self.survey.number != number):
+        if not self.hangs and (self.lookup is None or self.lookup.number != number):
             answers = {address: self._sighting(self[id]) for address, id in self.addresses.items()}
-            self.survey = Survey(number, answers | self.strangers, self.failure)
-        return self.survey
+            self.lookup = Lookup(number, answers | self.strangers, self.failure)
+        return self.lookup
 
     def _sighting(self, node: VirtualNode) -> Sighting | None:
         return Sighting(node.id, CLUSTER_ID, node.replica.hello()) if node in self.running else None

@@ -81,7 +81,7 @@ WIDER = [
 @pytest.mark.parametrize(("old", "new"), NARROWER)
 def test_narrower_hint_does_not_start(make: Any, old: Any, new: Any) -> None:
     with pytest.raises(UnfitMachine, match="lacks the (argument value|field value|subclass Mail)"):
-        OwnMachines({"own": make(new)}).require({"own": make(old).edition})
+        OwnMachines({"own": make(new)}).require({"own": make(old).schema})
 
 
 @pytest.mark.parametrize("make", [taking, holding])
@@ -89,9 +89,9 @@ def test_narrower_hint_does_not_start(make: Any, old: Any, new: Any) -> None:
 def test_wider_hint_starts_and_there_is_no_way_back(make: Any, old: Any, new: Any) -> None:
     own = OwnMachines({"own": make(new)})
     for each in (old, new):
-        own.add({"own": make(each).edition}, 6, 6)
+        own.add({"own": make(each).schema}, 6, 6)
     with pytest.raises(UnfitMachine):
-        OwnMachines({"own": make(old)}).require(own.in_force)
+        OwnMachines({"own": make(old)}).require(own.enabled)
 
 
 def orders(factory: Any = None) -> type:
@@ -117,7 +117,7 @@ def test_new_field_with_a_varying_default_does_not_start(factory: Any) -> None:
     with pytest.raises(UnfitMachine, match="differs from call to call.*Order.id"):
         cluster.restart("n1", orders(factory))
     cluster.change(orders(lambda: [Decimal(1)]), "n1")
-    assert "Order.id" in cluster["n1"].machines.own.in_force["own"].names
+    assert "Order.id" in cluster["n1"].machines.own.enabled["own"].names
 
 
 def test_field_in_force_may_have_a_varying_default() -> None:
@@ -198,7 +198,7 @@ def test_new_field_of_a_subclass_is_refused_until_all_nodes_have_it() -> None:
 def test_subclass_that_is_not_in_force_is_in_no_answer_or_snapshot() -> None:
     kind, mail = office(with_mail=True)
     node = Adapter(kind)
-    node.follow(Adapter(office(with_mail=False)[0]).edition)
+    node.follow(Adapter(office(with_mail=False)[0]).schema)
     draft = node.interface.methods["draft"]
     with pytest.raises(MachineFailed, match="the subclass Mail, which is not in force"):
         draft.read(node.apply(draft.encode((), {}), zraft.Applied(1, 1, 0, 1, None, None)))
@@ -217,16 +217,16 @@ def test_new_field_waits_while_nodes_have_different_defaults_for_it() -> None:
     cluster = Changing(*[stamped(None)] * 3)
     for number, id in enumerate(cluster.ids):
         cluster.change(stamped(float(number)), id)
-    assert "Order.at" not in cluster.led().machines.own.in_force["own"].names
+    assert "Order.at" not in cluster.led().machines.own.enabled["own"].names
     assert "make the default a constant" in cluster.warnings()[0]
     cluster.change(stamped(0.0), "n2", "n3")
-    assert "Order.at" in cluster.led().machines.own.in_force["own"].names and not cluster.warnings()
+    assert "Order.at" in cluster.led().machines.own.enabled["own"].names and not cluster.warnings()
 
 
 def test_field_of_a_new_machine_is_stored_whatever_its_defaults() -> None:
     cluster = Changing(stamped(0.0), stamped(1.0), stamped(2.0))
     cluster.run(1_000)
-    assert "Order.at" in cluster.led().machines.own.in_force["own"].names
+    assert "Order.at" in cluster.led().machines.own.enabled["own"].names
 
 
 @pytest.mark.parametrize("is_factory", [False, True])
@@ -235,6 +235,6 @@ def test_maxlen_of_a_default_stays(is_factory: bool) -> None:
         default = msgspec.field(default_factory=lambda: deque(maxlen=maxlen)) if is_factory else deque(maxlen=maxlen)
         return Adapter(msgspec.defstruct("Own", [("last", deque[int], default)], bases=(zraft.Replicated,)))
 
-    OwnMachines({"own": recent(3)}).require({"own": recent(3).edition})
+    OwnMachines({"own": recent(3)}).require({"own": recent(3).schema})
     with pytest.raises(UnfitMachine, match='lacks the field last with the default .*"maxlen":3'):
-        OwnMachines({"own": recent(10)}).require({"own": recent(3).edition})
+        OwnMachines({"own": recent(10)}).require({"own": recent(3).schema})

@@ -14,14 +14,14 @@ from tests.replicated.changing import Changing
 from zraft.cli.status import block
 from zraft.errors import InvalidRequest, UnfitMachine
 from zraft.machines import featurelevel
-from zraft.machines.machine import Applied, Errand
+from zraft.machines.machine import Applied, ScheduledCommand
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.interface import interface_of
 from zraft.machines.schemas import missing_from
 from zraft.machines.snapshotformat import contents
 from zraft.machines.state import Machines
 from zraft.raft import follower
-from zraft.raft.types import FEATURE_LEVEL, Edition, Endpoints, Entry, EntryKind
+from zraft.raft.types import FEATURE_LEVEL, Endpoints, Entry, EntryKind, Schema
 from zraft.wire.requests import Answer, Batch, Commands, Joining, MembershipChange, Outcome, Queries
 
 
@@ -350,7 +350,7 @@ def test_node_that_joins_with_an_old_class_says_so_and_never_votes() -> None:
     cluster = Changing(SECOND, spares=1)
     cluster.do(SECOND, "clear")
     spare = cluster.restart("n2", FIRST)
-    told: list[dict[str, Edition]] = []
+    told: list[dict[str, Schema]] = []
     spare.machines.own.require = told.append
     cluster.ask(cluster.led(), MembershipChange(0, add=[Joining("n2", Endpoints("ipc:///p", "ipc:///c", "ipc:///e"))]))
     cluster.run(5_000)
@@ -401,9 +401,9 @@ def test_entry_for_a_machine_that_is_not_in_force_stops_no_node() -> None:
 
 
 def test_record_may_get_another_name_but_not_lose_a_field() -> None:
-    in_force = Edition(1, ("Item.name", "Item.weight", "the field items"))
-    assert not missing_from(Edition(1, ("Thing.name", "the field items")), in_force)
-    assert missing_from(Edition(1, ("Item.name",)), in_force) == ["Item.weight", "the field items"]
+    enabled = Schema(1, ("Item.name", "Item.weight", "the field items"))
+    assert not missing_from(Schema(1, ("Thing.name", "the field items")), enabled)
+    assert missing_from(Schema(1, ("Item.name",)), enabled) == ["Item.weight", "the field items"]
 
 
 @pytest.mark.parametrize(
@@ -428,11 +428,11 @@ def test_record_may_get_another_name_but_not_lose_a_field() -> None:
 )
 def test_hint_may_take_more_but_not_less(old: Any, new: Any, lost: list[str]) -> None:
     before, after = (
-        Adapter(msgspec.defstruct("Own", [("value", list[hint], [])], bases=(zraft.Replicated,))).edition
+        Adapter(msgspec.defstruct("Own", [("value", list[hint], [])], bases=(zraft.Replicated,))).schema
         for hint in (old, new)
     )
     assert missing_from(after, before) == [f"the field value as {kind}" for kind in lost]
-    assert missing_from(Edition(), before) == ["the field value"]
+    assert missing_from(Schema(), before) == ["the field value"]
 
 
 def test_status_shows_the_versions() -> None:
@@ -452,7 +452,7 @@ def test_change_that_comes_with_a_snapshot_is_required_of_others_too() -> None:
     cluster.leave_behind("n3")
     cluster.heal()
     cluster.agree()
-    assert cluster["n3"].replica.raft.required_machines == {"own": Adapter(SECOND).edition}
+    assert cluster["n3"].replica.raft.required_machines == {"own": Adapter(SECOND).schema}
 
 
 def test_proposal_that_was_overwritten_is_made_again() -> None:
@@ -475,8 +475,8 @@ def test_proposal_that_was_overwritten_is_made_again() -> None:
 
 
 class Eager(Plain):
-    def errand(self, random) -> Errand | None:
-        return None if self.seen else Errand(0, b"")
+    def errand(self, random) -> ScheduledCommand | None:
+        return None if self.seen else ScheduledCommand(0, b"")
 
 
 def test_machine_has_no_errands_before_it_is_in_force() -> None:
@@ -513,9 +513,9 @@ def holding(record: str, *fields: Any) -> Adapter:
 
 def test_new_field_begins_with_its_default_wherever_its_record_is() -> None:
     new = holding("Item", ("name", str), ("tags", list[str], []))
-    new.follow(holding("Item", ("name", str)).edition)
+    new.follow(holding("Item", ("name", str)).schema)
     new.restore([msgspec.msgpack.encode({"all": {"k": [{"name": "a", "tags": ["early"]}]}})])
-    new.follow(new.edition)
+    new.follow(new.schema)
     assert msgspec.to_builtins(new.state) == {"all": {"k": [{"name": "a", "tags": []}]}}
 
 
@@ -523,10 +523,10 @@ def test_record_with_another_name_keeps_its_data() -> None:
     old, new = holding("Item", ("name", str, "")), holding("Thing", ("name", str, ""))
     old.restore([msgspec.msgpack.encode({"all": {"k": [{"name": "a"}]}})])
     state = list(old.snapshot())
-    new.follow(old.edition)
+    new.follow(old.schema)
     new.restore(state)
     assert list(new.snapshot()) == state
-    new.follow(new.edition)
+    new.follow(new.schema)
     assert list(new.snapshot()) == state
     assert msgspec.to_builtins(new.state) == {"all": {"k": [{"name": "a"}]}}
 
@@ -535,7 +535,7 @@ def test_record_with_another_name_keeps_its_data() -> None:
 def test_query_at_any_moment_of_a_first_start_is_not_turned_down(count: int) -> None:
     cluster = VirtualCluster(count, mount=lambda: {"own": Adapter(FIRST)}).start()
     query, asked = Queries(0, "own", [interface_of(FIRST).methods["names"].encode((), {})]), []
-    while not cluster["n1"].machines.own.in_force:
+    while not cluster["n1"].machines.own.enabled:
         asked += [cluster.ask(node, query) for node in cluster.running]
         cluster.run(0.5)
     answers = [cluster.answered(id).result for id in asked]
@@ -544,6 +544,6 @@ def test_query_at_any_moment_of_a_first_start_is_not_turned_down(count: int) -> 
 
 @pytest.mark.parametrize(("old", "new"), [(1.5, 2.5), ("x" * 99 + "a", "x" * 99 + "b")])
 def test_default_of_a_field_stays(old: Any, new: Any) -> None:
-    before, after = (holding("Item", ("value", type(old), each)).edition for each in (old, new))
+    before, after = (holding("Item", ("value", type(old), each)).schema for each in (old, new))
     (lost,) = missing_from(after, before)
     assert lost.startswith("Item.value as optional with the default ") and len(lost) < 100

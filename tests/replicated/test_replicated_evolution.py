@@ -110,8 +110,8 @@ def test_allowed_change_is_no_divergence(seed):
 @pytest.mark.parametrize(("old", "new", "value"), WIDER)
 def test_wider_hint_reads_old_snapshots_and_requests_and_answers_alike(old, new, value):
     before, after = holding(old, value), holding(new)
-    for edition in (msgspec.structs.replace(before.edition, extras=()), before.edition):
-        OwnMachines({"own": after}).require({"own": edition})
+    for schema in (msgspec.structs.replace(before.schema, extras=()), before.schema):
+        OwnMachines({"own": after}).require({"own": schema})
     after.restore(as_released(holding(old, value)).snapshot())
     request = before.interface.methods["echo"].encode((value,), {})
     assert picture(after.state.held) == picture([value]) and before.apply(request, AT) == after.apply(request, AT)
@@ -130,7 +130,7 @@ def test_wider_hint_reads_old_snapshots_and_requests_and_answers_alike(old, new,
 )
 def test_hint_that_would_read_old_data_as_another_type_is_refused(old, new):
     with pytest.raises(UnfitMachine):
-        OwnMachines({"own": holding(new)}).require({"own": holding(old).edition})
+        OwnMachines({"own": holding(new)}).require({"own": holding(old).schema})
 
 
 def with_default(hint, factory):
@@ -163,29 +163,29 @@ def configured(limit, *more):
     ],
 )
 def test_constant_default_of_any_kind_stays(make):
-    OwnMachines({"own": make(0)}).require({"own": make(0).edition})
+    OwnMachines({"own": make(0)}).require({"own": make(0).schema})
     with pytest.raises(UnfitMachine, match="it lacks the"):
-        OwnMachines({"own": make(1)}).require({"own": make(0).edition})
+        OwnMachines({"own": make(1)}).require({"own": make(0).schema})
 
 
 def test_record_in_a_default_may_gain_a_field_and_a_clock_is_no_constant():
-    OwnMachines({"own": configured(1, ("added", str, str))}).require({"own": configured(1).edition})
+    OwnMachines({"own": configured(1, ("added", str, str))}).require({"own": configured(1).schema})
     kind = record("dataclass", [("day", date, date.today)])
-    assert str(date.today().year) not in str(with_default(list[date], lambda: [kind().day]).edition)
+    assert str(date.today().year) not in str(with_default(list[date], lambda: [kind().day]).schema)
 
 
 def test_new_field_of_a_key_has_its_default_when_it_is_enabled():
     old, new = (record("dataclass", [("a", int, None), ("b", int, int)][:count], frozen=True) for count in (1, 2))
     node = holding(dict[new, OrderedSet[new]])
-    node.follow(holding(dict[old, OrderedSet[old]]).edition)
+    node.follow(holding(dict[old, OrderedSet[old]]).schema)
     node.state.held.append({new(a=1, b=5): OrderedSet([new(a=2, b=5)])})
-    node.follow(node.edition)
+    node.follow(node.schema)
     assert new(a=2) in node.state.held[0][new(a=1)]
 
 
 def test_new_field_is_refused_although_a_record_of_the_same_name_has_it():
     other, old, new = (record("dataclass", [("a", int, int), ("b", int, int)][:count]) for count in (2, 1, 2))
-    (node := Adapter(store(new, other))).follow(Adapter(store(old, other)).edition)
+    (node := Adapter(store(new, other))).follow(Adapter(store(old, other)).schema)
     with pytest.raises(InvalidRequest, match=r"Item of .*\.b is not in force"):
         call(node, "add", new(b=1))
 
@@ -193,9 +193,9 @@ def test_new_field_is_refused_although_a_record_of_the_same_name_has_it():
 def test_field_that_is_not_enabled_does_not_count_as_set_in_a_model():
     old, new = (record("model", [("a", int, int), ("b", int, int)][:count]) for count in (1, 2))
     before, after = holding(old, old(a=1)), holding(new, new(a=1, b=2))
-    after.follow(before.edition)
+    after.follow(before.schema)
     assert digest_of(after.snapshot()) == digest_of(before.snapshot())
-    after.follow(after.edition)
+    after.follow(after.schema)
     assert after.state.held[0].model_fields_set == {"a"}
 
 

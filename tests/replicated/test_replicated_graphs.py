@@ -17,7 +17,7 @@ from zraft.machines.digest import digest_of
 from zraft.machines.failures import describe_error
 from zraft.machines.replicated import shell
 from zraft.machines.replicated.interface import decode_request
-from zraft.raft.types import Edition
+from zraft.raft.types import Schema
 
 
 @dataclasses.dataclass(repr=False)
@@ -98,7 +98,7 @@ def test_old_rules_refuse_what_would_expand():
     for _ in range(2):
         with pytest.raises(TypeError, match=f"Holder {words}"):
             node.snapshot()
-        node.follow(Edition(1, node.edition.names))
+        node.follow(Schema(1, node.schema.names))
 
 
 def test_old_client_the_shell_and_the_log_expand_nothing():

@@ -16,7 +16,7 @@ from zraft.machines import handover
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.codec.table import encode
 from zraft.machines.replicated.interface import interface_of
-from zraft.raft.types import Edition
+from zraft.raft.types import Schema
 from zraft.replica import handover as sending
 from zraft.replica.environment import InstantExport
 from zraft.wire.requests import Commands
@@ -62,7 +62,7 @@ class Upgrading(Changing):
     def machine_for(self, id: str, kind: type) -> Adapter:
         machine = Adapter(kind)
         if id not in self.upgraded:
-            machine.edition = Edition(machine.edition.version, machine.edition.names)
+            machine.schema = Schema(machine.schema.version, machine.schema.names)
         return machine
 
     def upgrade(self, *ids: str) -> None:

@@ -11,7 +11,7 @@ import zraft
 from zraft.machines.digest import digest_of
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.legacysharing import Sharing
-from zraft.raft.types import Edition
+from zraft.raft.types import Schema
 
 
 @dataclasses.dataclass
@@ -44,7 +44,7 @@ class Book(zraft.Replicated, rename="camel"):
 
 def in_codec(*, is_exact: bool) -> Adapter:
     machine = Adapter(Book)
-    machine.follow(machine.edition if is_exact else Edition(1, machine.edition.names), is_first=True)
+    machine.follow(machine.schema if is_exact else Schema(1, machine.schema.names), is_first=True)
     return machine
 
 
@@ -102,7 +102,7 @@ def test_links_name_each_place_once_as_the_snapshot_does(holding) -> None:
     """What is within a shared object is not listed again, nor is what cannot change."""
     a, frozen = Order("a"), Frozen([])
     machine = holding(orders=[Order("b"), a], by_name={"a": a}, last=a, frozen=[frozen, frozen])
-    assert Sharing(machine.offer.hinted).find(machine.state) == [
+    assert Sharing(machine.offer.annotated).find(machine.state) == [
         [("orders", 1), ("byName", 0), ("last",)],
         [("frozen", 0, "tags"), ("frozen", 1, "tags")],
     ]
@@ -110,7 +110,7 @@ def test_links_name_each_place_once_as_the_snapshot_does(holding) -> None:
 
 def test_links_that_do_not_fit_the_state_change_nothing(holding) -> None:
     machine = holding(orders=[Order("a")])
-    Sharing(machine.offer.hinted).restore(machine.state, [[("gone",), ("orders", 1), ("orders", 0, "gone")]])
+    Sharing(machine.offer.annotated).restore(machine.state, [[("gone",), ("orders", 1), ("orders", 0, "gone")]])
     assert machine.state == Book(orders=[Order("a")])
 
 
@@ -142,8 +142,8 @@ def test_nodes_agree_whether_or_not_a_constant_is_shared(holding) -> None:
 def test_field_that_is_not_in_force_has_no_links(holding) -> None:
     a = Order("a")
     machine = holding(orders=[a], last=a, heap=[(1, (Ranked(1, a),))])
-    names = tuple(name for name in machine.edition.names if not name.startswith("the field orders"))
-    machine.follow(Edition(1, names, machine.edition.details if machine.is_exact else ()))
+    names = tuple(name for name in machine.schema.names if not name.startswith("the field orders"))
+    machine.follow(Schema(1, names, machine.schema.details if machine.is_exact else ()))
     machine.restore([b"".join(machine.snapshot())])
     book: Any = machine.state
     assert book.orders == [] and book.last is book.heap[0][1][0].order

@@ -34,7 +34,7 @@ from zraft.machines.replicated import shell
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.replicated.codec import scalars
 from zraft.machines.user.versions import OwnMachines
-from zraft.simulation.own.calls import HintedCalls
+from zraft.simulation.own.calls import AnnotatedCalls
 
 T = TypeVar("T")
 
@@ -100,7 +100,9 @@ CONVERTED = [
 def test_value_is_converted_once_and_then_kept(hint, given, expected):
     node = holding(hint, call(holding(hint), "echo", given))
     assert picture(restarted(node)) == picture(call(node, "look")) == picture(expected)
-    drawn = [request for seed in range(9) for request in HintedCalls(node).commands(Random(seed)) if b"echo" in request]
+    drawn = [
+        request for seed in range(9) for request in AnnotatedCalls(node).commands(Random(seed)) if b"echo" in request
+    ]
     assert drawn and all(node.apply(each, AT) for each in drawn)
 
 

@@ -1,4 +1,4 @@
-"""Foundings in virtual time: empty nodes run `discovery.founding` against a bad name server and a bad network.
+"""Foundings in virtual time: empty nodes run `discovery.bootstrap` against a bad name server and a bad network.
 
 While there are faults, the name server gives some nodes a part of the addresses, old ones, or an error. Answers come late,
 not at all, or from long ago. Nodes start late, and crash: also between a decision and its write. They keep their disks,
@@ -9,8 +9,8 @@ from collections import Counter
 from functools import partial
 from typing import Any, NamedTuple
 
-from zraft.discovery.founding import PATIENCE_MS, Founding, Identity, Terms
-from zraft.discovery.survey import Sighting, Survey
+from zraft.discovery.bootstrap import PATIENCE_MS, Bootstrap, Identity, Terms
+from zraft.discovery.lookup import Lookup, Sighting
 from zraft.simulation.timeline import SeededRandom, Timeline, chance, log_uniform
 from zraft.simulation.violation import Violation
 
@@ -33,7 +33,7 @@ class Outcome(NamedTuple):
     trace: str
 
 
-def simulate_founding(seed: int, kind: type[Founding] = Founding) -> Outcome:
+def simulate_founding(seed: int, kind: type[Bootstrap] = Bootstrap) -> Outcome:
     """Run one founding with nodes of that `kind`; raise `Violation` if it gives no cluster, or two."""
     return _World(seed, kind).run()
 
@@ -43,7 +43,7 @@ class _Node:
 
     def __init__(self, disk: Identity) -> None:
         self.disk = disk
-        self.process: Founding | None = None
+        self.process: Bootstrap | None = None
         self.shown: list[Sighting] = []
         """Every answer that it has been ready to give, the present one last."""
         self.view: list[str] | None = None
@@ -60,7 +60,7 @@ class _Node:
 class _World:
     """The nodes, their addresses, and the faults of one seed."""
 
-    def __init__(self, seed: int, kind: type[Founding]) -> None:
+    def __init__(self, seed: int, kind: type[Bootstrap]) -> None:
         self._kind = kind
         self._timeline = Timeline()
         self._random = random = SeededRandom(seed).of("founding")
@@ -93,20 +93,20 @@ class _World:
         node.process = self._kind(node.disk, TERMS, self._random.getrandbits)
         self._go_on(node, node.process)
 
-    def _go_on(self, node: _Node, process: Founding) -> None:
+    def _go_on(self, node: _Node, process: Bootstrap) -> None:
         if node.disk.cluster is None:
             node.show(process.hello())
-            self._timeline.after(self._random.uniform(0, SURVEY_EVERY_MS), partial(self._survey, node, process))
+            self._timeline.after(self._random.uniform(0, SURVEY_EVERY_MS), partial(self._lookup, node, process))
         else:
             node.show({"cluster": TERMS.name, "discovery": TERMS.dns})
 
-    def _survey(self, node: _Node, process: Founding) -> None:
+    def _lookup(self, node: _Node, process: Bootstrap) -> None:
         is_faulty = self._timeline.now < self._calm_at
         addresses = node.view if is_faulty and node.view is not None else list(self._at)
         answers = {each: None if is_faulty and each in node.deaf_to else self._answer(each) for each in addresses}
-        survey = Survey(self._timeline.events, answers, "no answer" if self._happens("failed") else "")
+        lookup = Lookup(self._timeline.events, answers, "no answer" if self._happens("failed") else "")
         delay_ms = log_uniform(self._random, 100, LATE_MS_MAX) if self._happens("late") else 1
-        self._timeline.after(delay_ms, partial(self._step, node, process, survey))
+        self._timeline.after(delay_ms, partial(self._step, node, process, lookup))
 
     def _answer(self, address: str) -> Sighting | None:
         node = self._at.get(address)
@@ -114,10 +114,10 @@ class _World:
             return None
         return self._random.choice(node.shown) if self._happens("stale") else node.shown[-1]
 
-    def _step(self, node: _Node, process: Founding, survey: Survey) -> None:
+    def _step(self, node: _Node, process: Bootstrap, lookup: Lookup) -> None:
         if node.process is not process:
             return
-        process.step(survey, self._timeline.now)
+        process.step(lookup, self._timeline.now)
         is_torn = process.identity != node.disk and self._happens("torn")
         if not is_torn or chance(self._random, 0.5):
             self._store(node, process.identity)
@@ -131,14 +131,14 @@ class _World:
         if identity == before:
             return
         self._happened["given up"] += identity.given_up > before.given_up
-        self._happened["joined"] += identity.cluster is not None and not identity.founders
+        self._happened["joined"] += identity.cluster is not None and not identity.initial_voters
         disks = {each.disk.node: each.disk for each in self._nodes}
         if len(clusters := {each.cluster for each in disks.values() if each.cluster}) > 1:
             raise Violation("I27", f"there are the clusters {' and '.join(sorted(clusters))}")
-        for founder in (each for each in disks.values() if each.founders):
-            if len(founder.founders) < TERMS.expect:
-                raise Violation("I28", f"{founder.node} knows only the founders {', '.join(founder.founders)}")
-            if others := [name for name in founder.founders if disks[name].pledge != founder.pledge]:
+        for founder in (each for each in disks.values() if each.initial_voters):
+            if len(founder.initial_voters) < TERMS.expect:
+                raise Violation("I28", f"{founder.node} knows only the founders {', '.join(founder.initial_voters)}")
+            if others := [name for name in founder.initial_voters if disks[name].pledge != founder.pledge]:
                 raise Violation("I28", f"{founder.node} counts on {others[0]}, which has no such pledge")
 
     # -- faults --------------------------------------------------------------------------------------------------------

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from tests.simulation.foundings import simulate_founding
-from zraft.discovery import founding
+from zraft.discovery import bootstrap
 from zraft.simulation.violation import Violation
 
 pytestmark = pytest.mark.long
@@ -50,9 +50,9 @@ MISTAKES = {
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_foundings_find_a_mistake(mistake):
     right, wrong = MISTAKES[mistake]
-    source = inspect.getsource(founding)
+    source = inspect.getsource(bootstrap)
     assert source.count(right) == 1
-    changed = {"__name__": founding.__name__, **vars(founding)}
+    changed = {"__name__": bootstrap.__name__, **vars(bootstrap)}
     exec(source[source.index("class Founding:") :].replace(right, wrong), changed)
     with pytest.raises(Violation):
-        all(simulate_founding(seed, changed["Founding"]) for seed in SEEDS)
+        all(simulate_founding(seed, changed["Bootstrap"]) for seed in SEEDS)

@@ -65,7 +65,9 @@ class GivenScripts(LeaderScripts):
     def __init__(self, leaders: dict[Term, NodeId], leases: dict[Term, NodeId] | None = None) -> None:
         taken = leaders if leases is None else leases
         data = {term: entry_data(ScriptLease(term, node, 500, b"r" * 32, b"d" * 32)) for term, node in taken.items()}
-        committed = [Entry(term, index, EntryKind.OFFICE, 0, data[term]) for index, term in enumerate(sorted(data), 1)]
+        committed = [
+            Entry(term, index, EntryKind.SCRIPT_LEASE, 0, data[term]) for index, term in enumerate(sorted(data), 1)
+        ]
         super().__init__(leaders, committed, Counter())
 
 

@@ -17,7 +17,7 @@ class Run:
         self.fs = fs
         self.states = [State()]
         """The state after each acknowledged write."""
-        self.under_way: State | None = None
+        self.in_flight: State | None = None
         """The state after the write under way."""
 
     def live(self) -> None:
@@ -54,14 +54,14 @@ class Run:
         storage.close()
 
     def _write(self, storage: Storage, *writes) -> None:
-        self.under_way = self.states[-1].after(*writes)
+        self.in_flight = self.states[-1].after(*writes)
         storage.write(writes)
-        self.states.append(self.under_way)
-        self.under_way = None
+        self.states.append(self.in_flight)
+        self.in_flight = None
 
     def allowed(self) -> list[State]:
         """List what recovery may return: all acknowledged writes, and the one under way completely or not at all."""
-        return [self.states[-1], *([self.under_way] if self.under_way else [])]
+        return [self.states[-1], *([self.in_flight] if self.in_flight else [])]
 
 
 def crashed_at(point: int) -> Run | None:

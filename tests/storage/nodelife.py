@@ -48,7 +48,7 @@ class NodeLife:
         self.fs = fs
         self.held = HeldLease()
         """The state that is certainly durable."""
-        self._under_way: HeldLease | None = None
+        self._in_flight: HeldLease | None = None
         """The state after the write under way."""
         self.saved: list[Snapshot] = []
         """Snapshots reported as durable and still needed, oldest first."""
@@ -57,7 +57,7 @@ class NodeLife:
     @property
     def allowed(self) -> list[HeldLease]:
         """What recovery may return: all acknowledged writes, and the write under way completely or not at all."""
-        return [self.held, *([self._under_way] if self._under_way else [])]
+        return [self.held, *([self._in_flight] if self._in_flight else [])]
 
     # -- the log -------------------------------------------------------------------------------------------------------
 
@@ -80,9 +80,9 @@ class NodeLife:
         self._write(HeldLease(self.held.entries, hard_state), Write(next(_ids), term, hard_state))
 
     def _write(self, held: HeldLease, *writes: Write) -> None:
-        self._under_way = held
+        self._in_flight = held
         self.storage.write(writes)
-        self.held, self._under_way = held, None
+        self.held, self._in_flight = held, None
 
     # -- snapshots -----------------------------------------------------------------------------------------------------
 
@@ -122,12 +122,12 @@ class NodeLife:
         same = sum(1 for _ in itertools.takewhile(lambda pair: pair[0] == pair[1], zip(mine, entries, strict=False)))
         agrees = same == len(entries)
         held = HeldLease(mine if agrees else tuple(entries), self.held.hard_state)
-        self._under_way = (
+        self._in_flight = (
             held  # As soon as the snapshot has its name, a log that contradicts it counts no more (paper §7).
         )
         for number, piece in enumerate(_cut(data)[:pieces]):
             self.storage.receive(InstallSnapshot(term, snapshot, number * PIECE_BYTES, piece))
-        self._under_way = None
+        self._in_flight = None
         self._hear()
         if snapshot in self.saved:
             self.held = held
@@ -160,7 +160,7 @@ class NodeLife:
         assert held in self.allowed
         there = [each for each in recovered.snapshots if each.last.index >= recovered.base.index]
         assert all(each in there for each in self.saved if each.last.index >= recovered.base.index)
-        self.held, self._under_way = held, None
+        self.held, self._in_flight = held, None
         self.saved = there  # Older ones are about to be removed.
         if self.saved and self.saved[-1].last not in ids_in_the_log(recovered):
             self._begin_after(self.saved[-1], recovered.base.index + 1 if recovered.entries else None)

@@ -59,7 +59,7 @@ def test_recovered_write_is_durable_after_restart() -> None:
     for run in every_crash():
         fs = run.fs.after_kill()
         given = recovered_state(open_log(fs))
-        seen_unsynced = seen_unsynced or given == run.under_way
+        seen_unsynced = seen_unsynced or given == run.in_flight
         for seed, variant in enumerate(POWER_FAULTS):
             assert recovered_state(open_log(fs.after_power_loss(variant, seed))) == given
     assert seen_unsynced, "no crash left a write that was visible and not durable"

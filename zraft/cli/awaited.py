@@ -44,14 +44,14 @@ def awaited(config: Config, say: Callable[[str], None] = say_waiting) -> Config 
     if config.discovery.dns is None:
         return config
     from zraft.discovery.finding import located  # noqa: PLC0415 - most clusters list their nodes
-    from zraft.discovery.surveyor import surveyor_of  # noqa: PLC0415
+    from zraft.discovery.resolver import resolver_of  # noqa: PLC0415
 
-    surveyor, survey, said = surveyor_of(config), None, ""
+    resolver, lookup, said = resolver_of(config), None, ""
     with MonitorSignals() as signals:
         while not signals.ended:
-            survey = surveyor.wait(survey, _CHECK_EVERY_S)
+            lookup = resolver.wait(lookup, _CHECK_EVERY_S)
             try:
-                if surveyor.is_recent:
+                if resolver.is_recent:
                     return located(config)
             except ClusterReplaced:
                 raise

@@ -454,7 +454,7 @@ def _load_running(directory: Path | None, config_file: Path | None) -> Config:
         raise ConfigError(
             f"{settings.path}: is the file of a client; give zraft cluster commands on the host of a node"
         )
-    if settings.spans_machines:
+    if settings.spans_hosts:
         raise Unavailable(
             f"{settings.path}: no supervisor is running here; if systemd runs the node, use systemctl, and otherwise start it with:"
             " zraft cluster up"

@@ -13,7 +13,7 @@ from zraft.cli.options import NUMBER_MAX, SINCE_HELP, AsJson, ConfigFile, Timeou
 from zraft.cli.target import find_config
 from zraft.cli.terminal import Line, grid, text_or_dash
 from zraft.client.client import Client
-from zraft.client.history import Candidacy, Election
+from zraft.client.history import Candidacy, ElectionRecord
 from zraft.cluster.localrecords import LocalRecords
 from zraft.errors import NotFound
 from zraft.text import iso, wants_colour
@@ -59,7 +59,7 @@ def elections(
         raise client.history.silence
 
 
-def _as_keys(election: Election) -> dict[str, Any]:
+def _as_keys(election: ElectionRecord) -> dict[str, Any]:
     """Return an election for JSON: the values of the winner, if there is one, and all candidates."""
     candidates = [_candidate(candidacy) for candidacy in election.candidacies]
     won: dict[str, Any] = next((each for each in candidates if each["node"] == election.leader), {})
@@ -88,7 +88,7 @@ def _candidate(candidacy: Candidacy) -> dict[str, Any]:
     }
 
 
-def _lines(election: Election) -> list[Line]:
+def _lines(election: ElectionRecord) -> list[Line]:
     return [_line(election.term, candidacy) for candidacy in election.candidacies]
 
 

@@ -55,10 +55,10 @@ def init(
     try:
         state = options.not_started(settings, directory) if no_start else machine.start(timeout, process_start_ms())
     except ZraftError as error:
-        cure = (
+        fix = (
             f"the files are written, so continue with: zraft cluster up --detach{where}, then zraft token create{where}"
         )
-        raise type(error)(f"{error}; {cure}") from error
+        raise type(error)(f"{error}; {fix}") from error
     if is_private(machine.endpoints.peer):
         print_note(f"{machine.endpoints.peer} is a loopback address, so only nodes on this host can join")
     if as_json:

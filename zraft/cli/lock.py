@@ -59,7 +59,7 @@ def lock(
     timeout: flock.Timeout = None,
     conflict_code: flock.ConflictCode = None,
     script: flock.Script = None,
-    spares: flock.Close = False,
+    spares_children: flock.Close = False,
     verbose: flock.Verbose = False,
     config_file: ConfigFile = None,
 ) -> None:
@@ -96,7 +96,7 @@ def lock(
             raise typer.Exit(LOST if conflict_code is None else conflict_code)
         if verbose:
             say(f"getting the lock took {time.monotonic() - began:.3f} s")
-        code = guard.run(held, "spare" if spares else "end")
+        code = guard.run(held, "spare" if spares_children else "end")
     raise typer.Exit(code)
 
 
@@ -196,8 +196,8 @@ def released(lock: Lock) -> Iterator[Lock]:
 
 def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue, leftovers: Leftovers) -> Result:
     """Run the command for as long as the lease is certain."""
-    assert lock.turn is not None, "the lock is held"
-    lease = lock.turn.lease
+    assert lock.holder is not None, "the lock is held"
+    lease = lock.holder.lease
 
     def extend() -> None:
         if lease.lost.is_set():

@@ -19,7 +19,7 @@ from zraft import config as configuration
 from zraft.cli.options import AsJson, ConfigFile, Timeout
 from zraft.cli.streams import say
 from zraft.cli.target import chosen, config_here, find_config
-from zraft.client.transport.status import read_status, survey
+from zraft.client.transport.status import ask_nodes, read_status
 from zraft.config import Config
 from zraft.errors import ConfigError, NotFound, StorageError, Unavailable
 from zraft.machines.registry import DESCRIBERS, mount
@@ -179,7 +179,7 @@ def _fetch_range(config: Config, node: str, timeout_s: float, first: int, last: 
 
 def _ask(config: Config, node: str, timeout_s: float, count: int, until: int) -> Status:
     request = partial(StatusRequest, log=count, until=until)
-    reply = survey(config, request, nodes=[node], timeout_s=timeout_s)[node]
+    reply = ask_nodes(config, request, nodes=[node], timeout_s=timeout_s)[node]
     status = None if reply is None else read_status(reply.result)
     if status is None:
         raise Unavailable(

@@ -288,11 +288,11 @@ def endpoints_of(
 
 def _found_endpoints(config: Config, node: NodeId, given: Sequence[str | None]) -> Endpoints:
     """Return the endpoints of a node that is found by a name; raise InvalidRequest unless it answers there, or is a member."""
-    from zraft.discovery import members, surveyor  # noqa: PLC0415 - most clusters list their nodes
+    from zraft.discovery import members, resolver  # noqa: PLC0415 - most clusters list their nodes
 
     if any(given):
         raise ConfigError(f"{node} is found by {config.source}; leave out --peer, --client and --events")
-    sightings = filter(None, surveyor.surveyor_of(config).recent().answers.values())
+    sightings = filter(None, resolver.resolver_of(config).recent().answers.values())
     there = {each.node for each in sightings if each.cluster_id in (0, config.cluster_id)}
     known = {each.id for each in config.nodes}
     if node not in there | known:

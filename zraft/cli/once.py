@@ -51,17 +51,17 @@ def once(
         if work.is_done():
             return
         with released(work.lock) as held:
-            has_turn = guard.wait(held, 0.0 if nonblock else wait)
-            if work.is_done() or (nonblock and not has_turn):
+            has_acquired = guard.wait(held, 0.0 if nonblock else wait)
+            if work.is_done() or (nonblock and not has_acquired):
                 return
-            if not has_turn:
+            if not has_acquired:
                 say_not_free(held)
                 raise typer.Exit(LOST)
             if code := guard.run(held, "wait"):
                 raise typer.Exit(code)
-            assert held.turn is not None, "the lock is held"
+            assert held.holder is not None, "the lock is held"
             try:
-                work.record(held.turn)
+                work.record(held.holder)
             except LockLost as error:
                 say(str(error))
                 raise typer.Exit(LOST) from error

@@ -149,7 +149,7 @@ def _print_recovered(config: Config, plan: Plan, done: Recovered) -> None:
     if done.old_file is not None:
         print(f"the old list of nodes is in {done.old_file}")
     starting, adding = _start_command(config), "zraft cluster add 2"
-    if config.spans_machines:
+    if config.spans_hosts:
         adding = "zraft token create, and zraft join in new directories"
     elif "node run" in starting or not all(is_private(node.peer) for node in config.nodes):
         adding = "on their hosts, set join: true and zraft node run --join without data; then zraft member add"

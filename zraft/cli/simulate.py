@@ -202,7 +202,7 @@ def _untested(own: StateMachine, summary: Summary) -> str:
     """Return why runs without a failure say nothing of the user's machine; empty if they do."""
     if summary.failures or summary.machine.total(Ending.ACCEPTED):
         return ""
-    return f"no command was accepted, so the state machine was not tested; {calls_of(own).cure}"
+    return f"no command was accepted, so the state machine was not tested; {calls_of(own).fix}"
 
 
 def _commands_as_data(counts: CommandCounts, untested: str) -> dict[str, Any]:

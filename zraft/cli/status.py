@@ -14,8 +14,8 @@ from zraft.cli.supervised import processes as ask_supervisor
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
 from zraft.client.observe import drift
-from zraft.client.observe.headcount import STAYS_OUT
-from zraft.client.observe.verdict import Level, Process, Verdict, judge
+from zraft.client.observe.verdict import Level, ProcessState, Verdict, judge
+from zraft.client.observe.votercount import STAYS_OUT
 from zraft.client.transport.sides import main_side, split_brain
 from zraft.client.transport.status import StoreUse, ask_all, ask_statuses, differences, is_removed, machine_texts
 from zraft.config import Config
@@ -24,7 +24,7 @@ from zraft.errors import ConfigError, Unavailable
 from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire.generations import ORIGINAL
 from zraft.wire.names import present
-from zraft.wire.requests import Hindrance, Status
+from zraft.wire.requests import StallReason, Status
 from zraft.wire.scriptlease import LeaseView, ScriptRun
 
 app = typer.Typer(add_completion=False)
@@ -143,7 +143,7 @@ def _silent(config: Config, node: str | None) -> Unavailable:
 
 def _judged(config: Config, answers: Answers) -> Verdict:
     """Return how the cluster is. The supervisor is asked only if a node does not answer."""
-    processes: Mapping[str, Process] = {}
+    processes: Mapping[str, ProcessState] = {}
     if not all(answers.values()):
         processes = ask_supervisor(config)
     return judge(answers, processes)
@@ -199,7 +199,7 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
 def _warnings(status: Status, answers: Answers) -> list[str]:
     """Return the warnings of a node; in a split brain without the advice ``member replace``, which would mix the sides."""
     is_split = bool(status.lost_data and split_brain(answers))
-    return [each for each in status.warnings if not (is_split and Hindrance.LOST_DATA in each)]
+    return [each for each in status.warnings if not (is_split and StallReason.LOST_DATA in each)]
 
 
 def _secret_lines(answers: Answers) -> list[str]:

@@ -3,7 +3,7 @@
 import os
 from collections.abc import Mapping
 
-from zraft.client.observe.verdict import Process
+from zraft.client.observe.verdict import ProcessState
 from zraft.cluster.control import ControlClient, listens
 from zraft.config import Config
 from zraft.errors import ZraftError
@@ -13,7 +13,7 @@ ANSWER_S = 0.5
 _LOCAL = "ipc://"
 
 
-def processes(config: Config) -> Mapping[NodeId, Process]:
+def processes(config: Config) -> Mapping[NodeId, ProcessState]:
     """Return the state of each process; empty if no supervisor of this cluster runs here, or if it does not answer."""
     endpoint = config.supervisor.control
     if endpoint.startswith(_LOCAL) and not os.path.exists(endpoint.removeprefix(_LOCAL)):
@@ -25,4 +25,4 @@ def processes(config: Config) -> Mapping[NodeId, Process]:
             rows = control.ask("status", timeout_s=ANSWER_S).result["nodes"]
     except ZraftError:
         return {}
-    return {row["node"]: Process(row["state"], row["reason"]) for row in rows}
+    return {row["node"]: ProcessState(row["state"], row["reason"]) for row in rows}

@@ -12,7 +12,7 @@ from pathlib import Path
 from zraft import config
 from zraft.client.transport.ownnodes import use_own_nodes
 from zraft.client.transport.route import NO_MAJORITY_ADVICE
-from zraft.client.transport.status import refreshed, survey
+from zraft.client.transport.status import ask_nodes, refreshed
 from zraft.config import Config
 from zraft.config.environment import read_text
 from zraft.config.members import with_members
@@ -188,4 +188,4 @@ def chosen(config: Config, wanted: list[str]) -> list[str]:
 def _answers(candidate: Config) -> bool:
     if candidate.discovery.dns is not None:
         return True  # Whether it does is said in detail later.
-    return any(reply is not None for reply in survey(candidate, Hello, timeout_s=_PROBE_S).values())
+    return any(reply is not None for reply in ask_nodes(candidate, Hello, timeout_s=_PROBE_S).values())

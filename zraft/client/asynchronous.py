@@ -21,7 +21,7 @@ from zraft.client.calls.operations import Result
 from zraft.client.client import Client, Machine
 from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end
-from zraft.client.locks import Election, Lock, Turn
+from zraft.client.locks import Election, Lock, Waiter
 from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton
 from zraft.client.patterns.runs import Callbacks
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
@@ -438,7 +438,7 @@ class AsyncLock(_AsyncCandidate):
 
     def __init__(self, lock: Lock) -> None:
         super().__init__(lock)
-        self._blocks: dict[asyncio.Task[Any] | None, Turn | None] = {}
+        self._blocks: dict[asyncio.Task[Any] | None, Waiter | None] = {}
         """By task: the turn of the ``async with`` block that it has begun."""
 
     acquire = awaited(Lock.acquire)
@@ -452,8 +452,8 @@ class AsyncLock(_AsyncCandidate):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         # A generator can be closed by another task than that which has begun the block.
-        turn = self._blocks.pop(asyncio.current_task(), self._part.turn)
-        await call(self._part.end, turn, is_unwinding=error is not None)
+        waiter = self._blocks.pop(asyncio.current_task(), self._part.holder)
+        await call(self._part.end, waiter, is_unwinding=error is not None)
 
 
 class AsyncElection(_AsyncCandidate):

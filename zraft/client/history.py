@@ -15,7 +15,7 @@ import msgspec
 
 from zraft.client.calls.call import Call, NextQuery
 from zraft.client.calls.caller import Caller
-from zraft.client.observe.elections import ELECTION_KINDS, Candidacy, Election, merged_elections
+from zraft.client.observe.elections import ELECTION_KINDS, Candidacy, ElectionRecord, merged_elections
 from zraft.client.observe.eventlog import Past, Records, completed, merged, read_past
 from zraft.client.observe.leaderperiods import PERIOD_KINDS, LeaderPeriod, leader_periods
 from zraft.errors import InvalidRequest, Unavailable
@@ -25,7 +25,18 @@ from zraft.raft.types import NodeId, Term
 from zraft.wire.events import RECORDED, Event
 from zraft.wire.requests import From
 
-__all__ = ["Candidacy", "Election", "HistoryClient", "HookRun", "LeaderPeriod", "hook_runs", "merged_elections"]
+Election = ElectionRecord
+"""The released name of `ElectionRecord`."""
+__all__ = [
+    "Candidacy",
+    "Election",
+    "ElectionRecord",
+    "HistoryClient",
+    "HookRun",
+    "LeaderPeriod",
+    "hook_runs",
+    "merged_elections",
+]
 
 Note = Callable[[str], None]
 """Called with a line about each node whose events are missing."""
@@ -55,7 +66,7 @@ class HistoryClient:
 
     def elections(
         self, term: Term | None = None, *, note: Note = _ignore_note, unconfirmed: bool = False
-    ) -> list[Election]:
+    ) -> list[ElectionRecord]:
         """Return all elections, or that of one term, oldest first; terms without any record are left out.
 
         With `unconfirmed`, return what the nodes that answer have recorded if there is no leader to confirm it. Then

@@ -41,7 +41,7 @@ class Loss(threading.Event):
 
     _lease: "weakref.ref[Lease] | None" = None
     _process = 0
-    _has_run_out = False
+    _has_expired = False
 
     def __init__(self) -> None:
         super().__init__()
@@ -60,11 +60,11 @@ class Loss(threading.Event):
 
     def is_set(self) -> bool:
         """Return whether the lease may have ended."""
-        if self._lease is not None and not self._has_run_out:
+        if self._lease is not None and not self._has_expired:
             lease = self._lease()
             if self._process != this_process() or lease is None or lease.valid_until_ms <= boot_ms():
-                self._has_run_out = True
-        return self._has_run_out or super().is_set()
+                self._has_expired = True
+        return self._has_expired or super().is_set()
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait until the lease may have ended; return False if that is not so in time."""
@@ -112,7 +112,7 @@ class Lease:
         self.ttl_s = ttl_s
         self.lost: threading.Event = Loss()
         self.on_renewal: Callable[[], None] | None = None
-        self.turn: object = None
+        self.waiter: object = None
         """The turn of a lock that the lease stands for."""
         self.cause: ZraftError | None = None
         """The `ClusterReplaced` or `AccessDenied` for which it is lost, if it is."""

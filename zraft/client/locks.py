@@ -7,7 +7,7 @@ none asks anything meanwhile. The keys are laid out as etcd's clients do: the na
 The revision in which a program's key was created is its token. It rises with each turn. Send it along with everything that
 the lock protects, and refuse lower ones there: then a program that has lost its lock without noticing can do no harm.
 
-`Place` decides, and uses no thread, socket or clock. `Turn` drives it with the steps of a program, and the simulator in virtual time.
+`QueueEntry` decides, and uses no thread, socket or clock. `Waiter` drives it with the steps of a program, and the simulator in virtual time.
 """
 
 import logging
@@ -39,29 +39,29 @@ from zraft.system.host import this_process
 
 LOOK_S = 0.5
 """How often a call that waits for another one of the same object looks whether that is lost."""
-_STRANGER = (
+_FOREIGN_KEY = (
     "lock %s waits for the key %s, which is not of its line; each key below %s keeps it taken, so choose another name"
 )
 _log = logging.getLogger(__name__)
 
 
-def key_in_line(name: bytes, lease: int) -> bytes:
+def queue_key(name: bytes, lease: int) -> bytes:
     """Return the key with which the holder of a lease stands in a line."""
     return b"%b/%x" % (name, lease)
 
 
-def look_at_line(name: bytes, token: int) -> Range:
+def predecessor_range(name: bytes, token: int) -> Range:
     """Return the query for the key that was created in revision `token`, and the one before it in the line."""
-    line = name + b"/"
+    prefix = name + b"/"
     return Range(
-        line, end_of_prefix(line), limit=2, order=Field.CREATED, descending=True, keys_only=True, created=(0, token)
+        prefix, end_of_prefix(prefix), limit=2, order=Field.CREATED, descending=True, keys_only=True, created=(0, token)
     )
 
 
-class Place(ABC):
+class QueueEntry(ABC):
     """A place in the line for `name`: what to ask the store, and what its answers mean.
 
-    A driver sends `joining`, and then `looking` until `has_turn`. Between two looks it waits for `watch_before`.
+    A driver sends `enqueue_transaction`, and then `position_query` until `has_acquired`. Between two looks it waits for `watch_before`.
     From the first look on, the lease counts as lost as soon as the key has gone. In the end it calls `end`, or `leave` without a turn.
 
     Attributes
@@ -72,8 +72,8 @@ class Place(ABC):
 
     def __init__(self, name: str | bytes, lease: Lease) -> None:
         self.lease = lease
-        self.line = raw(name) + b"/"
-        self.key = key_in_line(raw(name), lease.number)
+        self.prefix = raw(name) + b"/"
+        self.key = queue_key(raw(name), lease.number)
         self.token = 0
         self.behind = b""
         """The key that was before this one last."""
@@ -82,25 +82,25 @@ class Place(ABC):
         self._own: Watch | None = None
         """The changes of this program's key."""
 
-    def joining(self, value: bytes) -> Nested:
+    def enqueue_transaction(self, value: bytes) -> Nested:
         """Return the transaction that joins the line."""
         absent = Compare(self.key, "create_revision", "=", 0)
         return Nested(when=[absent], then=[Put(self.key, value, self.lease)], otherwise=[Get(self.key)])
 
-    def joined(self, result: TransactionResult) -> None:
-        """Take the token from the result of `joining`."""
+    def enqueued(self, result: TransactionResult) -> None:
+        """Take the token from the result of `enqueue_transaction`."""
         self.token = result.revision
         if not result.succeeded:  # This program has joined already, with the same lease.
             (known,) = result.results
             assert isinstance(known, Read), "a transaction answers each operation in turn"
             self.token = known.found.entries[0].create_revision
 
-    def looking(self) -> Range:
+    def position_query(self) -> Range:
         """Return the query for this program's key and the one before it."""
-        return look_at_line(self.line[:-1], self.token)
+        return predecessor_range(self.prefix[:-1], self.token)
 
-    def has_turn(self, found: Found, now_ms: float) -> bool:
-        """Return whether the answer to `looking` gives this program its turn; if so, begin to watch its key.
+    def has_acquired(self, found: Found, now_ms: float) -> bool:
+        """Return whether the answer to `position_query` gives this program its turn; if so, begin to watch its key.
 
         Raises
         ------
@@ -141,7 +141,7 @@ class Place(ABC):
                 wake()
                 return
             with suppress(Compacted, ClusterReplaced, AccessDenied):  # If that happens just now, this is called again.
-                if self._may_be_turn(changes):
+                if self._may_acquire(changes):
                     wake()
 
         changes.on_change, self.lease.on_news = look, look_at_lease
@@ -156,7 +156,7 @@ class Place(ABC):
     def _watch_ahead(self, revision: int) -> Watch:
         return self._watch(self.behind, revision)
 
-    def _may_be_turn(self, changes: Watch) -> bool:
+    def _may_acquire(self, changes: Watch) -> bool:
         return _shows_removal(changes)
 
     def leave(self) -> Future[None] | None:
@@ -175,13 +175,13 @@ class Place(ABC):
         if self._own is not None:
             self._own.on_change = None
             self._own.close()
-        self.lease.turn = None
+        self.lease.waiter = None
 
     def _watch_own_key(self, revision: int) -> None:
         """Count the lease as lost as soon as another program deletes the key, since the next turn then begins."""
         self._own = self._watch(self.key, revision)
         self._own.on_change = self._look_at_own_key
-        self.lease.turn = self  # So that the watch lasts as long as the lease, also if the program forgets its lock.
+        self.lease.waiter = self  # So that the watch lasts as long as the lease, also if the program forgets its lock.
         self._look_at_own_key()  # Something may have come before.
 
     def _look_at_own_key(self) -> None:
@@ -224,10 +224,10 @@ class Place(ABC):
         """Have a key removed, and return at once."""
 
 
-def proclaiming(turn: Place, value: bytes) -> Nested:
+def proclaim_transaction(waiter: QueueEntry, value: bytes) -> Nested:
     """Return the transaction that replaces the value of a leader; it succeeds only while that has its key."""
-    still = Compare(turn.key, "create_revision", "=", turn.token)
-    return Nested(when=[still], then=[Put(turn.key, value, turn.lease)])
+    still = Compare(waiter.key, "create_revision", "=", waiter.token)
+    return Nested(when=[still], then=[Put(waiter.key, value, waiter.lease)])
 
 
 def _shows_removal(changes: Watch) -> bool:
@@ -269,13 +269,13 @@ class Attempt:
         return Wait(self.woken, None if seconds == inf else max(0.0, seconds))
 
 
-class Turn(Place):
+class Waiter(QueueEntry):
     """A place in the line that a program takes through its client, and the turn that comes of it."""
 
     def __init__(self, caller: Caller, name: str | bytes, lease: Lease) -> None:
         super().__init__(name, lease)
         self._caller, self._kv = caller, KeyValueClient(caller)
-        self._stranger = b""
+        self._foreign_key = b""
         """The last key that it has warned of."""
         self.log = _log
 
@@ -287,10 +287,15 @@ class Turn(Place):
         Unavailable
             The lease was lost while waiting, or the key was deleted.
         """
-        while not self.has_turn((yield from steps(self._kv.read)(self.looking())), boot_ms()):
-            if not re.fullmatch(rb"[0-9a-f]+", self.behind.removeprefix(self.line)) and self.behind != self._stranger:
-                self._stranger = self.behind
-                self.log.warning(_STRANGER, printable(self.line[:-1]), printable(self.behind), printable(self.line))
+        while not self.has_acquired((yield from steps(self._kv.read)(self.position_query())), boot_ms()):
+            if (
+                not re.fullmatch(rb"[0-9a-f]+", self.behind.removeprefix(self.prefix))
+                and self.behind != self._foreign_key
+            ):
+                self._foreign_key = self.behind
+                self.log.warning(
+                    _FOREIGN_KEY, printable(self.prefix[:-1]), printable(self.behind), printable(self.prefix)
+                )
             yield from self._before_waiting(attempt)
             may_wait = attempt.prepare_sleep()
             overtime_s = 0.0 if may_wait else (yield from self._overtime_s())
@@ -306,7 +311,7 @@ class Turn(Place):
 
     def _before_waiting(self, attempt: Attempt) -> Program[None]:
         if attempt.until == inf:
-            check_endless_wait(self._caller, self.line[:-1])
+            check_endless_wait(self._caller, self.prefix[:-1])
         yield from ()
 
     def _overtime_s(self) -> Program[float]:
@@ -316,7 +321,7 @@ class Turn(Place):
 
     def _front(self, count: int) -> Program[list[KeyValue]]:
         """Return the first entries of the queue."""
-        query = Range(self.line, end_of_prefix(self.line), limit=count, order=Field.CREATED)
+        query = Range(self.prefix, end_of_prefix(self.prefix), limit=count, order=Field.CREATED)
         return (yield from steps(self._kv.read)(query)).entries
 
     def note(self, kind: str, *, holds: bool) -> bytes:
@@ -341,6 +346,10 @@ class Turn(Place):
             self._kv.submit_delete(key)
 
 
+Place, Turn = QueueEntry, Waiter
+"""The released names of `QueueEntry` and `Waiter`."""
+
+
 class _Candidate:
     """The common part of `Lock` and `Election`: joins the line, and leaves it.
 
@@ -361,7 +370,7 @@ class _Candidate:
         self._caller, self._name, self._ttl_s = caller, name, ttl_s
         self._kind = kind
         self._kv = KeyValueClient(caller)
-        self._by_process: dict[int, tuple[deque[Attempt], dict[Turn, Attempt]]] = {}
+        self._by_process: dict[int, tuple[deque[Attempt], dict[Waiter, Attempt]]] = {}
         """A forked process has neither the turn of its parent, nor the calls that wait there."""
         self.token = 0
         self.lost = Loss()
@@ -376,29 +385,29 @@ class _Candidate:
         return self._by_process.setdefault(this_process(), (deque(), {}))[0]
 
     @property
-    def _turns(self) -> dict[Turn, Attempt]:
+    def _holders(self) -> dict[Waiter, Attempt]:
         """The present turn, if any. Of several threads that end it, one takes it from here."""
         return self._by_process.setdefault(this_process(), (deque(), {}))[1]
 
     @property
-    def turn(self) -> Turn | None:
+    def holder(self) -> Waiter | None:
         """The present turn; None if there is none."""
-        return next(iter(self._turns.copy()), None)
+        return next(iter(self._holders.copy()), None)
 
     @operation
     def join(
         self, value: bytes, timeout_s: float | None, given_up: threading.Event, *, in_block: bool = False
-    ) -> Program[Turn | None]:
+    ) -> Program[Waiter | None]:
         """Wait for a turn; return None, and leave the line, if it does not come in time, or after `give_up`."""
-        attempt, turn = Attempt(timeout_s, given_up, in_block), None
+        attempt, waiter = Attempt(timeout_s, given_up, in_block), None
         try:
             self._attempts.append(attempt)
-            if (yield from self._wait_for_place(attempt)):
-                turn = yield from self._wait_in_line(value, attempt)
-            return turn
+            if (yield from self._wait_for_earlier_attempts(attempt)):
+                waiter = yield from self._wait_in_queue(value, attempt)
+            return waiter
         finally:
-            if turn is None:
-                self._give_place(attempt)
+            if waiter is None:
+                self._end_attempt(attempt)
 
     @operation
     def wait_lost(self, timeout_s: float | None = None) -> Program[bool]:
@@ -420,75 +429,81 @@ class _Candidate:
                 attempt.woken.ring()
 
     @operation
-    def end(self, turn: Turn | None, *, is_unwinding: bool = False) -> Program[None]:
+    def end(self, waiter: Waiter | None, *, is_unwinding: bool = False) -> Program[None]:
         """End a turn, so that the next one comes; do nothing if it has ended. For `is_unwinding`, see `UNWINDING_S`."""
-        if turn is None or (attempt := self._turns.pop(turn, None)) is None:
+        if waiter is None or (attempt := self._holders.pop(waiter, None)) is None:
             return
         try:
-            yield from awaiting_end(turn.end(), is_unwinding=is_unwinding)
+            yield from awaiting_end(waiter.end(), is_unwinding=is_unwinding)
         finally:
-            self._give_place(attempt)
+            self._end_attempt(attempt)
 
-    def _wait_for_place(self, attempt: Attempt) -> Program[bool]:
+    def _wait_for_earlier_attempts(self, attempt: Attempt) -> Program[bool]:
         """Wait until no other call has the place of this object; return False if the attempt ends first."""
         while True:
             may_wait, first = attempt.prepare_sleep(), self._attempts[0]
             if first is attempt:
                 return True
-            if self._turns and self.lost.is_set() and not first.in_block:
+            if self._holders and self.lost.is_set() and not first.in_block:
                 # Its holder may still look at `lost` and `token`, so that no other call may replace them.
                 raise Unavailable("this object has lost its turn, and not given it back; release it first, or resign")
             if not may_wait:
                 return False
             yield attempt.sleep(LOOK_S)
 
-    def _give_place(self, attempt: Attempt) -> None:
+    def _end_attempt(self, attempt: Attempt) -> None:
         self._attempts.remove(attempt)
         with suppress(IndexError):
             self._attempts[0].woken.ring()
 
-    def _wait_in_line(self, value: bytes, attempt: Attempt) -> Program[Turn | None]:
+    def _wait_in_queue(self, value: bytes, attempt: Attempt) -> Program[Waiter | None]:
         if self.lost.is_set():
             self.lost = Loss()
-        turn = self._new_turn((yield from steps(LeaseClient(self._caller).grant)(self._ttl_s)))
+        waiter = self._new_waiter((yield from steps(LeaseClient(self._caller).grant)(self._ttl_s)))
         if self._kind:  # That logger has no `NullHandler`, so a line that is blocked for ever shows without any setup.
-            turn.log = logging.getLogger(f"zraft.{self._kind}")
+            waiter.log = logging.getLogger(f"zraft.{self._kind}")
         try:
-            self._caller.keeper.before_joining(turn.lease, raw(self._name))
-            turn.joined((yield from self._join_line(turn, value)))
+            self._caller.keeper.before_joining(waiter.lease, raw(self._name))
+            waiter.enqueued((yield from self._enqueue(waiter, value)))
             self.has_joined = True
-            if (yield from turn.wait(attempt)):
+            if (yield from waiter.wait(attempt)):
                 if self._kind:
-                    noted = yield from self._transact(proclaiming(turn, turn.note(self._kind, holds=True)))
-                    turn.check_lease(boot_ms(), has_key=noted.succeeded)
-                turn.lease.report_loss_to(self.lost)
-                self.token, self._turns[turn] = turn.token, attempt
-                return turn
+                    noted = yield from self._transact(proclaim_transaction(waiter, waiter.note(self._kind, holds=True)))
+                    waiter.check_lease(boot_ms(), has_key=noted.succeeded)
+                waiter.lease.report_loss_to(self.lost)
+                self.token, self._holders[waiter] = waiter.token, attempt
+                return waiter
         except BaseException:
-            turn.leave()
+            waiter.leave()
             raise
-        self.behind = turn.behind
-        yield from awaiting_end(turn.leave())
+        self.behind = waiter.behind
+        yield from awaiting_end(waiter.leave())
         return None
 
-    def _new_turn(self, lease: Lease) -> Turn:
-        return Turn(self._caller, self._name, lease)
+    def _new_waiter(self, lease: Lease) -> Waiter:
+        return Waiter(self._caller, self._name, lease)
 
-    def _join_line(self, turn: Turn, value: bytes) -> Program[TransactionResult]:
+    def _enqueue(self, waiter: Waiter, value: bytes) -> Program[TransactionResult]:
         if self._kind:
-            return (yield from self._transact(turn.joining(turn.note(self._kind, holds=False))))
-        joining = turn.joining(value)
+            return (yield from self._transact(waiter.enqueue_transaction(waiter.note(self._kind, holds=False))))
+        enqueue_transaction = waiter.enqueue_transaction(value)
         try:
-            return (yield from self._transact(with_note(joining, self._caller.limits, is_lock=isinstance(self, Lock))))
+            return (
+                yield from self._transact(
+                    with_note(enqueue_transaction, self._caller.limits, is_lock=isinstance(self, Lock))
+                )
+            )
         except AccessDenied:
             if isinstance(self, Lock):
                 raise
-        return (yield from self._transact(joining))  # The note of a candidate lies outside the prefix of this key.
+        return (
+            yield from self._transact(enqueue_transaction)
+        )  # The note of a candidate lies outside the prefix of this key.
 
     def _transact(self, parts: Nested) -> Program[TransactionResult]:
         return steps(self._kv.transaction)(when=parts.when, then=parts.then, otherwise=parts.otherwise)
 
-    def _take_turn(self, value: bytes, timeout_s: float | None) -> Program[bool]:
+    def _acquire(self, value: bytes, timeout_s: float | None) -> Program[bool]:
         return (yield from steps(self.join)(value, timeout_s, threading.Event())) is not None
 
 
@@ -497,7 +512,7 @@ class Lock(_Candidate):
 
     def __init__(self, caller: Caller, name: str | bytes, ttl_s: float, *, kind: str = "") -> None:
         super().__init__(caller, name, ttl_s, kind=kind)
-        self._blocks: dict[int, Turn | None] = {}
+        self._blocks: dict[int, Waiter | None] = {}
         """By thread: the turn of the ``with`` block that it has begun."""
 
     @operation
@@ -510,12 +525,12 @@ class Lock(_Candidate):
 
         The time does not count while no node answers: then it raises an error after the time that each call may take.
         """
-        return self._take_turn(b"", waiting_time(timeout_s, timeout, blocking))
+        return self._acquire(b"", waiting_time(timeout_s, timeout, blocking))
 
     @operation
     def release(self) -> Program[None]:
         """Give the lock to the next in line, also if another thread has acquired it; it does no harm to call this again."""
-        return steps(self.end)(self.turn)
+        return steps(self.end)(self.holder)
 
     def __enter__(self) -> Self:
         self._blocks[threading.get_ident()] = self.join(b"", None, threading.Event(), in_block=True)
@@ -525,7 +540,7 @@ class Lock(_Candidate):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         # A generator can be closed by another thread than that which has begun the block.
-        self.end(self._blocks.pop(threading.get_ident(), self.turn), is_unwinding=error is not None)
+        self.end(self._blocks.pop(threading.get_ident(), self.holder), is_unwinding=error is not None)
 
 
 class Election(_Candidate):
@@ -537,18 +552,18 @@ class Election(_Candidate):
 
         To replace the value later, call `proclaim`.
         """
-        return self._take_turn(value, timeout_s)
+        return self._acquire(value, timeout_s)
 
     @operation
     def proclaim(self, value: bytes) -> Program[bool]:
         """Replace the value that the others see; return False if this program does not lead."""
-        turn = None if self.lost.is_set() else self.turn
-        return turn is not None and (yield from self._transact(proclaiming(turn, value))).succeeded
+        waiter = None if self.lost.is_set() else self.holder
+        return waiter is not None and (yield from self._transact(proclaim_transaction(waiter, value))).succeeded
 
     @operation
     def resign(self) -> Program[None]:
         """Let the next one lead; it does no harm to call this again."""
-        return steps(self.end)(self.turn)
+        return steps(self.end)(self.holder)
 
     @operation
     def leader(self) -> Program[bytes | None]:
@@ -577,9 +592,11 @@ class Election(_Candidate):
 
         For 0, and for a revision that is compacted, it is the present one.
         """
-        line = raw(self._name) + b"/"
+        prefix = raw(self._name) + b"/"
         try:
-            found = yield from steps(self._kv.read)(Range(line, end_of_prefix(line), revision, 1, order=Field.CREATED))
+            found = yield from steps(self._kv.read)(
+                Range(prefix, end_of_prefix(prefix), revision, 1, order=Field.CREATED)
+            )
         except InvalidRequest:
             if not revision:
                 raise

@@ -128,8 +128,8 @@ class Proxy:
         if name.startswith("__") or not hasattr(kind, name):
             raise AttributeError(f"{kind.__name__} has no command or query {name!r}", name=name, obj=self)
         if inspect.isroutine(getattr(kind, name)):
-            cure = "mark it with @zraft.query, or with @zraft.command if it changes the state"
-            raise AttributeError(f"{kind.__name__}.{name} is a plain method, which only the nodes can call; {cure}")
+            fix = "mark it with @zraft.query, or with @zraft.command if it changes the state"
+            raise AttributeError(f"{kind.__name__}.{name} is a plain method, which only the nodes can call; {fix}")
         raise AttributeError(
             f"{kind.__name__}.{name} is on the nodes; to read it, write a @zraft.query that returns it"
         )

@@ -156,7 +156,7 @@ def _wait(cluster: SupervisedCluster, request: Request) -> Steps:
     """Wait for a leader. If the other nodes are on machines that may start later, it is enough that this one runs."""
 
     def runs_alone() -> bool:
-        return cluster.config.spans_machines and not cluster.stopping and bool(cluster.statuses_since(since_ms))
+        return cluster.config.spans_hosts and not cluster.stopping and bool(cluster.statuses_since(since_ms))
 
     def stays_out() -> bool:
         return not cluster.stopping and any(each.stays_out for each in cluster.statuses_since(since_ms).values())
@@ -187,7 +187,7 @@ def _down(cluster: SupervisedCluster, request: Request) -> Steps:
         raise ZraftError(
             f"{stopped}, but their scripts have left what this user cannot end: {', '.join(cluster.survivors)}; end it as root"
         )
-    where = " on this host" if cluster.config.spans_machines else ""
+    where = " on this host" if cluster.config.spans_hosts else ""
     return Answer(f"{stopped}; no process of the cluster is left{where}")
 
 
@@ -276,7 +276,7 @@ def _which(cluster: SupervisedCluster, request: Request) -> Steps:
 
 def _add(cluster: SupervisedCluster, request: Request) -> Steps:
     """Add a node to the configuration and start it; the client then makes it a member."""
-    if cluster.config.spans_machines:
+    if cluster.config.spans_hosts:
         raise InvalidRequest("nodes join this cluster with a token: zraft token create, then zraft join on their host")
     name = request.node or nodelist.next_name(cluster.config)
     if name not in cluster.nodes:
@@ -346,7 +346,7 @@ def _node(cluster: SupervisedCluster, request: Request) -> Generator[Wait, bool,
     known = ", ".join(cluster.nodes)
     if not name and len(cluster.nodes) == 1:
         return cluster.nodes[known]
-    if cluster.config.spans_machines:
+    if cluster.config.spans_hosts:
         found = _by_role((yield from _poll(cluster)), name) if name == Role.LEADER else None
         if found is None:
             raise InvalidRequest(f"{name}: this host runs only {known}; give this command on the host of that node")

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any
 
-from zraft.client.transport.status import ask_all, survey
+from zraft.client.transport.status import ask_all, ask_nodes
 from zraft.config import Config
 from zraft.errors import InvalidRequest, NotFound, Unavailable
 from zraft.raft.types import NodeId
@@ -126,7 +126,7 @@ def cut_links(config: Config, links: Links, not_running: Container[NodeId] = ())
     def send(node: NodeId) -> Reply | None:
         lost_to, deaf_to = (tuple(sorted(nodes)) for nodes in links[node])
         request = partial(LinkFaults, lost_to=lost_to, deaf_to=deaf_to)
-        return survey(config, request, nodes=[node], timeout_s=ANSWER_S)[node]
+        return ask_nodes(config, request, nodes=[node], timeout_s=ANSWER_S)[node]
 
     with ThreadPoolExecutor(len(links)) as pool:  # In parallel, so that a silent node does not delay the others.
         replies = dict(zip(links, pool.map(send, links), strict=True))

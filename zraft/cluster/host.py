@@ -206,11 +206,11 @@ def _check_ports(settings: Config, environment: Mapping[str, str]) -> None:
                 " an address in the network, or add --bind 0.0.0.0"
             )
         if (error := bind_error(host.strip("[]"), int(port))) is not None:
-            cure = _CURES.get(error.errno or 0, f"{error.strerror}; choose another address")
-            raise ConfigError(f"cannot listen on {address}: {cure}")
+            fix = _FIXES.get(error.errno or 0, f"{error.strerror}; choose another address")
+            raise ConfigError(f"cannot listen on {address}: {fix}")
 
 
-_CURES = {
+_FIXES = {
     errno.EADDRINUSE: "the port is in use; a node takes the port of --listen and the next two, so choose others",
     errno.EADDRNOTAVAIL: "this host does not have that address; give --listen one that it has, or behind NAT add --bind 0.0.0.0",
     errno.EACCES: "only root may use that port; choose one from 1024 up",

@@ -53,7 +53,7 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
 def _entered(machine: Machine, token: Token) -> Config:
     """Return the configuration that an earlier join has written; raise `ConfigError` if it is of another node."""
     settings, path = config.load(machine.directory.file, env=machine.environment), machine.directory.path
-    if settings.cluster_id != token.cluster_id or not settings.spans_machines:
+    if settings.cluster_id != token.cluster_id or not settings.spans_hosts:
         raise ConfigError(
             f"{path}: holds another cluster ({settings.cluster.name}, {settings.cluster_id:016x}), which is left as it is;"
             " choose another directory with --dir"

@@ -213,7 +213,7 @@ def supervise(
                 environment=launch.environment,
                 process_start_ms=process_start_ms,
                 record=processes.add,
-                report=VerdictLines(printer.plain).look if steps and not launch.settings.spans_machines else None,
+                report=VerdictLines(printer.plain).look if steps and not launch.settings.spans_hosts else None,
             )
             code = supervisor.run()
             if supervisor.failure:
@@ -388,7 +388,7 @@ def _notes(settings: Config, options: UpOptions, warnings: list[str]) -> tuple[s
 def _reuse_note(directory: RunDirectory, settings: Config) -> str:
     has_data = any(settings.data_directory(node.id).exists() for node in settings.nodes)
     what = "data" if has_data else "configuration"
-    if settings.spans_machines:
+    if settings.spans_hosts:
         return f"using existing {what} of {settings.nodes[0].id} in {directory.path}"
     count = len(settings.nodes)
     return f"using existing {what} of {count} node{'s' if count > 1 else ''} in {directory.path} (--fresh starts over)"

@@ -61,7 +61,7 @@ def order(config: Config, moves: Mapping[NodeId, Endpoints], environment: Mappin
 def _check_kind(config: Config) -> None:
     if config.discovery.dns is not None:
         raise ConfigError(f"the nodes are found by {config.source}, at whichever address; there is nothing to move")
-    if not config.spans_machines:
+    if not config.spans_hosts:
         raise ConfigError(
             f"{config.path} lists the nodes by hand; correct their endpoints in that file on each host, and restart them"
         )

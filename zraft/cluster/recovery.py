@@ -311,7 +311,7 @@ def plan(config: Config, survivors: Iterable[Survivor], node: NodeId | None = No
     if not readable:
         raise _no_readable_log(config, survivors)
     best = max(readable, key=lambda survivor: survivor.last)
-    membership = best.membership or Membership(config.founders)
+    membership = best.membership or Membership(config.initial_voters)
     here = {
         survivor.node
         for survivor in readable

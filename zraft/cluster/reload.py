@@ -92,7 +92,7 @@ class Reload:
             yield "security.secret_file", f"nodes with and without a secret cannot reach each other; run {_AGAIN}"
         if new.security.key is not None and new.security.secret_file is None:
             yield "security.key", "is for clients; remove it, and write their files with zraft key create"
-        if new.spans_machines != old.spans_machines:
+        if new.spans_hosts != old.spans_hosts:
             yield "membership.file", f"changes the kind of the cluster; undo the edit, or run {_AGAIN}"
         for name in sorted({each.id for each in old.nodes} - {each.id for each in new.nodes}):
             yield (

@@ -101,7 +101,7 @@ def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[str
     confirm
         Called with the text of `failures_after_removal`, if there is one; raises an error if nothing may be removed.
     """
-    if settings.spans_machines:
+    if settings.spans_hosts:
         raise InvalidRequest(
             f"the nodes run on several hosts: zraft member remove {node}, then zraft cluster down on its host"
         )

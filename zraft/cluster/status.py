@@ -7,7 +7,7 @@ import zmq
 from zraft.client.transport.status import Elected, elected, is_removed, leading, read_status
 from zraft.cluster.nodestate import ManagedNode, State
 from zraft.config import Config, listening
-from zraft.config.endpoints import on_this_machine
+from zraft.config.endpoints import on_this_host
 from zraft.raft.types import NodeId
 from zraft.wire.link import Channel, Connector
 from zraft.wire.requests import Outcome, Status, StatusRequest
@@ -51,7 +51,7 @@ class StatusPoller:
     def connect(self, node_id: NodeId, now_ms: float) -> None:
         """Connect to a process that has just been started."""
         self.disconnect(node_id)
-        endpoint = on_this_machine(listening(self.config, node_id, env=self._environment).client)
+        endpoint = on_this_host(listening(self.config, node_id, env=self._environment).client)
         connection = self._connections[node_id] = _Connection(Channel(self._connector, endpoint, node_id), now_ms)
         self._poller.register(connection.channel.socket, zmq.POLLIN)
 
@@ -207,7 +207,7 @@ def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dic
 
 def ready_text(config: Config, found: Elected, seconds: float) -> str:
     """Return the line that says that the nodes of a configuration are ready, whether they are all or not."""
-    if config.spans_machines:
+    if config.spans_hosts:
         return f"cluster ready: {found.leader} leads term {found.term} (here: {', '.join(found.agreeing)}, {seconds:.1f} s)"
     return ready_line(found, len(config.nodes), seconds)
 

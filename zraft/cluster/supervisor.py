@@ -12,7 +12,7 @@ from random import Random
 
 import zmq
 
-from zraft.client.observe.verdict import Process, Verdict, judge
+from zraft.client.observe.verdict import ProcessState, Verdict, judge
 from zraft.client.transport.status import Elected, leading
 from zraft.cluster import status
 from zraft.cluster.commands import Task, steps
@@ -169,7 +169,7 @@ class Supervisor:
 
     def elected(self) -> Elected | None:
         """Return the leader, once the cluster is ready."""
-        if self.config.spans_machines:
+        if self.config.spans_hosts:
             return status.followed_leader(self.nodes, self._statuses())
         return status.ready_leader(self.nodes, self._statuses())
 
@@ -178,7 +178,7 @@ class Supervisor:
         statuses = self._statuses()
         if out := next((each.stays_out for each in statuses.values() if each.stays_out), ""):
             return out
-        if self.config.spans_machines and statuses:
+        if self.config.spans_hosts and statuses:
             return status.own_diagnosis(next(iter(statuses.values())))
         return status.diagnosis(self.nodes, statuses)
 
@@ -210,7 +210,7 @@ class Supervisor:
         """Start to stop all nodes."""
         if self._shutdown is None:
             self._gateways.stop()
-            leader = None if self.config.spans_machines else leading(self._statuses())  # Another machine can take over.
+            leader = None if self.config.spans_hosts else leading(self._statuses())  # Another machine can take over.
             self._shutdown = Shutdown(
                 self.nodes,
                 leader.node if leader else None,
@@ -361,7 +361,7 @@ class Supervisor:
     @property
     def _runs_gateways(self) -> bool:
         """Not before the cluster is ready, since the nodes need the processor; but other machines may stay down for long."""
-        return self._ready or (self.config.spans_machines and any(node.answered for node in self.nodes.values()))
+        return self._ready or (self.config.spans_hosts and any(node.answered for node in self.nodes.values()))
 
     def _report_readiness(self) -> None:
         """Print once that the cluster is ready, or log why it is not; shut down when all nodes have failed, or a class has."""
@@ -389,7 +389,7 @@ class Supervisor:
 
     def _verdict(self) -> Verdict:
         statuses = self._statuses()
-        processes = {node.id: Process(node.state.value, node.reason) for node in self.nodes.values()}
+        processes = {node.id: ProcessState(node.state.value, node.reason) for node in self.nodes.values()}
         return judge({name: statuses.get(name) for name in self.nodes}, processes)
 
     def _advance_tasks(self) -> None:

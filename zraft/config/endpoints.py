@@ -99,7 +99,7 @@ def split_listener(text: str) -> tuple[str, int | None]:
     return match["host"], None if match["port"] is None else int(match["port"])
 
 
-def on_this_machine(text: str) -> str:
+def on_this_host(text: str) -> str:
     """Return an endpoint that is bound to every address as one to which this machine can connect."""
     return text.replace("tcp://0.0.0.0:", "tcp://127.0.0.1:").replace("tcp://[::]:", "tcp://[::1]:")
 

@@ -315,12 +315,12 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return {node.id: node for node in self.nodes}[node_id]
 
     @property
-    def founders(self) -> tuple[NodeId, ...]:
+    def initial_voters(self) -> tuple[NodeId, ...]:
         """The nodes that start a new cluster: all without `join`."""
         return tuple(node.id for node in self.nodes if not node.join)
 
     @property
-    def spans_machines(self) -> bool:
+    def spans_hosts(self) -> bool:
         """Whether this describes one machine of several, as after ``zraft init`` and ``zraft join``."""
         return self.membership.file is not None
 

@@ -26,7 +26,7 @@ _COMMENT = re.compile(r"(?:^|\s)#")
 """A key in Z85 may have a ``#``, but not as its first character."""
 _NEW = "new"
 """The last word of the comment of the secret that is replacing the others."""
-_CURE = "copy the file from a node, or make one for a new cluster: zraft secret create FILE"
+_FIX = "copy the file from a node, or make one for a new cluster: zraft secret create FILE"
 
 
 def read_secret(path: str | Path, *, once: bool = False) -> tuple[KeyPair, ...]:
@@ -48,11 +48,11 @@ def _read(path: str | Path, *, once: bool = False) -> dict[KeyPair, str]:
         try:
             found |= {pair_of(key.strip()): "".join(comment)} if key else {}
         except ValueError as error:
-            raise ConfigError(f"{path}:{number}: {error}; {_CURE}") from None
+            raise ConfigError(f"{path}:{number}: {error}; {_FIX}") from None
         if len(found) > KEYS_MAX:
             raise ConfigError(f"{path}: the secret file has more than {KEYS_MAX} keys; remove the old ones")
     if not found:
-        raise ConfigError(f"{path}: the secret file has no key; {_CURE}")
+        raise ConfigError(f"{path}: the secret file has no key; {_FIX}")
     return found
 
 

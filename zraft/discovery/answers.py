@@ -6,7 +6,7 @@ shrinks or gets new addresses has no returns, so its newest answer counts alone,
 
 Counting together is safe, since it only adds addresses, and each is asked afresh who answers there:
 
-- A founding never relies on a whole answer. It needs `expect` pledges, and holds for any addresses (`founding`). More addresses
+- A founding never relies on a whole answer. It needs `expect` pledges, and holds for any addresses (`bootstrap`). More addresses
   make a list longer or delay it; two lists that share a node still do.
 - A member is gone only if its address is missing (`replica.autopilot`). More addresses delay a removal, and never cause one.
 """

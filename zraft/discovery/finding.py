@@ -8,9 +8,9 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.config import Config, Limits
+from zraft.discovery.lookup import Lookup, Sighting
 from zraft.discovery.members import node_of
-from zraft.discovery.survey import Sighting, Survey
-from zraft.discovery.surveyor import Surveyor, surveyor_of
+from zraft.discovery.resolver import Resolver, resolver_of
 from zraft.errors import ClusterReplaced, KeyRefused, Unavailable
 from zraft.raft.types import NodeId
 from zraft.text import one_line
@@ -43,7 +43,7 @@ class _Hello(msgspec.Struct, frozen=True):
     limits: dict[str, int] = {}
 
 
-def cluster_in(survey: Survey, surveyor: Surveyor, cluster_id: int = 0) -> Found:
+def cluster_in(lookup: Lookup, resolver: Resolver, cluster_id: int = 0) -> Found:
     """Return the cluster with this id; for 0, the only one, or else that of the replica on this host.
 
     Raises
@@ -55,37 +55,37 @@ def cluster_in(survey: Survey, surveyor: Surveyor, cluster_id: int = 0) -> Found
     Unavailable
         It is not there; the message says what is.
     """
-    if survey.refusal:
-        raise KeyRefused(survey.refusal)
+    if lookup.refusal:
+        raise KeyRefused(lookup.refusal)
     clusters: dict[int, dict[NodeId, Sighting]] = {}
-    for each in survey.answers.values():
+    for each in lookup.answers.values():
         if each is not None and each.cluster_id:
             clusters.setdefault(each.cluster_id, {})[each.node] = each
     if len(clusters) > 1 and not cluster_id:
-        cluster_id = _local_cluster(survey)
+        cluster_id = _local_cluster(lookup)
     if cluster_id in clusters or (len(clusters) == 1 and not cluster_id):
         return _described(clusters[cluster_id or next(iter(clusters))].values())
     if not clusters:
-        raise Unavailable(_absence(survey, surveyor))
+        raise Unavailable(_absence(lookup, resolver))
     listed = " and ".join(f"{id:016x} ({_some(nodes)})" for id, nodes in sorted(clusters.items()))
     if not cluster_id:
         raise Unavailable(
-            f"the name {surveyor.name} leads to {len(clusters)} different clusters: {listed}; stop the nodes of the wrong one,"
+            f"the name {resolver.name} leads to {len(clusters)} different clusters: {listed}; stop the nodes of the wrong one,"
             " or choose one with ZRAFT_CLUSTER_ID or cluster.id"
         )
-    if survey.failure or None in survey.answers.values():
-        raise Unavailable(f"no node of cluster {cluster_id:016x} answers at the name {surveyor.name}; only {listed}")
+    if lookup.failure or None in lookup.answers.values():
+        raise Unavailable(f"no node of cluster {cluster_id:016x} answers at the name {resolver.name}; only {listed}")
     raise ClusterReplaced(
-        f"the name {surveyor.name} leads to cluster {listed}, not to {cluster_id:016x}: that one was replaced; open a new"
+        f"the name {resolver.name} leads to cluster {listed}, not to {cluster_id:016x}: that one was replaced; open a new"
         " client, or start the command again, with the configuration of the new cluster"
     )
 
 
-def _local_cluster(survey: Survey) -> int:
+def _local_cluster(lookup: Lookup) -> int:
     """Return the id of the cluster that has a replica in this container or on this host; 0 unless there is exactly one."""
     local = {
         each.cluster_id
-        for address, each in survey.answers.items()
+        for address, each in lookup.answers.items()
         if each is not None and each.host in ("", socket.gethostname()) and is_own(address.strip("[]"))
     }
     return local.pop() if len(local) == 1 else 0
@@ -105,16 +105,16 @@ def _described(sightings: Collection[Sighting]) -> Found:
     return Found(best.cluster_id, one_line(hello.cluster), members, limits, staying)
 
 
-def _absence(survey: Survey, surveyor: Surveyor) -> str:
-    name, empty = surveyor.name, [each for each in survey.answers.values() if each is not None]
+def _absence(lookup: Lookup, resolver: Resolver) -> str:
+    name, empty = resolver.name, [each for each in lookup.answers.values() if each is not None]
     if empty:
         return f"the nodes at the name {name} have no cluster yet{waiting_for(min(empty, key=lambda each: each.node).hello)}"
-    if survey.obstacle:
-        return f"a node at the name {name} {survey.obstacle}; see zraft status on a node"
-    if survey.failure:
-        return f"the name {name} cannot be looked up: {survey.failure}; start the nodes, or correct the name"
+    if lookup.obstacle:
+        return f"a node at the name {name} {lookup.obstacle}; see zraft status on a node"
+    if lookup.failure:
+        return f"the name {name} cannot be looked up: {lookup.failure}; start the nodes, or correct the name"
     return (
-        f"no node answers at the name {name} ({_some(survey.answers)}; port {surveyor.port + 1}); start the nodes, or correct"
+        f"no node answers at the name {name} ({_some(lookup.answers)}; port {resolver.port + 1}); start the nodes, or correct"
         " discovery.dns and discovery.port"
     )
 
@@ -140,8 +140,8 @@ def located(config: Config) -> Config:
 
     It waits for a survey, unless there is a recent one. Raises like `cluster_in`.
     """
-    surveyor = surveyor_of(config)
-    found = cluster_in(surveyor.recent(), surveyor, chosen_id(config))
+    resolver = resolver_of(config)
+    found = cluster_in(resolver.recent(), resolver, chosen_id(config))
     return msgspec.structs.replace(
         config,
         cluster=msgspec.structs.replace(config.cluster, id=f"{found.cluster_id:016x}", name=found.name),
@@ -165,32 +165,32 @@ def relocated(config: Config) -> Config:
         return config
 
 
-class SurveyReader:
+class LookupReader:
     """Reads the surveys for one user that must not wait; `cluster_id` is as for `cluster_in`."""
 
-    def __init__(self, surveyor: Surveyor, cluster_id: int) -> None:
-        self.surveyor, self.cluster_id = surveyor, cluster_id
+    def __init__(self, resolver: Resolver, cluster_id: int) -> None:
+        self.resolver, self.cluster_id = resolver, cluster_id
         self.trouble: Unavailable | KeyRefused | None = None
         """Why the last survey that was read has not shown the cluster."""
-        self._read: Survey | None = None
+        self._read: Lookup | None = None
 
     @property
     def has_news(self) -> bool:
         """Whether there is a survey of the present that has not been read."""
-        return self.surveyor.newest is not self._read and self.surveyor.is_recent
+        return self.resolver.newest is not self._read and self.resolver.is_recent
 
     def read(self) -> Found | None:
         """Return the cluster in the newest survey; None if there is no new one, or `trouble`."""
-        if not self.has_news or (survey := self.surveyor.newest) is None:
+        if not self.has_news or (lookup := self.resolver.newest) is None:
             return None
-        self._read, self.trouble = survey, None
+        self._read, self.trouble = lookup, None
         try:
-            return cluster_in(survey, self.surveyor, self.cluster_id)
+            return cluster_in(lookup, self.resolver, self.cluster_id)
         except (Unavailable, KeyRefused) as error:
             self.trouble = error.with_traceback(None)
             return None
 
 
-def surveys_for(config: Config) -> SurveyReader:
+def lookups_for(config: Config) -> LookupReader:
     """Return a reader for a configuration with `discovery.dns`."""
-    return SurveyReader(surveyor_of(config), chosen_id(config))
+    return LookupReader(resolver_of(config), chosen_id(config))

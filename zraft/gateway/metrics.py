@@ -19,9 +19,9 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from zraft.client.observe.headcount import Headcount, headcount
+from zraft.client.observe.votercount import VoterCount, voter_count
 from zraft.client.transport.sides import split_brain
-from zraft.client.transport.status import TIMEOUT_S, StoreUse, survey
+from zraft.client.transport.status import TIMEOUT_S, StoreUse, ask_nodes
 from zraft.client.transport.status import differences as known_differences
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import FRESH_S, Backend, Statuses
@@ -55,7 +55,7 @@ class Reading(NamedTuple):
     """None also if its version does not count."""
     differences: Sequence[Difference] | None = None
     """Those of the whole cluster, since a gateway may speak for the leader alone; None if no node answers."""
-    voters: Headcount | None = None
+    voters: VoterCount | None = None
     """Which voters of the cluster are up; None if they cannot be asked."""
     certificates: Mapping[str, float] | None = None
     """As `Tls.ends`; None without TLS."""
@@ -164,7 +164,7 @@ class _Collected(Collector):
             yield ends
 
 
-def _from_voters(count: Headcount) -> Iterator[Metric]:
+def _from_voters(count: VoterCount) -> Iterator[Metric]:
     text = "SPLIT BRAIN: whether two generations of the cluster serve."
     yield GaugeMetricFamily("zraft_split_brain", text, bool(split_brain(count.known)))
     text = "Whether each voter answers this gateway, and counts for a majority."
@@ -316,7 +316,7 @@ async def read(backend: Backend) -> Reading:
     if statuses is None:
         return own
     differences = known_differences(statuses.values()) if any(statuses.values()) else None
-    return own._replace(differences=differences, voters=headcount(statuses))
+    return own._replace(differences=differences, voters=voter_count(statuses))
 
 
 async def _read_all(backend: Backend) -> Statuses | None:
@@ -329,7 +329,9 @@ async def _read_all(backend: Backend) -> Statuses | None:
 async def _read_own(backend: Backend) -> Reading:
     try:
         status = await backend.own_status()
-        replies = await backend.run(survey, backend.config, CountersRequest, nodes=[status.node], timeout_s=TIMEOUT_S)
+        replies = await backend.run(
+            ask_nodes, backend.config, CountersRequest, nodes=[status.node], timeout_s=TIMEOUT_S
+        )
     except (Unavailable, AccessDenied):
         return Reading(None, None)
     return Reading(status, _decode(replies[status.node]))

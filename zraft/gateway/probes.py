@@ -23,7 +23,7 @@ from fastapi.responses import JSONResponse, PlainTextResponse
 
 from zraft import __version__
 from zraft.client.observe.health import EMPTY_READ, trouble, why_not_ready
-from zraft.client.transport.status import TIMEOUT_S, ask_statuses, survey
+from zraft.client.transport.status import TIMEOUT_S, ask_nodes, ask_statuses
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import Backend
 from zraft.gateway.shared import Shared
@@ -101,7 +101,7 @@ class Health:
         config = self._backend.config
         if all(each.id != node for each in config.nodes):
             return f"{node} is no member any more"
-        reply = (await self._backend.run(survey, config, EMPTY_READ, nodes=[node], timeout_s=timeout_s))[node]
+        reply = (await self._backend.run(ask_nodes, config, EMPTY_READ, nodes=[node], timeout_s=timeout_s))[node]
         if reply is None:
             return f"{node} does not answer"
         return await self._ask_writes(reply.leader) if reply.outcome == Outcome.DONE else f"{node}: {reply.message}"

@@ -27,7 +27,7 @@ class Flaw(NamedTuple):
 
     text: str
     path: str
-    mend: str
+    fix: str
     """The command that mends it, without the path."""
     is_error: bool = True
 
@@ -56,11 +56,11 @@ def describe(flaws: Iterable[Flaw]) -> str:
     texts = [flaw.text for flaw in found[:_NAMED_MAX]]
     if len(found) > _NAMED_MAX:
         texts.append(f"and {len(found) - _NAMED_MAX} more")
-    if found[0].is_error and any(_is_read_only(flaw.path) for flaw in found if flaw.mend != MAKE_EXECUTABLE):
+    if found[0].is_error and any(_is_read_only(flaw.path) for flaw in found if flaw.fix != MAKE_EXECUTABLE):
         return f"{', '.join(texts)}; {ON_READ_ONLY_MOUNT}"
     commands = [
-        f"{mend} {shlex.join(flaw.path for flaw in found if flaw.mend == mend)}"
-        for mend in dict.fromkeys(flaw.mend for flaw in found)
+        f"{fix} {shlex.join(flaw.path for flaw in found if flaw.fix == fix)}"
+        for fix in dict.fromkeys(flaw.fix for flaw in found)
     ]
     advice = f" ({WITHOUT_MODES}); run" if found[0].is_error else "; safer"
     return f"{', '.join(texts)}{advice}: {' && '.join(commands)}"

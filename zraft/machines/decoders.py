@@ -10,10 +10,10 @@ Decoded = TypeVar("Decoded")
 
 
 @overload
-def lazy_decoder(hint: type[Decoded]) -> Callable[[Any], Decoded]: ...
+def lazy_decoder(annotation: type[Decoded]) -> Callable[[Any], Decoded]: ...
 @overload
-def lazy_decoder(hint: Any) -> Callable[[Any], Any]: ...
-def lazy_decoder(hint: Any) -> Callable[[Any], Any]:
+def lazy_decoder(annotation: Any) -> Callable[[Any], Any]: ...
+def lazy_decoder(annotation: Any) -> Callable[[Any], Any]:
     """Return a function that decodes MessagePack to a type."""
-    decoder = functools.cache(lambda: msgspec.msgpack.Decoder(hint))
+    decoder = functools.cache(lambda: msgspec.msgpack.Decoder(annotation))
     return lambda data: decoder().decode(data)

@@ -11,7 +11,7 @@ import sys
 from zraft.errors import UnfitMachine, ZraftError
 from zraft.machines.errortext import text_of
 from zraft.machines.featurelevel import OWN_MACHINES
-from zraft.machines.machine import Errand
+from zraft.machines.machine import ScheduledCommand
 from zraft.text import one_line
 from zraft.wire.requests import ANSWERS_BYTES_MAX, BATCH_BYTES_MAX, REFUSALS, Answer
 
@@ -91,17 +91,17 @@ def describe_error(error: BaseException) -> str:
     return one_line(f"{type(error).__name__}: {text}"[:SHOWN_MAX])
 
 
-def check_errand(errand: Errand | None) -> Errand | None:
-    """Return `errand`; raise TypeError or ValueError if the leader could not propose it."""
-    if errand is None:
+def check_scheduled(scheduled: ScheduledCommand | None) -> ScheduledCommand | None:
+    """Return `scheduled`; raise TypeError or ValueError if the leader could not propose it."""
+    if scheduled is None:
         return None
-    if not isinstance(errand, Errand):
-        raise TypeError(f"errand() returned {type(errand).__name__}; it must return an Errand or None")
-    if type(errand.due_ms) is not int or not isinstance(errand.command, bytes):
+    if not isinstance(scheduled, ScheduledCommand):
+        raise TypeError(f"errand() returned {type(scheduled).__name__}; it must return an Errand or None")
+    if type(scheduled.due_ms) is not int or not isinstance(scheduled.command, bytes):
         raise TypeError("errand() returned an Errand whose due_ms is not an int or whose command is not bytes")
-    if errand.due_ms > _TIME_MAX_MS or len(errand.command) > BATCH_BYTES_MAX:
+    if scheduled.due_ms > _TIME_MAX_MS or len(scheduled.command) > BATCH_BYTES_MAX:
         raise ValueError("errand() returned an Errand whose due_ms or command is too large")
-    return errand
+    return scheduled
 
 
 def stack_depth() -> int:

@@ -27,7 +27,7 @@ Data format 8 also adds the commit index and the generation file (`zraft.storage
 
 A log is replayed at the levels at which it was written. So the rules of each level stay, with the texts of their refusals.
 
-**Users' machines** come into force in the same way, from level 5 on. Each member reports an `Edition` of each of its machines: the
+**Users' machines** come into force in the same way, from level 5 on. Each member reports an `Schema` of each of its machines: the
 version of the class, and the names of its commands and fields. What all members have, the leader appends to the command of the level.
 `user.versions` keeps what is in force.
 """
@@ -37,7 +37,7 @@ from collections.abc import Iterable
 import msgspec
 
 from zraft.errors import ConfigError, StorageError
-from zraft.raft.types import FEATURE_LEVEL, Editions
+from zraft.raft.types import FEATURE_LEVEL, Schemas
 from zraft.text import one_line
 
 MACHINE = "requires-zraft-0.2"
@@ -53,7 +53,7 @@ MACHINES_FROM = {"zraft/keys": KEYS}
 """The level at which a newer machine begins. Below it, the machine is in no entry, snapshot or comparison of states."""
 encode = msgspec.msgpack.Encoder(order="deterministic").encode
 _decode = msgspec.msgpack.Decoder(int).decode
-_decode_editions = msgspec.msgpack.Decoder(Editions).decode
+_decode_schemas = msgspec.msgpack.Decoder(Schemas).decode
 
 
 def describe(command: bytes) -> str:
@@ -61,28 +61,28 @@ def describe(command: bytes) -> str:
     try:
         return f"feature level {_decode(command)}"
     except msgspec.MsgspecError:
-        return _describe_editions(command)
+        return _describe_schemas(command)
 
 
-def _describe_editions(command: bytes) -> str:
+def _describe_schemas(command: bytes) -> str:
     try:
-        editions = _decode_editions(command)
+        schemas = _decode_schemas(command)
     except (msgspec.MsgspecError, UnicodeDecodeError):
         return f"not a feature level ({len(command)} B)"
-    return one_line("in force: " + ", ".join(f"version {each.version} of {name}" for name, each in editions.items()))
+    return one_line("in force: " + ", ".join(f"version {each.version} of {name}" for name, each in schemas.items()))
 
 
-def commands(level: int, editions: Editions) -> list[bytes]:
+def commands(level: int, schemas: Schemas) -> list[bytes]:
     """Return the commands of the entry that brings a level and users' machines into force; also their part of a snapshot."""
-    return [encode(level), encode(editions)] if editions else [encode(level)]
+    return [encode(level), encode(schemas)] if schemas else [encode(level)]
 
 
-def read_all(given: Iterable[bytes]) -> tuple[int, Editions]:
+def read_all(given: Iterable[bytes]) -> tuple[int, Schemas]:
     """Return the arguments of `commands`; raises as `read` does."""
     first, *others = given
     level = read(first)
     try:
-        return level, _decode_editions(others[0]) if others else {}
+        return level, _decode_schemas(others[0]) if others else {}
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise StorageError(f"not the machines in force: {error}") from error
 

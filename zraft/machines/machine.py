@@ -65,7 +65,7 @@ class Applied(msgspec.Struct, frozen=True, gc=False):
     time_ms: int
     """Cluster time in milliseconds: never decreases, and is not wall-clock time."""
     session: int
-    """Number of the client's session; 0 if no client sent the command: for an `Errand`, or a call of an `Observer`."""
+    """Number of the client's session; 0 if no client sent the command: for an `ScheduledCommand`, or a call of an `Observer`."""
     leader: NodeId | None
     """The leader of `term`."""
     membership: Membership | None
@@ -80,16 +80,16 @@ class Applied(msgspec.Struct, frozen=True, gc=False):
     def require(self, version: int) -> None:
         """Refuse the command unless this version is in force. The caller learns which nodes lack it."""
         if self.version < version:
-            raise not_in_force(f"version {version}")
+            raise schema_not_enabled(f"version {version}")
 
 
-NOT_IN_FORCE, NOT_ENABLED = " is not in force", " is not enabled"
+SCHEMA_NOT_ENABLED, NOT_ENABLED = " is not in force", " is not enabled"
 """The end of the replicated refusal, which must never change; and how a leader explains that refusal to a client."""
 
 
-def not_in_force(name: str) -> InvalidRequest:
+def schema_not_enabled(name: str) -> InvalidRequest:
     """Return the refusal for something of a user's machine that not all nodes have; the same on old and new nodes."""
-    return InvalidRequest(name + NOT_IN_FORCE)
+    return InvalidRequest(name + SCHEMA_NOT_ENABLED)
 
 
 class StateMachine(Protocol):
@@ -137,7 +137,7 @@ class Observer(Protocol):
         """Note that `membership` is in force from here on; `at.membership` is that membership already."""
 
 
-class Errand(msgspec.Struct, frozen=True, gc=False):
+class ScheduledCommand(msgspec.Struct, frozen=True, gc=False):
     """A command that a state machine asks the leader to propose."""
 
     due_ms: int
@@ -146,11 +146,15 @@ class Errand(msgspec.Struct, frozen=True, gc=False):
     """The command for `apply`, which gets it with session 0."""
 
 
+Errand = ScheduledCommand
+"""The released name of `ScheduledCommand`."""
+
+
 @runtime_checkable
 class Proactive(Protocol):
     """Optional interface of a state machine that needs commands without a client request, at a set time or at once."""
 
-    def errand(self, random: Random) -> Errand | None:
+    def errand(self, random: Random) -> ScheduledCommand | None:
         """Return the next command that the leader should propose, or None; must not change the state.
 
         The leader calls this after it has applied entries, and proposes the command once cluster time has reached

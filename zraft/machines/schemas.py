@@ -2,14 +2,14 @@
 
 import re
 
-from zraft.raft.types import Edition, Editions
+from zraft.raft.types import Schema, Schemas
 
 EXACT = "the codec of zraft 0.11"
 """Is in the edition of each class from feature level 6 on. Until it is in force, the `legacy` codec is used."""
 GRAPHS = "the codec of zraft 0.12"
 """The same from feature level 7 on; see `Rules.is_current`."""
 AS = " as "
-"""In an `Edition`, joins the name of a field or argument and a kind of value that it takes."""
+"""In an `Schema`, joins the name of a field or argument and a kind of value that it takes."""
 AS_ANYTHING = f"{AS}anything"
 """Follows the name of one that has `Any` in its hint."""
 AS_DEFAULT = f"{AS}optional with"
@@ -22,11 +22,11 @@ _WIDER = {"['\"].*": "str", r"-?\d+": "int", "True|False": "bool", "a tuple of .
 
 
 def wider_kind(kind: str) -> str:
-    """Return the kind of value in an `Edition` that includes another; empty if there is none."""
+    """Return the kind of value in an `Schema` that includes another; empty if there is none."""
     return next((name for pattern, name in _WIDER.items() if re.fullmatch(pattern, kind)), "")
 
 
-def missing_from(own: Edition, other: Edition) -> list[str]:
+def missing_from(own: Schema, other: Schema) -> list[str]:
     """Return, in words, what `other` has and `own` lacks. A class within it may have gone as a whole."""
     if own == other:
         return []
@@ -37,8 +37,8 @@ def missing_from(own: Edition, other: Edition) -> list[str]:
         owner, is_kind, kind = name.partition(AS)
         if not is_kind or owner not in names:
             return not is_kind
-        if AS_DEFAULT not in name:  # If a wider kind is there, the `hints` decide.
-            return not name.endswith(AS_VARYING) and not (other.hints and _may_cover(own, owner, kind, other))
+        if AS_DEFAULT not in name:  # If a wider kind is there, the `annotations` decide.
+            return not name.endswith(AS_VARYING) and not (other.annotations and _may_cover(own, owner, kind, other))
         if name in other.extras:
             return owner + AS_VARYING not in names
         return not any(each.startswith(owner + AS_FIELDS) for each in other.extras)
@@ -49,7 +49,7 @@ def missing_from(own: Edition, other: Edition) -> list[str]:
     return version + [name for name, owner in zip(missing, owners, strict=True) if not owner or owner in records]
 
 
-def _may_cover(own: Edition, owner: str, kind: str, other: Edition) -> bool:
+def _may_cover(own: Schema, owner: str, kind: str, other: Schema) -> bool:
     """Return whether a field or argument takes a kind of value that includes a kind of another edition."""
     has_new_row = any(
         each.startswith((f"{owner}{AS}(", f"{owner}{AS}a tuple of")) for each in own.all_names - other.all_names
@@ -57,6 +57,6 @@ def _may_cover(own: Edition, owner: str, kind: str, other: Edition) -> bool:
     return owner + AS_ANYTHING in own.all_names or (owner + AS + wider_kind(kind) in own.all_names and not has_new_row)
 
 
-def lacks_any(offered: Editions, required: Editions) -> bool:
+def lacks_any(offered: Schemas, required: Schemas) -> bool:
     """Return whether a node that has the `offered` schemas lacks a required state machine, or a part of one."""
     return any(name not in offered or missing_from(offered[name], each) for name, each in required.items())

@@ -110,8 +110,8 @@ def read_snapshot(
         while name := records.next().decode():
             section = records.section()
             if name == featurelevel.MACHINE:
-                level, editions = featurelevel.read_all(section)
-                own.replace(editions)
+                level, schemas = featurelevel.read_all(section)
+                own.replace(schemas)
                 continue
             if name not in machines:
                 raise StorageError(f"the snapshot holds the state machine {name!r}, which is not mounted; mount it")
@@ -124,7 +124,7 @@ def read_snapshot(
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise StorageError(f"the snapshot is damaged: {error}; restore it from another node") from error
     records.expect_end()
-    unused = own.offered.keys() - own.in_force.keys() if level >= featurelevel.OWN_MACHINES else set()
+    unused = own.offered.keys() - own.enabled.keys() if level >= featurelevel.OWN_MACHINES else set()
     if unused:
         own.forget_observations()
     for name in sorted(set(machines) - restored - unused):

@@ -34,12 +34,12 @@ from zraft.machines.kv.keyspace import KeySpace
 from zraft.machines.kv.store import KeyValueStore
 from zraft.machines.machine import (
     Applied,
-    Errand,
     Evolving,
     Lease,
     Numbering,
     Observer,
     Proactive,
+    ScheduledCommand,
     StateMachine,
 )
 from zraft.machines.quota import Quota
@@ -52,13 +52,13 @@ from zraft.machines.work import SLICE_ITEMS, Work, finish
 from zraft.raft.types import (
     ENTRY_BYTES,
     Ballot,
-    Editions,
     Entry,
     EntryId,
     EntryKind,
     Index,
     Membership,
     NodeId,
+    Schemas,
     Term,
     decode_membership,
 )
@@ -231,7 +231,7 @@ class Machines:
             self.membership = decode_membership(entry.data)
             for name, observer in self._observers:
                 observer.membership_changed(self.membership, self._at(entry, 0, name))
-        elif entry.kind == EntryKind.OFFICE and not self.lease_state.apply(entry.data, entry.term, entry.time_ms):
+        elif entry.kind == EntryKind.SCRIPT_LEASE and not self.lease_state.apply(entry.data, entry.term, entry.time_ms):
             return Result(Outcome.INVALID, message="not a change of the script lease")
         return _NOTHING
 
@@ -322,9 +322,9 @@ class Machines:
             self.handover, self.last_handover = None, handover.Completed(command.machine, difference)
         return _NOTHING
 
-    def _raise_level(self, level: int, editions: Editions, entry: Entry) -> Result:
+    def _raise_level(self, level: int, schemas: Schemas, entry: Entry) -> Result:
         """Use new features from here on. A later leader may have proposed the same again."""
-        self.own.add(editions, self.feature_level, level)
+        self.own.add(schemas, self.feature_level, level)
         self.handover = None
         if level > self.feature_level:
             self.feature_level = level
@@ -496,10 +496,10 @@ class Machines:
         """Names of the machines that may have errands."""
         return [name for name in self._proactive if self.has_begun(name)]
 
-    def errand(self, name: str, random: Random) -> Errand | None:
+    def next_scheduled(self, name: str, random: Random) -> ScheduledCommand | None:
         """Return the next errand of a proactive machine; None if it has none or fails."""
         try:
-            return failures.check_errand(self._proactive[name].errand(random))
+            return failures.check_scheduled(self._proactive[name].errand(random))
         except BaseException as error:  # noqa: BLE001 - otherwise it would stop every leader in turn
             failures.reraise_ctrl_c(error)
             self._report_failure(name, error)
@@ -539,7 +539,7 @@ class Machines:
         head = SnapshotHead(self.index, self.term, self.time_ms, *replicated)
         parts = [(name, snapshot_of(name, machine)) for name, machine in self._machines.items() if self.has_begun(name)]
         if self.feature_level:
-            parts.append((featurelevel.MACHINE, iter(featurelevel.commands(self.feature_level, self.own.in_force))))
+            parts.append((featurelevel.MACHINE, iter(featurelevel.commands(self.feature_level, self.own.enabled))))
         parts.sort(key=itemgetter(0))
         if self.feature_level >= featurelevel.OWN_MACHINES:  # A class that is too old must not get to read its part.
             parts.sort(key=lambda part: part[0] != featurelevel.MACHINE)

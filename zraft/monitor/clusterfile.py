@@ -4,7 +4,7 @@ import os
 
 from zraft import config
 from zraft.config import Config
-from zraft.discovery.finding import surveys_for
+from zraft.discovery.finding import lookups_for
 from zraft.errors import ClusterReplaced, ConfigError
 
 
@@ -14,13 +14,13 @@ class ClusterFile:
     def __init__(self, loaded: Config) -> None:
         self._loaded = loaded
         self._changed_ns = _changed_ns(loaded.path)
-        self._surveys = None if loaded.discovery.dns is None else surveys_for(loaded)
+        self._lookups = None if loaded.discovery.dns is None else lookups_for(loaded)
 
     def is_replaced(self) -> bool:
         """Return whether the file has another cluster id than when it was loaded."""
-        if self._surveys is not None:
-            self._surveys.read()
-            return isinstance(self._surveys.trouble, ClusterReplaced)
+        if self._lookups is not None:
+            self._lookups.read()
+            return isinstance(self._lookups.trouble, ClusterReplaced)
         now_ns = _changed_ns(self._loaded.path)
         if now_ns in (self._changed_ns, 0):
             return False

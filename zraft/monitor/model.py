@@ -10,10 +10,10 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.client.history import hook_runs
-from zraft.client.observe.elections import Election, merged_elections
-from zraft.client.observe.headcount import headcount
+from zraft.client.observe.elections import ElectionRecord, merged_elections
 from zraft.client.observe.leaderperiods import leader_periods
-from zraft.client.observe.verdict import Level, Process, Verdict, groups_of, judge
+from zraft.client.observe.verdict import Level, ProcessState, Verdict, groups_of, judge
+from zraft.client.observe.votercount import voter_count
 from zraft.client.transport.status import newest, read_status
 from zraft.cluster.processlog import LOST
 from zraft.monitor.clusterview import ClusterView, Row
@@ -42,7 +42,7 @@ class Scene(NamedTuple):
     nodes: list[NodeRow]
     happened: list[Happening]
     """Oldest first."""
-    elections: list[Election]
+    elections: list[ElectionRecord]
     """Oldest first."""
     groups: list[list[NodeId]]
     """The nodes that reach each other, if a test has cut the network; else empty."""
@@ -101,7 +101,7 @@ class MonitorModel:
         """When each status arrived."""
         self._scripts: dict[NodeId, tuple[float, ScriptRun]] = {}
         """The newest run of the leader script, and since when it has been so, if only recorded events tell that."""
-        self._processes: dict[NodeId, Process] = {}
+        self._processes: dict[NodeId, ProcessState] = {}
         self._processes_at: dict[NodeId, int] = {}
         """When the supervisor has recorded that, in milliseconds since 1970."""
         self._gone: dict[NodeId, NodeId] = {}
@@ -147,10 +147,12 @@ class MonitorModel:
         elif is_past:
             pass  # It says nothing of the present.
         elif event.kind == "process":
-            what, before = str(event.data.get("what")), self._processes.get(event.node, Process("running"))
+            what, before = str(event.data.get("what")), self._processes.get(event.node, ProcessState("running"))
             reason = before.reason if what == "started" else str(event.data.get("reason", ""))
             restarts = event.data.get("planned") or (what == "started" and before.state == "restarting")
-            self._processes[event.node] = Process("restarting" if restarts else _PROCESS_STATES.get(what, what), reason)
+            self._processes[event.node] = ProcessState(
+                "restarting" if restarts else _PROCESS_STATES.get(what, what), reason
+            )
             self._processes_at[event.node] = event.wall_ms
             if not self._counts_silence:
                 self._follow_recorded_process(event.node, what, reason)
@@ -187,7 +189,9 @@ class MonitorModel:
         # A process that was stopped stays so, also if the supervisor has gone since.
         stopped = {name: process for name, process in self._processes.items() if process.state == "stopped"}
         processes = {**stopped, **self._known_processes}
-        cluster = Cluster(statuses, processes, groups if len(groups) > 1 else [], members, headcount(statuses, members))
+        cluster = Cluster(
+            statuses, processes, groups if len(groups) > 1 else [], members, voter_count(statuses, members)
+        )
         shown = [name for name in self._nodes if not members or name in members or statuses[name] is not None]
         nodes = [node_row(name, self._seen(name, rows[name]), cluster) for name in shown]
         return Scene(
@@ -198,8 +202,8 @@ class MonitorModel:
             merged_elections([], self._votes.all()),
             [list(group) for group in cluster.groups],
             [row for row in nodes if not self._only or row.name in self._only],
-            cluster.headcount.voters.majority,
-            len(cluster.headcount.voters.names),
+            cluster.voter_count.voters.majority,
+            len(cluster.voter_count.voters.names),
         )
 
     @property
@@ -208,7 +212,7 @@ class MonitorModel:
         return self._members or tuple(next(iter(newest(self._statuses.values())), ()))
 
     @property
-    def _known_processes(self) -> Mapping[NodeId, Process]:
+    def _known_processes(self) -> Mapping[NodeId, ProcessState]:
         """What the supervisor says; nothing if it is gone, because it starts no node again."""
         return self._processes if self._is_supervised else {}
 

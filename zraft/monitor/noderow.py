@@ -3,8 +3,8 @@
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from zraft.client.observe.headcount import OTHER_GENERATION, STAYS_OUT, Headcount
-from zraft.client.observe.verdict import Process, brief
+from zraft.client.observe.verdict import ProcessState, brief
+from zraft.client.observe.votercount import OTHER_GENERATION, STAYS_OUT, VoterCount
 from zraft.client.transport.sides import main_side, split_brain
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.raft.types import NodeId, Role
@@ -40,12 +40,12 @@ class Cluster(NamedTuple):
 
     statuses: Mapping[NodeId, Status | None]
     """What each node says; None if it is down."""
-    processes: Mapping[NodeId, Process]
+    processes: Mapping[NodeId, ProcessState]
     groups: Sequence[Sequence[NodeId]]
     """The nodes that reach each other, if a test has cut the network; else empty."""
     members: Collection[NodeId]
     """Empty if they are not known."""
-    headcount: Headcount
+    voter_count: VoterCount
     """The voters, and which of them are up."""
 
 
@@ -75,7 +75,7 @@ def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
     return NodeRow(name, mark, state, behind, seen.age_s, status or seen.status, about, hosts.get(name, ""))
 
 
-def _down(seen: Seen, process: Process | None) -> tuple[str, str]:
+def _down(seen: Seen, process: ProcessState | None) -> tuple[str, str]:
     """Return the state of a node that does not answer, and why it does not."""
     if process is not None and process.state != "running":
         state = {"backoff": "DOWN", "failed": "FAILED"}.get(process.state, process.state)
@@ -104,7 +104,7 @@ def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
     """Return mark, state and explanation of a node that answers."""
     group = next((group for group in cluster.groups if status.node in group), ())
     leads = [node for node, each in cluster.statuses.items() if each is not None and each.role == Role.LEADER]
-    voters = cluster.headcount.voters
+    voters = cluster.voter_count.voters
     if cluster.members and status.node not in cluster.members and status.last_index > 0:
         return " ", "removed", "no longer a member; it can be stopped"
     if group and (not voters.has_majority(group) or (leads and leads[0] not in group)):
@@ -116,10 +116,10 @@ def _up(status: Status, cluster: Cluster) -> tuple[str, str, str]:
     if status.role == Role.LEADER:
         return _leader(status)
     if status.role in (Role.PRE_CANDIDATE, Role.CANDIDATE):
-        up = [node for node in group or cluster.headcount.answering if node in cluster.headcount.answering]
+        up = [node for node in group or cluster.voter_count.answering if node in cluster.voter_count.answering]
         can = "" if voters.has_majority(up) else f", can get {len(up)}"
         return "?", "candidate", f"needs {voters.majority} votes{can}"
-    why = str(cluster.headcount.hindered.get(status.node, ""))
+    why = str(cluster.voter_count.stalled.get(status.node, ""))
     return " " if status.healthy and not why else "!", str(status.role or "-"), why or _about(status)
 
 

@@ -15,8 +15,8 @@ from zraft import __version__
 from zraft.config import Config, Node
 from zraft.config.endpoints import is_private
 from zraft.config.secret import exposure, node_secret
+from zraft.discovery.lookup import Lookup
 from zraft.discovery.members import endpoints_of
-from zraft.discovery.survey import Survey
 from zraft.errors import ConfigError, StorageError, Unavailable
 from zraft.hooks.healthcheck import CheckSettings, HealthCheck
 from zraft.hooks.programs import check_hooks
@@ -76,13 +76,13 @@ def read_mark(config: Config, node_id: NodeId) -> Mark:
     return generationfile.read(OsFileSystem(config.data_directory(node_id)), Mark.decode) or UNMARKED
 
 
-def discovery(config: Config, survey: Callable[[], Survey | None]) -> Discovery | None:
+def discovery(config: Config, lookup: Callable[[], Lookup | None]) -> Discovery | None:
     """Return how members join and leave by themselves; None if the nodes are listed."""
     settings, is_manual = config.discovery, config.membership.promote == "manual"
     if settings.dns is None:
         return None
     return Discovery(
-        config.cluster_id, settings.expect, settings.remove_after_ms, is_manual, survey, partial(endpoints_of, config)
+        config.cluster_id, settings.expect, settings.remove_after_ms, is_manual, lookup, partial(endpoints_of, config)
     )
 
 
@@ -153,7 +153,7 @@ def core_settings(config: Config, node_id: NodeId, disk_id: str, clock: Clock) -
         python=python_version(),
         wall_ms_at_zero=clock.wall_ms() - int(clock.now_ms()),
         endpoints=Endpoints(own.peer, own.client, own.events) if config.discovery.dns is None else None,
-        is_joined_host=config.spans_machines,
+        is_joined_host=config.spans_hosts,
     )
 
 

@@ -10,7 +10,7 @@ from zraft import config as configuration
 from zraft.config import Config, Node
 from zraft.config.effective import Report
 from zraft.config.secret import node_keyring
-from zraft.discovery.founding import Identity, Terms
+from zraft.discovery.bootstrap import Identity, Terms
 from zraft.discovery.members import node_of
 from zraft.errors import ConfigError
 from zraft.hooks.programs import with_bundled
@@ -69,8 +69,8 @@ def _terms(config: Config, join: bool) -> Terms:
 
 
 def _say_cluster(identity: Identity) -> None:
-    if identity.founders:
-        logger.info("bootstrapped the cluster {}: {}", identity.cluster, ", ".join(identity.founders))
+    if identity.initial_voters:
+        logger.info("bootstrapped the cluster {}: {}", identity.cluster, ", ".join(identity.initial_voters))
     else:
         logger.info("joining the cluster {}, which exists already", identity.cluster)
 
@@ -83,6 +83,8 @@ def _of_member(config: Config, directory: ReplicaDirectory) -> Config:
             f"{directory.path}: belongs to the cluster {identity.cluster}, but cluster.id is {config.cluster.id}; correct"
             " that, or configure another storage.directory"
         )
-    nodes = tuple(node_of(config, each) for each in identity.founders) or (node_of(config, identity.node, join=True),)
+    nodes = tuple(node_of(config, each) for each in identity.initial_voters) or (
+        node_of(config, identity.node, join=True),
+    )
     config = replace(config, nodes=nodes, cluster=replace(config.cluster, id=identity.cluster))
     return configuration.apply_priority(config, identity.node)

@@ -1,4 +1,4 @@
-"""A node without a cluster: it answers `Hello` at its client port, and surveys the name until `Founding` has decided."""
+"""A node without a cluster: it answers `Hello` at its client port, and surveys the name until `Bootstrap` has decided."""
 
 import resource
 import secrets
@@ -10,8 +10,8 @@ from loguru import logger
 
 from zraft.config import Config
 from zraft.config.secret import node_keyring
-from zraft.discovery.founding import Founding, Terms
-from zraft.discovery.surveyor import surveyor_of
+from zraft.discovery.bootstrap import Bootstrap, Terms
+from zraft.discovery.resolver import resolver_of
 from zraft.errors import ProtocolError
 from zraft.node import servicemanager
 from zraft.node.connectionlimit import ConnectionLimit, RareWarning
@@ -28,7 +28,7 @@ LOOK_EVERY_MS = 50
 """How often to look for a new survey. Another thread makes them."""
 REMIND_EVERY_MS = 30_000.0
 """How often the log repeats for what the node waits."""
-_FIRST_SURVEY_MS = 2_000.0
+_FIRST_LOOKUP_MS = 2_000.0
 """Only a first survey that takes longer is worth a line."""
 _REQUESTS_PER_TURN_MAX = 256
 
@@ -50,16 +50,16 @@ def wait_for_cluster(config: Config, terms: Terms, directory: ReplicaDirectory, 
 
 
 class _Lobby:
-    """The socket and the `Founding` of such a node; `ending` closes the socket."""
+    """The socket and the `Bootstrap` of such a node; `ending` closes the socket."""
 
     def __init__(
         self, config: Config, terms: Terms, directory: ReplicaDirectory, endpoint: str, ending: ExitStack
     ) -> None:
         self._directory = directory
-        self._founding = Founding(directory.identity, terms, secrets.randbits)
+        self._bootstrap = Bootstrap(directory.identity, terms, secrets.randbits)
         self._codec = codec.Codec(0, directory.identity.node, codec.new_boot_id())
         self._rejected = Rejections(boot_ms)
-        self._said, self._remind_at = self._founding.waiting, boot_ms() + _FIRST_SURVEY_MS
+        self._said, self._remind_at = self._bootstrap.waiting, boot_ms() + _FIRST_LOOKUP_MS
         self.poller = Poller()
         factory = ending.enter_context(closing(sockets.SocketFactory(node_keyring(config))))
         self._authenticator = None if factory.keyring is None else Authenticator(factory, self._rejected)
@@ -71,8 +71,8 @@ class _Lobby:
         if self._authenticator is not None:
             self._authenticator.test(self._socket)
             self.poller.register(self._authenticator.socket)
-        self._surveyor = surveyor_of(config)
-        self._survey = self._surveyor.look()
+        self._resolver = resolver_of(config)
+        self._lookup = self._resolver.look()
 
     def turn(self) -> None:
         """Wait a moment for requests and answer them; then take the next step, if there is a new survey."""
@@ -83,11 +83,11 @@ class _Lobby:
         if self._socket in ready:
             self._answer_requests()
         self._rejected.log_rest()
-        survey = self._surveyor.look()
-        if survey is not None and survey is not self._survey:
-            self._survey = survey
-            self._founding.step(survey, boot_ms())
-            self._directory.store(self._founding.identity)
+        lookup = self._resolver.look()
+        if lookup is not None and lookup is not self._lookup:
+            self._lookup = lookup
+            self._bootstrap.step(lookup, boot_ms())
+            self._directory.store(self._bootstrap.identity)
         self._say_waiting()
 
     def _answer_requests(self) -> None:
@@ -102,14 +102,14 @@ class _Lobby:
                 self._rejected("client", str(error))
                 continue
             if isinstance(request, Hello):
-                reply = Reply(request.id, Outcome.DONE, self._founding.hello())
+                reply = Reply(request.id, Outcome.DONE, self._bootstrap.hello())
             else:
-                reply = Reply(request.id, Outcome.REFUSED, message=self._founding.waiting)
+                reply = Reply(request.id, Outcome.REFUSED, message=self._bootstrap.waiting)
             with suppress(zmq.ZMQError):  # The client has gone, or reads nothing.
                 sockets.send(self._socket, [client, *self._codec.encode(reply)])
 
     def _say_waiting(self) -> None:
-        now, waiting = boot_ms(), self._founding.waiting
+        now, waiting = boot_ms(), self._bootstrap.waiting
         if self._directory.identity.cluster is None and (waiting != self._said or now >= self._remind_at):
             self._said, self._remind_at = waiting, now + REMIND_EVERY_MS
             logger.info("{}", waiting)

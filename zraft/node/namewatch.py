@@ -6,8 +6,8 @@ A replica that the name lacks cannot be asked, neither by members nor by `zraft 
 from collections.abc import Callable
 from math import inf
 
-from zraft.discovery.survey import Survey, is_node_id
-from zraft.discovery.surveyor import Surveyor
+from zraft.discovery.lookup import Lookup, is_node_id
+from zraft.discovery.resolver import Resolver
 from zraft.discovery.twins import Process, Twins
 from zraft.raft.types import NodeId
 from zraft.wire.requests import MEMBERS_MAX
@@ -36,10 +36,10 @@ class NameWatch:
         Called with a line for the node's log.
     """
 
-    def __init__(self, surveyor: Surveyor, me: Process, cluster_id: int, inform: Callable[[str], None]) -> None:
-        self._surveyor, self._me, self._cluster_id, self._inform = surveyor, me, cluster_id, inform
+    def __init__(self, resolver: Resolver, me: Process, cluster_id: int, inform: Callable[[str], None]) -> None:
+        self._resolver, self._me, self._cluster_id, self._inform = resolver, me, cluster_id, inform
         self._twins = Twins()
-        self._survey: Survey | None = None
+        self._lookup: Lookup | None = None
         self._now_ms = -inf
         """When it came."""
         self._overlooked_since = self._partial_since = inf
@@ -60,23 +60,23 @@ class NameWatch:
 
     def look(self, now_ms: float) -> None:
         """Read the newest survey; called about once a second. That also keeps the surveys going."""
-        survey = self._surveyor.look()
-        if survey is None or survey is self._survey:
+        lookup = self._resolver.look()
+        if lookup is None or lookup is self._lookup:
             return
         listed = {
             Process(each.node, each.boot_id): address
-            for address, each in sorted(survey.answers.items(), reverse=True)
+            for address, each in sorted(lookup.answers.items(), reverse=True)
             if each is not None and each.cluster_id == self._cluster_id
         }
         heard = [process for process, at in self._heard_at.items() if at >= self._now_ms]
-        self._survey, self._now_ms = survey, now_ms
+        self._lookup, self._now_ms = lookup, now_ms
         self._heard_at = {process: at for process, at in self._heard_at.items() if now_ms < at + HEARD_MS}
         self._find_twins(dict.fromkeys((self._me, *heard), _ELSEWHERE) | listed)
-        self._remember_hosts(survey)
-        self._overlooked_since = min(self._overlooked_since, now_ms) if self._is_overlooked(survey) else inf
-        self._partial_since = min(self._partial_since, now_ms) if survey.is_partial else inf
+        self._remember_hosts(lookup)
+        self._overlooked_since = min(self._overlooked_since, now_ms) if self._is_overlooked(lookup) else inf
+        self._partial_since = min(self._partial_since, now_ms) if lookup.is_partial else inf
         must_tell = self._waits_in_vain or (self._me.node in self._twins.places and self._me not in listed)
-        self._surveyor.unlisted = self._me if must_tell else None
+        self._resolver.unlisted = self._me if must_tell else None
 
     def conflicts(self) -> list[str]:
         """Return a sentence for each id under which several processes run."""
@@ -88,7 +88,7 @@ class NameWatch:
 
     def warnings(self) -> list[str]:
         """Return a sentence for each other problem."""
-        name = self._surveyor.name
+        name = self._resolver.name
         unlisted = {each.node for each in (*self._heard_at, *([self._me] if self._waits_in_vain else ()))}
         found = [
             f"the name {name} does not lead to {node}, so the leader cannot add it; give the name the address of that"
@@ -100,7 +100,7 @@ class NameWatch:
                 f"the name server gives only a part of the addresses of {name} each time, so a replica that is gone is removed"
                 " late; let it give all (Consul: dns_config.udp_answer_limit and enable_truncate)"
             )
-        if self._survey is not None and (stranger := self._survey.warning_for(self._cluster_id)):
+        if self._lookup is not None and (stranger := self._lookup.warning_for(self._cluster_id)):
             found.append(stranger)
         return found
 
@@ -108,8 +108,8 @@ class NameWatch:
     def _waits_in_vain(self) -> bool:
         return self._now_ms >= self._overlooked_since + UNLISTED_MS
 
-    def _remember_hosts(self, survey: Survey) -> None:
-        own = [each for each in survey.answers.values() if each is not None and each.cluster_id == self._cluster_id]
+    def _remember_hosts(self, lookup: Lookup) -> None:
+        own = [each for each in lookup.answers.values() if each is not None and each.cluster_id == self._cluster_id]
         members = {node for each in own for node in each.members}
         silent = {node: host for node, host in self.hosts.items() if node in members or not members}
         self.hosts = silent | {each.node: each.host for each in own if each.host}
@@ -120,13 +120,13 @@ class NameWatch:
         for node in sorted(before.keys() - self._twins.places.keys()):
             self._inform(f"{node} counts again: its copy is gone")
 
-    def _is_overlooked(self, survey: Survey) -> bool:
+    def _is_overlooked(self, lookup: Lookup) -> bool:
         """Return whether the name lacks this node, and the leader would add it otherwise. The own log may be too old to tell."""
-        me, leader = self._me.node, survey.leader_of(self._cluster_id)
-        if survey.failure or leader is None or me in leader.members or leader.bars(me):
+        me, leader = self._me.node, lookup.leader_of(self._cluster_id)
+        if lookup.failure or leader is None or me in leader.members or leader.has_barred(me):
             return False
-        return all(each is None or each.node != me for each in survey.answers.values())
+        return all(each is None or each.node != me for each in lookup.answers.values())
 
     def _members(self) -> set[NodeId]:
-        leader = self._survey and self._survey.leader_of(self._cluster_id)
+        leader = self._lookup and self._lookup.leader_of(self._cluster_id)
         return {*leader.members} if leader else set()

@@ -99,18 +99,18 @@ class OtherClusters:
         """Return a sentence for each peer at whose address another cluster runs, or may run."""
         found = []
         for node, (endpoint, handshake, cluster_id) in sorted(refusals.items()):
-            cure = (
+            fix = (
                 "if a backup was restored there, stop the old members, also this node (zraft help backup); if that host"
                 f" was installed again, {_REJOIN}"
             )
             if handshake:
                 found.append(
-                    f"{node} {handshake}, so another cluster may run at {endpoint}; {cure}; otherwise give all nodes the same"
+                    f"{node} {handshake}, so another cluster may run at {endpoint}; {fix}; otherwise give all nodes the same"
                     " security.secret_file"
                 )
             elif cluster_id not in (None, self._cluster_id):
                 found.append(
-                    f"another cluster, {cluster_id:016x}, runs at the address of {node}, {endpoint}; {cure}; otherwise"
+                    f"another cluster, {cluster_id:016x}, runs at the address of {node}, {endpoint}; {fix}; otherwise"
                     " correct the address"
                 )
         return found

@@ -26,8 +26,8 @@ from zraft.config import Node as NodeConfig
 from zraft.config.effective import Report, settings_of
 from zraft.config.endpoints import url_for_others
 from zraft.discovery.hostnames import with_hosts
-from zraft.discovery.survey import Survey
-from zraft.discovery.surveyor import surveyor_of
+from zraft.discovery.lookup import Lookup
+from zraft.discovery.resolver import resolver_of
 from zraft.discovery.twins import Process
 from zraft.errors import StorageError, ZraftError
 from zraft.files import LockWatch
@@ -186,7 +186,7 @@ class Node:
 
     _longest_turn_ms = 0.0
     """Since the last status; without long calls of users' machines, which a restart would not cure."""
-    _places: object = None
+    _connected_addresses: object = None
     """The places of the surveyor that the connections have followed."""
     _name_watch: NameWatch | None = None
     """None if the nodes are listed."""
@@ -221,7 +221,7 @@ class Node:
         self._event_file = bootstrap.event_file(config, node_id)
         self._counters = NodeCounters(node_id, SILENT_INTERVALS * config.heartbeat.interval_ms / 1_000)
         self._addressee = Addressee(node_id, self._clock.now_ms, logger.warning)
-        self._surveyor = None if config.discovery.dns is None else surveyor_of(config)
+        self._resolver = None if config.discovery.dns is None else resolver_of(config)
         self._transport = self._new_transport(listening or self._me)
         self._peer_membership = PeerMembership(
             config, node_id, self._transport.links, logger.log, self._send_peers_to_guard
@@ -259,9 +259,9 @@ class Node:
         """When to publish the next status."""
         self._quota_log = memory.QuotaLog()
         self._reminders = Reminders(logger.warning)
-        if self._surveyor is not None:
+        if self._resolver is not None:
             me = Process(node_id, self._boot_id)
-            self._name_watch = NameWatch(self._surveyor, me, config.cluster_id, logger.info)
+            self._name_watch = NameWatch(self._resolver, me, config.cluster_id, logger.info)
 
     def _new_transport(self, listening: NodeConfig) -> Transport:
         return Transport(
@@ -320,7 +320,7 @@ class Node:
         replica = Replica(
             bootstrap.core_settings(config, self._id, self._storage.disk_id, self._clock),
             self._recovered,
-            Membership(() if self._me.join else config.founders),
+            Membership(() if self._me.join else config.initial_voters),
             environment=environment,
             machines=self._machines,
             describers=self._describers,
@@ -332,7 +332,7 @@ class Node:
             snapshot_bytes=config.storage.snapshot_bytes,
             addresses=self._peer_membership.addresses,
             differences=self._event_file.differences,
-            discovery=bootstrap.discovery(config, self.survey),
+            discovery=bootstrap.discovery(config, self.lookup),
             compare_every_ms=config.comparison.every_ms,
             size_describers=size_describers(self._mounted) if self._secret else None,
             last_digests=digestfile.read(config.data_directory(self._id)),
@@ -479,8 +479,8 @@ class Node:
         if now >= self._next_line_at:
             self._next_line_at = now + self._line_every_ms
             logger.info("status {}", logtext.status_line(self._replica.status()))
-        if self._surveyor is not None and self._surveyor.places is not self._places:
-            self._places = self._surveyor.places
+        if self._resolver is not None and self._resolver.places is not self._connected_addresses:
+            self._connected_addresses = self._resolver.places
             self._peer_membership.renew_addresses()
         if now < self._next_status_at:
             return
@@ -549,12 +549,12 @@ class Node:
                 "value_bytes_max": config.limits.value_bytes_max,
                 "key_bytes_max": config.limits.key_bytes_max,
             },
-            **({} if self._surveyor is None else {"discovery": config.discovery.dns, "host": socket.gethostname()}),
+            **({} if self._resolver is None else {"discovery": config.discovery.dns, "host": socket.gethostname()}),
         }
 
-    def survey(self) -> Survey | None:
+    def lookup(self) -> Lookup | None:
         """Return who answers at the addresses of the cluster's name; None without discovery, and before the first look-up."""
-        return None if self._surveyor is None else self._surveyor.look()
+        return None if self._resolver is None else self._resolver.look()
 
     def conflicts(self) -> list[str]:
         """Return the warnings that degrade the cluster: another one at a member's address, or two processes under one id."""

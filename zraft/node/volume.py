@@ -21,7 +21,7 @@ from loguru import logger
 from msgspec.structs import replace
 
 from zraft.config import Config
-from zraft.discovery.founding import Identity
+from zraft.discovery.bootstrap import Identity
 from zraft.discovery.members import node_of
 from zraft.errors import ConfigError, StorageError
 from zraft.files import Lock, make_directory, replace_text
@@ -163,11 +163,11 @@ def _write(path: Path, identity: Identity) -> None:
 
 
 def _read(path: Path) -> Identity:
-    cure = "put back an intact copy, or move the directory away: a new node then takes its place"
+    fix = "put back an intact copy, or move the directory away: a new node then takes its place"
     try:
         identity = msgspec.json.decode((path / IDENTITY_NAME).read_text("utf-8-sig"), type=Identity)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise StorageError(f"{path / IDENTITY_NAME}: damaged: {error}; {cure}") from error
+        raise StorageError(f"{path / IDENTITY_NAME}: damaged: {error}; {fix}") from error
     if identity.node != path.name:
         raise StorageError(
             f"{path}: holds the node {identity.node}; give it that name, or move it out of {path.parent} if it is a copy"

@@ -96,7 +96,7 @@ class Leader:
         self.reconfiguration.tick(self.first_own_index)
         self._look_at = state.now + state.settings.heartbeat_interval_ms
         if state.now >= self.next_heartbeat_at:
-            if self.rounds.under_way:
+            if self.rounds.in_flight:
                 state.note("round_lost", round=self.rounds.sent)
             self._start_round()
 
@@ -168,8 +168,8 @@ class Leader:
         if progress.match_index >= self.state.log.last_index:
             return
         in_log = progress.next_index > self.state.log.base.index
-        may_be_under_way = progress.state is ProgressState.REPLICATE or progress.has_long_probe
-        if may_be_under_way and in_log and self.reconfiguration.counts(peer):
+        may_be_in_flight = progress.state is ProgressState.REPLICATE or progress.has_long_probe
+        if may_be_in_flight and in_log and self.reconfiguration.counts(peer):
             # An empty message after everything that was sent, even if the window is full: refused if anything is
             # missing.
             self._send(peer, progress, AppendEntries(self.state.term, *self._prev_and_commit(progress.next_index), []))
@@ -247,7 +247,7 @@ class Leader:
         self._confirm_rounds()
 
     def _confirm_rounds(self) -> None:
-        if not self.rounds.under_way:
+        if not self.rounds.in_flight:
             return
         answered = {
             peer: progress.round for peer, progress in self.progress.items() if self.reconfiguration.counts(peer)

@@ -10,7 +10,7 @@ New fields are only appended, and have defaults, so that nodes of different vers
 
 import msgspec
 
-from zraft.raft.types import Ballot, Editions, Entry, EntryId, EntryKind, Index, Membership, Snapshot, Term
+from zraft.raft.types import Ballot, Entry, EntryId, EntryKind, Index, Membership, Schemas, Snapshot, Term
 
 CHUNK_BYTES_MAX = 256 << 10
 """Maximum data in one `InstallSnapshot`."""
@@ -111,7 +111,7 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
     unless the receiver's disk has lost entries."""
     round: Index
     """Number of the heartbeat round; increases within a term."""
-    required: Editions | None = None
+    required: Schemas | None = None
     """The users' machines in force, for a receiver that lacks some of them. It cannot take part, and says so."""
     time_ms: Index = 0
     """Cluster time. The next leader continues from it, so an idle period since the last entry is not lost."""
@@ -142,7 +142,7 @@ class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):
     """The newest feature level that it knows; see `FEATURE_LEVEL`."""
     compares: bool = False
     """Whether it understands the messages by which nodes compare their states; from version 0.4.0 on."""
-    machines: Editions | None = None
+    machines: Schemas | None = None
     """The users' machines that it has; None before version 0.9.0."""
 
 

@@ -11,7 +11,7 @@ from enum import StrEnum
 from math import inf
 
 from zraft.raft.messages import CHUNK_BYTES_MAX
-from zraft.raft.types import Editions, EntryId, Index, Snapshot
+from zraft.raft.types import EntryId, Index, Schemas, Snapshot
 
 SLOW_BYTES_PER_MS = 50
 """The speed of a slow network, 0.4 Mbit/s. Heartbeats overtake a long message there, so their answers do not show it lost."""
@@ -70,7 +70,7 @@ class Progress:
         """Its version of Python, from its heartbeat answers; empty while it is unknown."""
         self.feature_level: int | None = None
         """The newest feature level that it knows, from its heartbeat answers; None until it has answered."""
-        self.machines: Editions | None = None
+        self.machines: Schemas | None = None
         """The users' machines that it has, from its heartbeat answers; None while that is unknown."""
         self.compares = False
         """Whether it can compare its state with that of others, from its heartbeat answers."""

@@ -43,14 +43,14 @@ class Rounds:
         self._waiting: list[tuple[int, Context, Index]] = []
 
     @property
-    def under_way(self) -> bool:
+    def in_flight(self) -> bool:
         """Whether a round waits for its quorum."""
         return self.confirmed < self.sent
 
     @property
     def wanted(self) -> bool:
         """Whether to start a round at once: reads wait, and no earlier round is unfinished."""
-        return bool(self._accepted) and not self.under_way
+        return bool(self._accepted) and not self.in_flight
 
     def accept(self, context: Context, commit_index: Index) -> None:
         """Accept a read; only a round that starts later confirms it."""

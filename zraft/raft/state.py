@@ -19,7 +19,6 @@ from zraft.raft.snapshots import Snapshots
 from zraft.raft.types import (
     Ballot,
     Cause,
-    Editions,
     Endpoints,
     Entry,
     EntryId,
@@ -28,6 +27,7 @@ from zraft.raft.types import (
     Membership,
     NodeId,
     Role,
+    Schemas,
     Snapshot,
     Term,
 )
@@ -126,7 +126,7 @@ class State(ABC):
     is_ordered_here = False
     """Set by the caller: the operator has said that this process is the member, although the log has another address."""
 
-    lacks_any: Callable[[Editions, Editions], bool] = staticmethod(lambda offered, required: False)
+    lacks_any: Callable[[Schemas, Schemas], bool] = staticmethod(lambda offered, required: False)
     """Set by the caller: judges whether a node's machines lack something of `required_machines`."""
 
     def __init__(
@@ -165,9 +165,9 @@ class State(ABC):
         """Set by the caller: nodes that know only older feature levels get no entries."""
         self.heard_time_ms = 0
         """The cluster time of the newest heartbeat, received or sent."""
-        self.required_machines: Editions = {}
+        self.required_machines: Schemas = {}
         """Set by the caller: nor do nodes that lack something of these users' machines."""
-        self.machines: Editions = {}
+        self.machines: Schemas = {}
         """Set by the caller: the users' machines of this node, which it tells its leader."""
         self.gone = EndedLeader(0, b"")
         """The newest leader that is known to have ended."""
@@ -265,7 +265,7 @@ class State(ABC):
             self.id
         ) == self.settings.disk_id
 
-    def is_unfit(self, offered: Editions | None) -> bool:
+    def is_unfit(self, offered: Schemas | None) -> bool:
         """Return whether a node with these machines is known to lack a required one. It would stop at their entries."""
         return offered is not None and self.lacks_any(offered, self.required_machines)
 

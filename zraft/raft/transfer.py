@@ -73,11 +73,11 @@ class LeadershipTransfer:
         than an election timeout. A transfer whose target was told to stand cannot be replaced: that node may start its
         election at any moment, and only the end of its transfer prevents it from deposing this leader.
         """
-        under_way = self.current
-        if under_way is not None and (under_way.told or under_way.target == target):
-            return under_way.target == target
+        in_flight = self.current
+        if in_flight is not None and (in_flight.told or in_flight.target == target):
+            return in_flight.target == target
         timeout = self._state.settings.election_timeout_upper_ms
-        self.current = Transfer(target, under_way.deadline if under_way else self._state.now + timeout, why)
+        self.current = Transfer(target, in_flight.deadline if in_flight else self._state.now + timeout, why)
         self.advanced(target)
         return True
 

@@ -19,7 +19,7 @@ FEATURE_LEVEL = 7
 """Rises with each change of the replicated state that older versions do not understand; see `machines.featurelevel`."""
 
 
-class Edition(msgspec.Struct, frozen=True, array_like=True):
+class Schema(msgspec.Struct, frozen=True, array_like=True):
     """What the class of a user's state machine can do: on one node, or in force; see `machines.featurelevel`."""
 
     version: Index = 1
@@ -27,7 +27,7 @@ class Edition(msgspec.Struct, frozen=True, array_like=True):
     """Its commands, arguments, fields and errors, in words, sorted. ``Record.field`` is a field of a class within it."""
     details: tuple[str, ...] = ()
     """Further names, such as its subclasses. Nodes before version 0.11 would report them as a change of the class."""
-    hints: bytes = b""
+    annotations: bytes = b""
     """What its hints take; see `machines.replicated.narrowing`."""
     extras: tuple[str, ...] = ()
     """Further names, which nodes before version 0.12 would report so."""
@@ -38,7 +38,7 @@ class Edition(msgspec.Struct, frozen=True, array_like=True):
         return frozenset(self.names + self.details + self.extras)
 
 
-Editions = dict[str, Edition]
+Schemas = dict[str, Schema]
 """By the name of the machine."""
 
 
@@ -65,6 +65,8 @@ class EntryKind(IntEnum):
     MEMBERSHIP = 3
     """A `Membership`; a node uses it as soon as it is in that node's log (paper §6)."""
     OFFICE = 4
+    """The released name of `SCRIPT_LEASE`, which ``zraft log show`` prints."""
+    SCRIPT_LEASE = OFFICE
     """A change of the script lease: the leader acquires it for its term, or scripts are paused or resumed."""
     TICK = 5
     """Changes only the cluster time: appended when data is due to expire and nothing else is written. With `data`, a

@@ -16,6 +16,6 @@ Read in this order:
 6. `scriptlease`: which node may run the `leader` script.
 7. `addressee`: which messages are meant for this node; `addresses` and `moves`: which process counts as a member.
 8. `divergence`: whether this node has the state of the others; `usage` says which state machines to compare.
-9. `logtext`: all of this as text for people; `confidential`: texts that not every key may see. `hindrances`, `leaderless`
+9. `logtext`: all of this as text for people; `confidential`: texts that not every key may see. `stalls`, `leaderless`
    and `reminders` say why the cluster gets no further.
 """

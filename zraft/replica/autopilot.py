@@ -13,7 +13,7 @@ from math import inf
 
 import msgspec
 
-from zraft.discovery.survey import Sighting, Survey
+from zraft.discovery.lookup import Lookup, Sighting
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.membership import Change, Refused
@@ -36,7 +36,7 @@ class Discovery(msgspec.Struct, frozen=True):
     """How long a member is gone before it is removed, if no newcomer replaces it."""
     manual: bool
     """Whether newcomers stay learners until a request promotes them."""
-    survey: Callable[[], Survey | None]
+    lookup: Callable[[], Lookup | None]
     """Returns the newest survey, without blocking."""
     endpoints_of: Callable[[NodeId], Endpoints]
 
@@ -61,7 +61,7 @@ class Pilot:
         self.look_at = -inf
         self._number: int | None = None
         """That of the last survey."""
-        self._surveyed_at = -inf
+        self._looked_up_at = -inf
         """When it came."""
         self._addresses: dict[NodeId, set[str]] = {}
         """Where each member answered last, without the addresses that have answered with another id since."""
@@ -81,25 +81,25 @@ class Pilot:
         self.look_at = now + LOOK_EVERY_MS
         role = self._raft.role
         leader = role if isinstance(role, Leader) else None
-        if leader is not self._leader or now > self._surveyed_at + STALE_MS:
+        if leader is not self._leader or now > self._looked_up_at + STALE_MS:
             self._leader = leader
             self._doubt()
-        survey = self._discovery.survey()
-        if survey is None or survey.number == self._number:
+        lookup = self._discovery.lookup()
+        if lookup is None or lookup.number == self._number:
             return
-        self._number, self._surveyed_at = survey.number, now
-        sightings = [each for each in survey.answers.values() if each is not None]
-        self._remember(survey)
-        self._say_if_barred(survey)
+        self._number, self._looked_up_at = lookup.number, now
+        sightings = [each for each in lookup.answers.values() if each is not None]
+        self._remember(lookup)
+        self._say_if_barred(lookup)
         if leader is not None:
-            self._find_gone(leader, survey, now)
+            self._find_gone(leader, lookup, now)
             self._change(leader, sightings, now)
 
-    def _remember(self, survey: Survey) -> None:
+    def _remember(self, lookup: Lookup) -> None:
         """Record where the members answer. Followers do that too, since each may be the next leader."""
         current = self._raft.memberships.current
         found: dict[NodeId, set[str]] = {}
-        for address, sighting in survey.answers.items():
+        for address, sighting in lookup.answers.items():
             if sighting is not None:
                 found.setdefault(sighting.node, set()).add(address)
         taken = {address for addresses in found.values() for address in addresses}
@@ -110,15 +110,15 @@ class Pilot:
             node: count if node in found else self._voters_then.get(node, count) for node in current.members
         }
 
-    def _say_if_barred(self, survey: Survey) -> None:
+    def _say_if_barred(self, lookup: Lookup) -> None:
         """Log why this node is not added. Its own log cannot tell: it may have been down when it was removed."""
-        own, leader = self._raft.id, survey.leader_of(self._discovery.cluster_id)
+        own, leader = self._raft.id, lookup.leader_of(self._discovery.cluster_id)
         if leader is None:
             return
-        if leader.bars(own) and not self._is_barred:
+        if leader.has_barred(own) and not self._is_barred:
             advice = f"this node can be stopped, or added again: zraft member add {own}"
             self._log("WARNING", f"stays out of the cluster, since zraft member remove has removed it; {advice}")
-        self._is_barred = leader.bars(own)
+        self._is_barred = leader.has_barred(own)
 
     # -- who is gone ---------------------------------------------------------------------------------------------------
 
@@ -128,15 +128,15 @@ class Pilot:
         if self._leader is not None:
             self._leader.reconfiguration.replaceable = ()
 
-    def _find_gone(self, leader: Leader, survey: Survey, now: float) -> None:
-        found = {each.node for each in survey.answers.values() if each is not None}
-        if survey.failure or self._raft.id not in found:
+    def _find_gone(self, leader: Leader, lookup: Lookup, now: float) -> None:
+        found = {each.node for each in lookup.answers.values() if each is not None}
+        if lookup.failure or self._raft.id not in found:
             if self._gone_since:
-                why = survey.failure or "this node is not among its addresses"
+                why = lookup.failure or "this node is not among its addresses"
                 self._log("WARNING", f"removing no member while the look-up of the name is doubtful: {why}")
             self._doubt()
             return
-        unanswered = {address for address, each in survey.answers.items() if each is None}
+        unanswered = {address for address, each in lookup.answers.items() if each is None}
         gone = [
             node
             for node in self._raft.peers

@@ -107,8 +107,8 @@ class Compaction:
             if self.deadline < math.inf:
                 self.deadline = self._clock.now_ms() + HEARTBEAT_MS
             return False
-        if self.limit.may_be_cured and not self._saving:
-            self.limit.may_be_cured = False
+        if self.limit.may_be_fixed and not self._saving:
+            self.limit.may_be_fixed = False
             self.deadline = min(self.deadline, self._clock.now_ms() + PAUSE_LOWER_MS)
         return not self._saving and (self._is_due(after_heartbeat) or self._has_waited_enough())
 

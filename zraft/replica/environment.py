@@ -11,7 +11,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from zraft.discovery.survey import Survey
+from zraft.discovery.lookup import Lookup
 from zraft.errors import StorageError
 from zraft.machines.failures import describe_error
 from zraft.raft.types import Index, NodeId
@@ -180,7 +180,7 @@ class Host(Protocol):
     def hello(self) -> dict[str, Any]:
         """Return what a client must know of the cluster: its name, id, endpoints and limits."""
 
-    def survey(self) -> Survey | None:
+    def lookup(self) -> Lookup | None:
         """Return who answers at the addresses of the cluster's name; None without discovery, and before the first look-up."""
 
     def health(self) -> dict[str, Any]:

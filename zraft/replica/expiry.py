@@ -100,7 +100,7 @@ class Expiry:
             if is_late():
                 break
         if self._timers and self._proposed <= self._raft.log.last_applied and now >= self._next():
-            self._end(self._run_out(now), now)
+            self._end(self._expired(now), now)
 
     def answer(self, queries: list[bytes], now: float, is_late: IsLate, key: Key | None = None) -> Result:
         """Answer `KeepAlive` queries that a quorum has confirmed; this node must be an established leader."""
@@ -162,7 +162,7 @@ class Expiry:
     def _next(self) -> float:
         return float(_DUE.unpack(next(self._due.since(b"")))[0])
 
-    def _run_out(self, now: float) -> list[int]:
+    def _expired(self, now: float) -> list[int]:
         """Return some leases that have run out."""
         found: list[int] = []
         keys = 0

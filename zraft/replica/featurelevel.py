@@ -8,14 +8,14 @@ from zraft.machines import featurelevel
 from zraft.machines.catalog.commands import NOT_A_SIMPLE_NAME
 from zraft.machines.failures import no_machine
 from zraft.machines.kv import commands as kv
-from zraft.machines.machine import NOT_ENABLED, NOT_IN_FORCE
+from zraft.machines.machine import NOT_ENABLED, SCHEMA_NOT_ENABLED
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.schemas import lacks_any
 from zraft.machines.state import OWN_SESSION, Machines, Result
 from zraft.machines.user.versions import THE_MACHINE, merged
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
-from zraft.raft.types import FEATURE_LEVEL, Editions, EntryId, EntryKind, Term
+from zraft.raft.types import FEATURE_LEVEL, EntryId, EntryKind, Schemas, Term
 from zraft.replica.rollout import Rollout
 from zraft.text import one_line
 from zraft.wire.requests import Answer, Batch, Outcome
@@ -31,7 +31,7 @@ _NEEDS = {
     )
 }
 """The answers that a higher level may change: that level, and the words that say so."""
-_INVALID, _NOT_IN_FORCE = bytes([Answer.INVALID]), NOT_IN_FORCE.encode()
+_INVALID, _SCHEMA_NOT_ENABLED = bytes([Answer.INVALID]), SCHEMA_NOT_ENABLED.encode()
 _NEEDS_LATER = {_INVALID + kv.UNKNOWN_COMMAND.encode(): (featurelevel.DEADLINES, ", or one that needs zraft 0.11")}
 """The same above level 0."""
 START_MS = 5_000
@@ -56,7 +56,7 @@ class LevelRaiser:
         self._machines = machines
         self._proposed: EntryId | None = None
         """The newest entry that this node has proposed to that end."""
-        self._coming: Editions = {}
+        self._coming: Schemas = {}
         """What that entry brings into force."""
         self._term: Term = 0
         """The newest term in which this node led."""
@@ -92,20 +92,20 @@ class LevelRaiser:
         """Propose the newest level that all members know, and what they all have of users' machines, if this node leads."""
         raft, rollout = self._raft, self._rollout()
         self._led_for(now)
-        if rollout is None or not raft.is_established or self._is_under_way:
+        if rollout is None or not raft.is_established or self._is_in_flight:
             return
-        in_force, ripe = self._machines.feature_level, rollout.ripe()
+        enabled, ripe = self._machines.feature_level, rollout.ripe()
         # A machine that may have data must come into force with the level, or the next snapshot would leave it out.
-        is_whole = self._machines.own.ungated <= ripe.keys() or in_force >= featurelevel.OWN_MACHINES
-        higher = range(FEATURE_LEVEL if is_whole else featurelevel.OWN_MACHINES - 1, in_force, -1)
-        level = next((each for each in higher if not self._lagging(each)), in_force)
+        is_whole = self._machines.own.ungated <= ripe.keys() or enabled >= featurelevel.OWN_MACHINES
+        higher = range(FEATURE_LEVEL if is_whole else featurelevel.OWN_MACHINES - 1, enabled, -1)
+        level = next((each for each in higher if not self._lagging(each)), enabled)
         self._coming = ripe if level >= featurelevel.OWN_MACHINES else {}
-        if level > in_force or self._coming:
+        if level > enabled or self._coming:
             data = _encode(Batch(OWN_SESSION, 0, featurelevel.MACHINE, featurelevel.commands(level, self._coming)))
             self._proposed = raft.propose(EntryKind.COMMAND, data, now)
 
     @property
-    def _is_under_way(self) -> bool:
+    def _is_in_flight(self) -> bool:
         """Whether an entry of this term waits to be applied. One of an earlier term may have been overwritten."""
         id = self._proposed
         return id is not None and id.term == self._raft.term and id.index > self._raft.log.last_applied
@@ -113,10 +113,8 @@ class LevelRaiser:
     def applied(self) -> None:
         """Note that more may be in force, by an entry or a snapshot. From then on nodes that lack it get no entries."""
         level, own = self._machines.feature_level, self._machines.own
-        self._raft.required_level, self._raft.required_machines = level, own.in_force
-        self._ahead = {
-            name for name, each in merged(own.in_force, own.offered).items() if each != own.in_force.get(name)
-        }
+        self._raft.required_level, self._raft.required_machines = level, own.enabled
+        self._ahead = {name for name, each in merged(own.enabled, own.offered).items() if each != own.enabled.get(name)}
         self.is_done = level >= FEATURE_LEVEL and not self._ahead
 
     def _rollout(self) -> Rollout | None:
@@ -142,21 +140,21 @@ class LevelRaiser:
         if not rollout.is_known(machine):
             return Result(Outcome.INVALID, message=no_machine(machine))
         self.propose(now)
-        if machine in self._coming and self._is_under_way:
+        if machine in self._coming and self._is_in_flight:
             return None  # They follow that entry.
         if self._may_come(rollout, machine, now):
             return Result(Outcome.REFUSED, message=f"{AGREEING}: {rollout.reason(machine, THE_MACHINE)}")
         if self._machines.has_begun(machine) and (
-            machine in self._machines.own.in_force or not rollout.without(machine)
+            machine in self._machines.own.enabled or not rollout.without(machine)
         ):
             return None
-        return Result(Outcome.INVALID, message=self._not_in_force(machine, THE_MACHINE))
+        return Result(Outcome.INVALID, message=self._schema_not_enabled(machine, THE_MACHINE))
 
     def _may_come(self, rollout: Rollout, machine: str, now: float) -> bool:
         """Return whether more of a machine may be in force in a moment, so that its calls should wait."""
         if machine not in self._ahead:
             return False
-        if not self._raft.is_established or self._is_under_way:
+        if not self._raft.is_established or self._is_in_flight:
             return True
         has_begun, interval_ms = self._machines.has_begun(machine), self._raft.settings.heartbeat_interval_ms
         if self._led_for(now) < START_MS and machine in rollout.ripe():
@@ -164,7 +162,7 @@ class LevelRaiser:
         is_early = self._led_for(now) < (HEARTBEATS_AWAITED * interval_ms if has_begun else START_MS)
         return is_early and bool(rollout.silent) and not rollout.without(machine)
 
-    def _not_in_force(self, machine: str, name: str) -> str:
+    def _schema_not_enabled(self, machine: str, name: str) -> str:
         rollout = self._rollout()
         reason = (
             "not all members have it; zraft status shows which" if rollout is None else rollout.reason(machine, name)
@@ -180,7 +178,7 @@ class LevelRaiser:
         waiting = [(machine, name) for machine, name in rollout.waiting() if not self._may_come(rollout, machine, now)]
         is_used = self._machines.has_begun
         return [
-            one_line(self._not_in_force(machine, name))
+            one_line(self._schema_not_enabled(machine, name))
             for machine, name in waiting
             if name != THE_MACHINE or rollout.without(machine) or not is_used(machine)
         ]
@@ -207,13 +205,13 @@ class LevelRaiser:
         return Result(result.outcome, answers, result.message)
 
     def _own_explained(self, result: Result, answers: list[bytes], machine: str, now: float) -> Result:
-        refusals = {each for each in answers if each.endswith(_NOT_IN_FORCE) and each.startswith(_INVALID)}
+        refusals = {each for each in answers if each.endswith(_SCHEMA_NOT_ENABLED) and each.startswith(_INVALID)}
         if not refusals:
             return result
         if now < inf and (rollout := self._rollout()) is not None and self._may_come(rollout, machine, now):
             return Result(Outcome.REFUSED, message=AGREEING)
-        names = {each: each[1 : -len(_NOT_IN_FORCE)].decode(errors="replace") for each in refusals}
-        texts = {each: _INVALID + self._not_in_force(machine, name).encode() for each, name in names.items()}
+        names = {each: each[1 : -len(_SCHEMA_NOT_ENABLED)].decode(errors="replace") for each in refusals}
+        texts = {each: _INVALID + self._schema_not_enabled(machine, name).encode() for each, name in names.items()}
         return Result(result.outcome, [texts.get(each, each) for each in answers], result.message)
 
     def _too_early(self, machine: str, now: float) -> Result:

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from math import inf
 
-from zraft.discovery.survey import Survey
+from zraft.discovery.lookup import Lookup
 from zraft.raft import quorum
 from zraft.raft.candidate import PreCandidate
 from zraft.raft.core import Raft
@@ -37,10 +37,10 @@ class Leaderless:
         log: Callable[[str, str], None],
         is_refused: Callable[[float], bool],
         *,
-        survey: Callable[[], Survey | None] | None = None,
+        lookup: Callable[[], Lookup | None] | None = None,
     ) -> None:
-        self._last_resort = LAST_RESORT if survey is None else LAST_RESORT_OF_REPLICAS
-        self._survey = survey
+        self._last_resort = LAST_RESORT if lookup is None else LAST_RESORT_OF_REPLICAS
+        self._lookup = lookup
         self._raft = raft
         self._is_refused = is_refused
         self._log = log
@@ -67,10 +67,10 @@ class Leaderless:
         return self._warned_at > -inf
 
     def _is_unlisted(self) -> bool:
-        survey = None if self._survey is None else self._survey()
-        if survey is None or survey.failure:
+        lookup = None if self._lookup is None else self._lookup()
+        if lookup is None or lookup.failure:
             return False
-        return all(each is None or each.node != self._raft.id for each in survey.answers.values())
+        return all(each is None or each.node != self._raft.id for each in lookup.answers.values())
 
     def _warn(self, attempt: PreCandidate, now: float) -> None:
         """Log why a pre-vote has failed, if it has."""

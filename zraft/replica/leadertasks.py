@@ -14,7 +14,7 @@ from random import Random
 import msgspec
 
 from zraft.machines.keys import commands as keys
-from zraft.machines.machine import Errand
+from zraft.machines.machine import ScheduledCommand
 from zraft.machines.state import OWN_SESSION, Machines
 from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
@@ -48,9 +48,9 @@ class LeaderTasks:
         self._random = random
         self._term: Term = 0
         """The term of all fields below; they are reset in a new term."""
-        self._errands: dict[str, Errand] = {}
+        self._scheduled: dict[str, ScheduledCommand] = {}
         """Errands not proposed yet, by machine."""
-        self._under_way: dict[str, Index] = {}
+        self._in_flight: dict[str, Index] = {}
         """Errands in the log that are not applied yet, by machine."""
         self._asked_at: Index = 0
         """Last applied index when the machines were last asked for errands."""
@@ -81,10 +81,10 @@ class LeaderTasks:
         """Propose to forget the tokens that have expired. That is no errand, since it is due by the wall clock."""
         if wall_ms < self._machines.keys.next_end_ms or self._established() is None:
             return
-        if self._under_way.get(keys.MACHINE, 0) <= self._raft.log.last_applied:
+        if self._in_flight.get(keys.MACHINE, 0) <= self._raft.log.last_applied:
             data = _encode(Batch(OWN_SESSION, 0, keys.MACHINE, [keys.encode(keys.Forget(wall_ms))]))
             id = self._raft.propose(EntryKind.COMMAND, data, now)
-            self._under_way[keys.MACHINE] = 0 if id is None else id.index
+            self._in_flight[keys.MACHINE] = 0 if id is None else id.index
 
     def confirmed(self, reads: list[ReadReady]) -> list[ReadReady]:
         """Handle the round started here; return the reads of other modules."""
@@ -118,7 +118,7 @@ class LeaderTasks:
             return None
         if self._term != raft.term:
             self._term = raft.term
-            self._errands, self._under_way, self._asked_at = {}, {}, 0
+            self._scheduled, self._in_flight, self._asked_at = {}, {}, 0
             self._due_ms = None
             self._round_asked = self._held_back = False
         assert isinstance(raft.role, Leader), "only a leader is established"
@@ -130,37 +130,37 @@ class LeaderTasks:
             return
         self._asked_at = applied
         for name in self._machines.proactive:
-            if self._under_way.get(name, 0) > applied:
+            if self._in_flight.get(name, 0) > applied:
                 continue
-            self._under_way.pop(name, None)
-            errand = self._machines.errand(name, self._random)
-            if errand is None:
-                self._errands.pop(name, None)
+            self._in_flight.pop(name, None)
+            scheduled = self._machines.next_scheduled(name, self._random)
+            if scheduled is None:
+                self._scheduled.pop(name, None)
             else:
-                self._errands[name] = errand
+                self._scheduled[name] = scheduled
 
     def _propose_due(self, time_ms: int, now: float) -> None:
-        for name, errand in list(self._errands.items()):
-            if errand.due_ms <= time_ms:
-                self._propose_errand(name, errand, now)
+        for name, scheduled in list(self._scheduled.items()):
+            if scheduled.due_ms <= time_ms:
+                self._propose_scheduled(name, scheduled, now)
         tick_due_ms = self._tick_due_ms()
         if tick_due_ms is not None and tick_due_ms <= time_ms:
             self._held_back |= self._raft.propose(EntryKind.TICK, b"", now) is None
 
-    def _propose_errand(self, name: str, errand: Errand, now: float) -> None:
-        data = _encode(Batch(OWN_SESSION, 0, name, [errand.command]))
+    def _propose_scheduled(self, name: str, scheduled: ScheduledCommand, now: float) -> None:
+        data = _encode(Batch(OWN_SESSION, 0, name, [scheduled.command]))
         id = self._raft.propose(EntryKind.COMMAND, data, now)
         if id is None:
             self._held_back = True
             return
-        del self._errands[name]
-        self._under_way[name] = id.index
+        del self._scheduled[name]
+        self._in_flight[name] = id.index
 
     def _next_due_ms(self) -> int | None:
         due_ms = self._tick_due_ms()
-        for errand in self._errands.values():
-            if due_ms is None or errand.due_ms < due_ms:
-                due_ms = errand.due_ms
+        for scheduled in self._scheduled.values():
+            if due_ms is None or scheduled.due_ms < due_ms:
+                due_ms = scheduled.due_ms
         return due_ms
 
     def _tick_due_ms(self) -> int | None:

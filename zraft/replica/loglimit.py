@@ -33,12 +33,12 @@ class LogLimit:
         """By machine: the bytes that were taken beyond the limit."""
         self.failure: Unsaved | None = None
         """The last failure of a machine, until a snapshot succeeds."""
-        self.may_be_cured = False
+        self.may_be_fixed = False
         """Set when a command for that machine is taken beyond the limit."""
 
     def saved(self, log_bytes: int) -> None:
         """Note that there is a snapshot of the state with this `Machines.log_bytes`."""
-        self._saved_at, self.failure, self.may_be_cured = log_bytes, None, False
+        self._saved_at, self.failure, self.may_be_fixed = log_bytes, None, False
         self._beyond.clear()
 
     def failed(self, failure: Unsaved, period: int) -> None:
@@ -56,10 +56,10 @@ class LogLimit:
         size += ENTRY_BYTES
         if batch.machine not in (self.failure.machine, KEYS) or self._beyond[batch.machine] + size > ROOM_BYTES:
             return StoreFull(
-                f"the log is full, since {self.failure.reason}; nothing was changed; {self._cure(self.failure.machine)}"
+                f"the log is full, since {self.failure.reason}; nothing was changed; {self._fix(self.failure.machine)}"
             )
         self._beyond[batch.machine] += size
-        self.may_be_cured |= batch.machine == self.failure.machine
+        self.may_be_fixed |= batch.machine == self.failure.machine
         return None
 
     def warning(self) -> Confidential:
@@ -71,8 +71,8 @@ class LogLimit:
         reason = Confidential(
             self.failure.reason, f"the state machine {self.failure.machine} cannot write its snapshot"
         )
-        return reason.extended(f"; the log {effect} a leader refuses commands; {self._cure(self.failure.machine)}")
+        return reason.extended(f"; the log {effect} a leader refuses commands; {self._fix(self.failure.machine)}")
 
     @staticmethod
-    def _cure(machine: str) -> str:
+    def _fix(machine: str) -> str:
         return f"correct the class and restart the nodes, or send {machine} a command that removes the cause"

@@ -178,7 +178,7 @@ def _entry_text(entry: Entry, describers: Mapping[str, Describer]) -> str:
             text = f"session {closes} closed" if closes else f"session {entry.index} opened"
         case EntryKind.MEMBERSHIP:
             text = _membership_text(decode_membership(entry.data))
-        case EntryKind.OFFICE:
+        case EntryKind.SCRIPT_LEASE:
             text = _lease_text(read_lease_entry(entry.data))
         case EntryKind.TICK:
             text = "comparison of states" if entry.data else "time update"

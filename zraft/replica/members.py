@@ -52,9 +52,9 @@ class MembershipRequests:
     """
 
     def __init__(
-        self, raft: Raft, network: Network, addresses: Addresses, *, bars: bool = False, hosts: HostsNow = dict
+        self, raft: Raft, network: Network, addresses: Addresses, *, bars_removed: bool = False, hosts: HostsNow = dict
     ) -> None:
-        self._bars = bars
+        self._bars_removed = bars_removed
         self._hosts = hosts
         """Returns the hosts of replicas."""
         self._raft = raft
@@ -146,7 +146,7 @@ class MembershipRequests:
         )
 
     def _may_bar(self, leader: Leader) -> bool:
-        return self._bars and not any(each.is_too_old(featurelevel.KEYS) for each in leader.progress.values())
+        return self._bars_removed and not any(each.is_too_old(featurelevel.KEYS) for each in leader.progress.values())
 
     def _has_joined(self, joining: Joining) -> bool:
         """Return whether a node has joined already, in the requested way."""

@@ -142,7 +142,7 @@ class PendingRequests:
         addresses: Addresses | None = None,
         wall_ms: Callable[[], int] = lambda: 0,
         *,
-        bars: bool = False,
+        bars_removed: bool = False,
         hosts: HostsNow = dict,
         export: Exporter = InstantExport,
         split_brain: Callable[[], str] = str,
@@ -172,7 +172,7 @@ class PendingRequests:
         self.deadline = inf
         """When to refuse them if the election is still undecided."""
         self._membership_requests = MembershipRequests(
-            raft, network, addresses or Addresses({}), bars=bars, hosts=hosts
+            raft, network, addresses or Addresses({}), bars_removed=bars_removed, hosts=hosts
         )
         self._backups = Backups(raft, machines, network, export, split_brain)
         self.expiry = Expiry(raft, machines)
@@ -213,7 +213,7 @@ class PendingRequests:
                 else:
                     self._refuse(client, request.id, Outcome.INVALID, "invalid session number 0")
             case HooksPause():
-                self._propose(client, request.id, EntryKind.OFFICE, entry_data(Pause(request.paused)), now)
+                self._propose(client, request.id, EntryKind.SCRIPT_LEASE, entry_data(Pause(request.paused)), now)
             case TransferRequest():
                 self._transfer(client, request, now)
             case MembersRequest() | MembershipChange():
@@ -475,7 +475,7 @@ class PendingRequests:
         if self.count >= REQUESTS_MAX:
             return f"busy: {self.count:,} requests are waiting"
         # The effect of a pause depends on the lease before it.
-        if kind == EntryKind.OFFICE and self._raft.log.has_unapplied(kind):
+        if kind == EntryKind.SCRIPT_LEASE and self._raft.log.has_unapplied(kind):
             return "busy: another change of the script lease is not committed yet"
         return "" if batch is None else self._exceeded_by(batch)
 
@@ -536,9 +536,9 @@ class PendingRequests:
         target = self._raft.transfer(request.target, now, "transferred by command")
         if target is None:
             why = "no node can take over" if request.target is None else role.transfer.why_not(request.target)
-            under_way = role.transfer.current
-            if not why and under_way is not None:
-                why = f"leadership is being transferred to {under_way.target}; wait for up to one election timeout"
+            in_flight = role.transfer.current
+            if not why and in_flight is not None:
+                why = f"leadership is being transferred to {in_flight.target}; wait for up to one election timeout"
             self._refuse(client, request.id, Outcome.INVALID, why)
         else:
             self._network.reply(client, Reply(request.id, Outcome.DONE, target, self._raft.leader))

@@ -32,7 +32,7 @@ from zraft.raft.messages import (
 )
 from zraft.raft.ready import Note, Ready, RoleChange, Write
 from zraft.raft.state import Settings
-from zraft.raft.types import STOPPING, Editions, Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered
+from zraft.raft.types import STOPPING, Endpoints, Entry, EntryKind, Index, Membership, NodeId, Recovered, Schemas
 from zraft.replica import logtext
 from zraft.replica.access import sees_private_status, sees_values
 from zraft.replica.addresses import Addresses
@@ -48,7 +48,6 @@ from zraft.replica.divergence.verifier import Verifier
 from zraft.replica.environment import Environment, Host
 from zraft.replica.generations import Generations
 from zraft.replica.handover import Handovers
-from zraft.replica.hindrances import Hindrances
 from zraft.replica.leaderless import Leaderless
 from zraft.replica.leadertasks import ROUND, LeaderTasks
 from zraft.replica.logtext import Describer
@@ -56,6 +55,7 @@ from zraft.replica.moves import Moves
 from zraft.replica.pending import PendingRequests
 from zraft.replica.querywatches import QueryWatches
 from zraft.replica.scriptlease import LeaseHolder
+from zraft.replica.stalls import StallDetector
 from zraft.wire.comparison import Difference, Digests, Inquiry, Report
 from zraft.wire.events import Publisher
 from zraft.wire.generations import ORIGINAL, UNMARKED, Generation, Mark, Presence
@@ -194,7 +194,7 @@ class Replica:
             environment.network,
             self._addresses,
             environment.clock.wall_ms,
-            bars=bool(discovery),
+            bars_removed=bool(discovery),
             hosts=lambda: host.health().get("hosts", {}),
             export=environment.export,
             split_brain=self.generations.split_brain,
@@ -226,11 +226,11 @@ class Replica:
             log=log,
             on_change=self._difference_changed,
         )
-        self._hindrances = Hindrances(self.raft, log)
+        self._stalls = StallDetector(self.raft, log)
         self._leaderless = Leaderless(
-            self.raft, log, self.moves.is_refused, survey=discovery.survey if discovery else None
+            self.raft, log, self.moves.is_refused, lookup=discovery.lookup if discovery else None
         )
-        self._verifier = Verifier(self.raft, self.comparison, self._hindrances, environment.network, compare_every_ms)
+        self._verifier = Verifier(self.raft, self.comparison, self._stalls, environment.network, compare_every_ms)
         self._query_watches = QueryWatches(
             self.raft, machines, environment.network, self.comparison.refusal, self.pending.usage
         )
@@ -268,7 +268,7 @@ class Replica:
         self._now = self._environment.clock.now_ms()
         if self._now >= self.deadline:
             self.raft.tick(self._now)
-            self._hindrances.look(self._now)
+            self._stalls.look(self._now)
         return self._now
 
     def receive(
@@ -558,10 +558,10 @@ class Replica:
         while self._committed:
             if self.pending.watches.is_behind():
                 yield from self.pending.watches.find_due()
-            entry, level, editions = self._committed[0], self._machines.feature_level, self._machines.own.in_force
+            entry, level, schemas = self._committed[0], self._machines.feature_level, self._machines.own.enabled
             result = yield from self._machines.applying(entry, batch=self.pending.batch_of(entry))
-            if self._machines.own.in_force is not editions:
-                self._report_in_force(level, editions)
+            if self._machines.own.enabled is not schemas:
+                self._report_enabled(level, schemas)
             if entry.index == self._replay_check.at:
                 self._replay_check.compare(self._now)
             self._committed.popleft()
@@ -570,15 +570,15 @@ class Replica:
             if is_late():
                 return
 
-    def _report_in_force(self, level: int, editions: Editions) -> None:
+    def _report_enabled(self, level: int, schemas: Schemas) -> None:
         """Note what an entry has brought into force; the arguments are what was in force before it."""
         self._levels.applied()
         if self._machines.feature_level != level:
             self._log("INFO", f"the cluster has feature level {self._machines.feature_level} now")
-        for name, edition in self._machines.own.in_force.items():
-            if edition != editions.get(name):
+        for name, schema in self._machines.own.enabled.items():
+            if schema != schemas.get(name):
                 self.pending.usage.note(name)
-                self._log("INFO", f"version {edition.version} of the state machine {name} is enabled now")
+                self._log("INFO", f"version {schema.version} of the state machine {name} is enabled now")
 
     def _report_applied(self, entry: Entry, result: Result) -> None:
         self.pending.applied(entry, result)
@@ -706,7 +706,7 @@ class Replica:
             machines=self._machines.own.views(),
             voters=list(raft.memberships.current.voters),
             outgoing=self._outgoing(),
-            hindered=self._hindrances.all(),
+            hindered=self._stalls.all(),
             conflicts=conflicts,
             side=self.generations.side(),
             rivals=self.generations.rivals(),
@@ -732,7 +732,7 @@ class Replica:
             return own
         lost = [logtext.line(Note("data_lost", {"node": node}))[1] for node in sorted(role.reconfiguration.lost)]
         pythons = {node: each.python for node, each in role.progress.items() if each.python}
-        waiting = [*self._hindrances.warnings(), *map(confidential, self._levels.warnings(self._now))]
+        waiting = [*self._stalls.warnings(), *map(confidential, self._levels.warnings(self._now))]
         return own + lost + waiting + logtext.different_pythons(self.raft.id, self.raft.settings.python, pythons)
 
     def publish_status(self) -> None:

@@ -3,7 +3,7 @@
 from zraft.machines.schemas import AS, AS_DEFAULT, EXACT, GRAPHS, missing_from
 from zraft.machines.user.versions import THE_MACHINE, OwnMachines, common, merged
 from zraft.raft.leader import Leader
-from zraft.raft.types import Edition, Editions, NodeId
+from zraft.raft.types import NodeId, Schema, Schemas
 
 
 class Rollout:
@@ -26,12 +26,12 @@ class Rollout:
         """The members that have not answered this leader yet."""
         self._old = [peer for peer, each in peers.items() if each.feature_level is not None and each.machines is None]
 
-    def ripe(self) -> Editions:
+    def ripe(self) -> Schemas:
         """Return what all members have, of the machines in which that is more than is in force."""
-        offers, in_force = self._offers.values(), self._own.in_force
+        offers, enabled = self._offers.values(), self._own.enabled
         names = [name for name in self._own.offered if all(name in each for each in offers)]
-        shared = {name: common((each[name] for each in offers), in_force.get(name)) for name in names}
-        return {name: shared[name] for name, each in merged(in_force, shared).items() if each != in_force.get(name)}
+        shared = {name: common((each[name] for each in offers), enabled.get(name)) for name in names}
+        return {name: shared[name] for name, each in merged(enabled, shared).items() if each != enabled.get(name)}
 
     def is_known(self, machine: str) -> bool:
         """Return whether any member has a machine."""
@@ -50,11 +50,11 @@ class Rollout:
         """Return which members hold something up, and the cure."""
         lagging = self.lagging(machine, name)
         silent, old = ([node for node in lagging if node in group] for group in (self.silent, self._old))
-        cure = "upgrade zraft there" if name in (EXACT, GRAPHS) else "restart with the new class there"
+        fix = "upgrade zraft there" if name in (EXACT, GRAPHS) else "restart with the new class there"
         if AS_DEFAULT in name:
-            cure += ", or make the default a constant if it is computed at the import"
+            fix += ", or make the default a constant if it is computed at the import"
         groups = {
-            f"it is missing on {{}}; {cure}": [n for n in lagging if n not in silent + old],
+            f"it is missing on {{}}; {fix}": [n for n in lagging if n not in silent + old],
             "it needs zraft 0.9 or later on {}": old,
             "there is no answer from {}; all members must have it": silent,
         }
@@ -64,29 +64,29 @@ class Rollout:
     def waiting(self) -> list[tuple[str, str]]:
         """Return, for each machine of which some member has more than is in force, the first thing that waits."""
         found: dict[str, str] = {}
-        for machine, edition in (item for each in self._offers.values() for item in each.items()):
-            in_force = self._own.in_force.get(machine)
-            if in_force is not None and EXACT not in in_force.details:  # An upgrade of zraft is no change of the class.
-                edition = Edition(edition.version, edition.names)  # noqa: PLW2901
-            elif in_force is not None and GRAPHS not in in_force.extras:
-                edition = Edition(edition.version, edition.names, edition.details, edition.hints)  # noqa: PLW2901
-            for name in [THE_MACHINE] if in_force is None else _new_names(edition, in_force):
+        for machine, schema in (item for each in self._offers.values() for item in each.items()):
+            enabled = self._own.enabled.get(machine)
+            if enabled is not None and EXACT not in enabled.details:  # An upgrade of zraft is no change of the class.
+                schema = Schema(schema.version, schema.names)  # noqa: PLW2901
+            elif enabled is not None and GRAPHS not in enabled.extras:
+                schema = Schema(schema.version, schema.names, schema.details, schema.annotations)  # noqa: PLW2901
+            for name in [THE_MACHINE] if enabled is None else _new_names(schema, enabled):
                 if machine not in found and self.lagging(machine, name):
                     found[machine] = name
         return sorted(found.items())
 
 
-def _new_names(edition: Edition, in_force: Edition) -> list[str]:
+def _new_names(schema: Schema, enabled: Schema) -> list[str]:
     """Return what an edition has beyond what is in force. All members may have a new field, but with different defaults."""
-    names = missing_from(in_force, edition)
-    defaults = (name for name in edition.all_names if AS_DEFAULT in name and name.partition(AS)[0] in names)
+    names = missing_from(enabled, schema)
+    defaults = (name for name in schema.all_names if AS_DEFAULT in name and name.partition(AS)[0] in names)
     return names + sorted(defaults)
 
 
-def _has(edition: Edition | None, name: str) -> bool:
-    if edition is None:
+def _has(schema: Schema | None, name: str) -> bool:
+    if schema is None:
         return False
     word, _, number = name.partition(" ")
     if word == "version" and number.isdecimal():
-        return edition.version >= int(number[:20])
-    return name == THE_MACHINE or name in edition.all_names
+        return schema.version >= int(number[:20])
+    return name == THE_MACHINE or name in schema.all_names

@@ -297,7 +297,7 @@ class LeaseHolder:
         term, node = self._raft.term, self._raft.id
         claim = Claim(term, self._secrets.randbytes(SECRET_BYTES), self._secrets.randbytes(SECRET_BYTES))
         entry = claim.entry(node, self._scheduler.settings.handover_ms)
-        if self._raft.propose(EntryKind.OFFICE, entry, now) is None:
+        if self._raft.propose(EntryKind.SCRIPT_LEASE, entry, now) is None:
             # The core takes no proposals at the moment.
             self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
             return
@@ -368,7 +368,7 @@ class LeaseHolder:
         if not (self._guard_has_lease and self.holds_lease and isinstance(self._raft.role, Leader)):
             return
         entry = claim.entry(self._raft.id, held.lease.handover_ms)
-        if self._raft.propose(EntryKind.OFFICE, entry, now) is None:
+        if self._raft.propose(EntryKind.SCRIPT_LEASE, entry, now) is None:
             self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
             return
         self._bounded_at, self._core_called = lease_state.changes, True

@@ -684,7 +684,7 @@ class LeaderScripts:
         for entry in reversed(self._committed):
             if entry.term < token:
                 break
-            if entry.kind == EntryKind.OFFICE and entry.term == token:
+            if entry.kind == EntryKind.SCRIPT_LEASE and entry.term == token:
                 return True
         return False
 

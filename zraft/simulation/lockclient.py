@@ -13,7 +13,7 @@ from math import inf
 import msgspec
 
 from zraft.client.leases import Lease
-from zraft.client.locks import Place, proclaiming
+from zraft.client.locks import QueueEntry, proclaim_transaction
 from zraft.client.transactions import Delete, Nested, Put, encoded
 from zraft.client.watches import Watch
 from zraft.errors import Unavailable
@@ -67,7 +67,7 @@ class Hold(msgspec.Struct):
         self.until_ms = min(self.until_ms, time_ms)
 
 
-class SimulatedPlace(Place):
+class SimulatedWaiter(QueueEntry):
     """A place in the line, with the requests of `client` and the watches of `watcher`."""
 
     def __init__(self, client: SessionClient, watcher: SimulatedWatcher, lease: Lease) -> None:
@@ -124,7 +124,7 @@ class LockClient(SessionClient):
 
     def continue_later(self) -> None:
         """Begin the next turn after a random time."""
-        self._program = self._take_turns()
+        self._program = self._acquire_repeatedly()
         self._continue(None)
 
     def _continue(self, answer: bytes | None) -> object:
@@ -156,7 +156,7 @@ class LockClient(SessionClient):
 
     # -- the program -------------------------------------------------------------------------------------------------------
 
-    def _take_turns(self) -> Program:
+    def _acquire_repeatedly(self) -> Program:
         while True:
             yield self._random.expovariate(1 / self.context.plan.client_think_ms)
             if self.is_finished:
@@ -169,44 +169,44 @@ class LockClient(SessionClient):
             lease = self._keeper.keep(number, kv.decode_done(granted).seconds, sent_ms)
             lease.on_renewal = partial(self._note, lease)
             self._note(lease)
-            place = SimulatedPlace(self, self._watcher, lease)
+            waiter = SimulatedWaiter(self, self._watcher, lease)
             with suppress(Unavailable):  # The place in the line was lost.
-                yield from self._stand_in_line(place)
+                yield from self._wait_in_queue(waiter)
             lease.on_renewal = None
-            place.leave()
+            waiter.leave()
 
-    def _stand_in_line(self, place: SimulatedPlace) -> Program:
+    def _wait_in_queue(self, waiter: SimulatedWaiter) -> Program:
         """Wait for the lock and hold it. A request that fails ends the wait, and so does its time limit."""
-        joined = yield _command(place.joining(b""))
-        if joined is None:
+        enqueued = yield _command(waiter.enqueue_transaction(b""))
+        if enqueued is None:
             return
-        place.joined(kv.decode_transaction(joined))
-        until = self.context.now + self._up_to(WAIT_TTLS, place.lease)
-        while (found := (yield Kind.READ, kv.MACHINE, kv.encode(place.looking()))) is not None:
-            if place.has_turn(kv.decode_found(found), self.context.now):
-                yield from self._hold(place)
+        waiter.enqueued(kv.decode_transaction(enqueued))
+        until = self.context.now + self._up_to(WAIT_TTLS, waiter.lease)
+        while (found := (yield Kind.READ, kv.MACHINE, kv.encode(waiter.position_query()))) is not None:
+            if waiter.has_acquired(kv.decode_found(found), self.context.now):
+                yield from self._hold(waiter)
                 return
             if self.context.now >= until or self.is_finished:
                 return
             self._is_woken = False
-            with place.watch_before(self._wake):
+            with waiter.watch_before(self._wake):
                 yield 0.0 if self._is_woken else until - self.context.now
 
-    def _hold(self, place: SimulatedPlace) -> Program:
-        hold = Hold(place.key, place.token, self.context.now)
+    def _hold(self, waiter: SimulatedWaiter) -> Program:
+        hold = Hold(waiter.key, waiter.token, self.context.now)
         self.holds.append(hold)
         if chance(self._random, EVICTION_SHARE):
-            self.context.timeline.after(self._up_to(STEP_TTLS, place.lease), partial(self._evict, hold, place.lease))
+            self.context.timeline.after(self._up_to(STEP_TTLS, waiter.lease), partial(self._evict, hold, waiter.lease))
         for step in range(self._random.randint(0, STEPS_MAX)):
             if chance(self._random, PROCLAIM_SHARE):
-                yield _command(proclaiming(place, b"%d" % step))
-            self._cause_fault(place.lease)
-            yield self._up_to(STEP_TTLS, place.lease)
-            if place.lease.lost.is_set() or self.is_finished:
+                yield _command(proclaim_transaction(waiter, b"%d" % step))
+            self._cause_fault(waiter.lease)
+            yield self._up_to(STEP_TTLS, waiter.lease)
+            if waiter.lease.lost.is_set() or self.is_finished:
                 break
-            hold.revision = place.revision
+            hold.revision = waiter.revision
         self._end_hold()
-        place.end()
+        waiter.end()
 
     def _note(self, lease: Lease) -> None:
         """Note that a lease was renewed, or lost."""

@@ -424,11 +424,13 @@ class Process:
             endpoints=endpoints_at(self.address),
             is_joined_host=plan.has_joined_hosts,
         )
-        founders = voters if id in voters and not self.node.joins else ()
+        initial_voters = voters if id in voters and not self.node.joins else ()
         return Replica(
             settings,
             start_from(self.storage, self.machines.restore, self._damage_reported),
-            Membership(founders, endpoints={each: endpoints_at(each) for each in founders if plan.has_joined_hosts}),
+            Membership(
+                initial_voters, endpoints={each: endpoints_at(each) for each in initial_voters if plan.has_joined_hosts}
+            ),
             environment=Environment(
                 self.clock,
                 Random(random.getrandbits(64)),  # noqa: S311 - not for cryptography
@@ -497,7 +499,7 @@ class Process:
         """Return the warnings about messages for other nodes."""
         return self._addressee.warnings()
 
-    def survey(self) -> None:
+    def lookup(self) -> None:
         """Return no survey: the nodes are listed."""
 
     def unfit(self) -> str:

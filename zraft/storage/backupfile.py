@@ -23,7 +23,7 @@ _COMPRESSORS = {b"\x28\xb5\x2f\xfd": "zstd", b"\xfd7zXZ\x00": "xz", b"BZh": "bzi
 """How the output of other programs begins."""
 _BOLT_MAGIC, _BOLT_OFFSET = b"\xed\xda\x0c\xed\x02\x00\x00\x00", 16
 """How etcd's database begins: magic and version of bbolt, after the header of a page."""
-_CURE = "use another copy, or save the cluster again"
+_FIX = "use another copy, or save the cluster again"
 
 
 @contextmanager
@@ -50,7 +50,7 @@ def opened(path: Path) -> Iterator[SavedFile]:
             try:
                 cluster_id, snapshot = examine(file, may_have_trailer=True)
             except ValueError as error:
-                raise StorageError(f"{name}: damaged: {error}; {_CURE}") from error
+                raise StorageError(f"{name}: damaged: {error}; {_FIX}") from error
             yield SavedFile(Path(name), cluster_id, snapshot, file)
         finally:
             file.close()
@@ -69,7 +69,7 @@ def _unpacked(name: str, source: IO[bytes]) -> OsFile:
             packed.seek(0)
             return _copy(plain)
     except (gzip.BadGzipFile, EOFError, zlib.error) as error:
-        raise StorageError(f"{name}: damaged: gzip cannot unpack it: {error}; {_CURE}") from error
+        raise StorageError(f"{name}: damaged: gzip cannot unpack it: {error}; {_FIX}") from error
     finally:
         file.close()
 

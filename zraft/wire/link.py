@@ -40,7 +40,7 @@ _LONG_BYTES = 2_048
 class Traffic(NamedTuple):
     """What the kernel knows about a TCP connection."""
 
-    packets_under_way: int = 0
+    packets_in_flight: int = 0
     since_data_ms: int = 1 << 32
     since_acknowledgement_ms: int = 1 << 32
     bytes_delivered: int = 0
@@ -50,7 +50,7 @@ class Traffic(NamedTuple):
     @property
     def is_waiting(self) -> bool:
         """Whether anything is not delivered yet."""
-        return bool(self.packets_under_way or self.bytes_unsent)
+        return bool(self.packets_in_flight or self.bytes_unsent)
 
 
 class ConnectionWatch:
@@ -125,7 +125,7 @@ class ConnectionWatch:
         recent_ms = ROUND_TRIP_MAX_S * 1_000
         receives = now.bytes_received - before.bytes_received > _LONG_BYTES and now.since_data_ms < recent_ms
         has_sent = now.bytes_delivered - before.bytes_delivered > _LONG_BYTES
-        sends = has_sent and now.packets_under_way > 0 and now.since_acknowledgement_ms < recent_ms
+        sends = has_sent and now.packets_in_flight > 0 and now.since_acknowledgement_ms < recent_ms
         has_just_finished = has_sent and self._was_sending  # The node needs its usual time from then on.
         self._before, self._was_sending = now, sends
         return receives or sends or has_just_finished
@@ -321,7 +321,7 @@ class Channel(ConnectionWatch):
         self.socket.close()
 
 
-_CURES = {
+_FIXES = {
     handshakes.NEEDS_KEY: "use a client's file from zraft key create (--config FILE), or set security.secret_file",
     handshakes.NOT_ENCRYPTED: "remove the section security, or restart the nodes with security.secret_file",
     handshakes.UNKNOWN_KEY: "see zraft key list on a node, and make another with zraft key create",
@@ -340,7 +340,7 @@ def check_keys(watches: Collection[ConnectionWatch]) -> None:
     if why and all(each.absent_since is not None for each in watches):
         handshakes.troubles.clear()  # The error says it.
         source = "" if refusing.keyring is None else f"{refusing.keyring.source}: "
-        raise KeyRefused(f"{source}the cluster {why}; nothing happened; {_CURES[why]}")
+        raise KeyRefused(f"{source}the cluster {why}; nothing happened; {_FIXES[why]}")
 
 
 def may_be_refused(watches: Collection[ConnectionWatch]) -> bool:

@@ -426,7 +426,7 @@ LAST_RESORT_OF_REPLICAS = 'if a majority is lost for good, see "Lost data" in zr
 """The same for identical replicas, which have no ``recover``."""
 
 
-class Hindrance(StrEnum):
+class StallReason(StrEnum):
     """Why a member does not help its leader to commit; the words follow its name."""
 
     LOST_DATA = "has lost its data"
@@ -508,7 +508,7 @@ class Status(msgspec.Struct, frozen=True):
     outgoing: list[NodeId] = []
     """The voters before a change of membership that is not complete."""
     hindered: dict[NodeId, str] = {}
-    """Of a leader: the members that do not help it to commit, each with a `Hindrance`. Later versions may have others."""
+    """Of a leader: the members that do not help it to commit, each with a `StallReason`. Later versions may have others."""
     conflicts: list[str] = []
     """What is wrong about who is at which address, each a short sentence with the fix. They are among the `warnings` too."""
     host: str = ""

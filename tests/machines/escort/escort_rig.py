@@ -18,7 +18,7 @@ from zraft.machines.escort.commands import (
     vector,
 )
 from zraft.machines.escort.store import Escort
-from zraft.machines.machine import Applied, Errand
+from zraft.machines.machine import Applied, ScheduledCommand
 from zraft.raft.types import Ballot, Membership, NodeId
 
 ERRANDS_MAX = 1_000
@@ -114,7 +114,7 @@ class Troop:
     def march(self, x: float, y: float, every_ms: int = 100) -> Marching:
         return commands.decode_marching(self.give(March(vector(x, y), every_ms)))
 
-    def next_errand(self) -> Errand | None:
+    def next_errand(self) -> ScheduledCommand | None:
         """Return the next errand, and check that this changes nothing."""
         before = self.chunks()
         errand = self.escort.errand(self.random)

@@ -13,7 +13,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from tests.machines.escort.escort_rig import Troop
 from zraft.machines.escort import commands
 from zraft.machines.escort.commands import LIMIT, STEP, March, Move, Row, Step, Vector
-from zraft.machines.machine import Errand
+from zraft.machines.machine import ScheduledCommand
 
 SOAK = bool(os.environ.get("ZRAFT_SOAK"))
 
@@ -40,7 +40,7 @@ class AgainstPositions(RuleBasedStateMachine):
         self.goal: Vector | None = None
         """Goal of the current march."""
         self.steps = self.marches = self.due = 0
-        self.stale: list[Errand] = []
+        self.stale: list[ScheduledCommand] = []
         """Errands returned so far, which may be proposed late or twice."""
 
     # -- what happens --------------------------------------------------------------------------------------------------
@@ -109,7 +109,7 @@ class AgainstPositions(RuleBasedStateMachine):
             assert sorted(command.offsets) == sorted(missing)
             assert errand.due_ms == 0
         else:
-            assert errand == Errand(self.due, commands.encode(Step(self.marches, self.steps + 1)))
+            assert errand == ScheduledCommand(self.due, commands.encode(Step(self.marches, self.steps + 1)))
         self.stale.append(errand)
         if carry_out:
             self.errand_comes(errand)
@@ -121,7 +121,7 @@ class AgainstPositions(RuleBasedStateMachine):
 
     # -- what it does in the model -------------------------------------------------------------------------------------
 
-    def errand_comes(self, errand: Errand) -> None:
+    def errand_comes(self, errand: ScheduledCommand) -> None:
         command = commands.decode_command(errand.command)
         if isinstance(command, commands.Place):
             for node, (x, y) in command.offsets.items():

@@ -22,7 +22,7 @@ from zraft.machines.escort.commands import (
     Vector,
 )
 from zraft.machines.escort.store import Escort
-from zraft.machines.machine import Errand, Observer, Proactive
+from zraft.machines.machine import Observer, Proactive, ScheduledCommand
 
 FIVE = ("n1", "n2", "n3", "n4", "n5")
 
@@ -245,7 +245,7 @@ def test_march_moves_one_unit_every_100_ms(troop: Troop) -> None:
     troop.now = 5_000
     march = troop.march(100, 0)
     assert march == Marching(1, units(100, 0), 100, 5_000)
-    assert troop.next_errand() == Errand(5_000, commands.encode(Step(1, 1)))
+    assert troop.next_errand() == ScheduledCommand(5_000, commands.encode(Step(1, 1)))
     assert troop.attend() == list(range(5_100, 15_000, 100))
     assert troop.history == [Row(step, 1, "n1", units(1, 0), units(step, 0)) for step in range(1, 101)]
     assert troop.marching == Marching(1, units(100, 0), 100, 15_000, 100, True)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from zraft.cli.status import block
 from zraft.cli.terminal import duration, paint
-from zraft.client.observe.elections import Candidacy, Election
+from zraft.client.observe.elections import Candidacy, ElectionRecord
 from zraft.client.observe.verdict import Level
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.monitor.model import Scene
@@ -252,7 +252,7 @@ def _group(group: Sequence[str], scene: Scene) -> str:
 def _votes(scene: Scene) -> list[str]:
     """Return the last elections, or the one that goes on, and what it needs."""
     if scene.verdict.level is not Level.NO_LEADER:
-        shown: Iterable[Election] = reversed(scene.elections[-_ELECTIONS_MAX:])
+        shown: Iterable[ElectionRecord] = reversed(scene.elections[-_ELECTIONS_MAX:])
         return ["LAST ELECTIONS", *(_election(each.term, one) for each in shown for one in each.candidacies)]
     asks = [node.name for node in scene.nodes if node.mark == "?"]
     down = [node.name for node in scene.nodes if node.state in ("DOWN", "stopped", "paused", "FAILED")]

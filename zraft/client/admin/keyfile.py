@@ -88,22 +88,20 @@ def send_key_file(
     keyring, pair = encrypted(config), new_pair()
     wanted = Create(name, pair.public, role, prefix)
     check(wanted)
-    cure = f"if zraft key list shows {name}, revoke it; then repeat the command"
+    fix = f"if zraft key list shows {name}, revoke it; then repeat the command"
     with private_stream(stream) as write, Client(config, timeout_s=timeout_s) as client:
         text = _text(config, client, wanted, pair, keyring)
         try:
             key = client.keys.add(name, pair.public, role, prefix=prefix)
         except (OutcomeUnknown, SessionExpired) as error:
-            raise OutcomeUnknown(
-                f"nothing is written: the cluster has not confirmed the key in time; {cure}"
-            ) from error
+            raise OutcomeUnknown(f"nothing is written: the cluster has not confirmed the key in time; {fix}") from error
         try:
             write(text)
         except ConfigError as error:
             try:
                 client.keys.revoke(name)
             except (OutcomeUnknown, SessionExpired, Unavailable) as failure:
-                raise OutcomeUnknown(f"{error}; {cure}") from failure
+                raise OutcomeUnknown(f"{error}; {fix}") from failure
             raise
     return key, text
 

@@ -102,7 +102,7 @@ class _Run:
         self._until = time.perf_counter() + (seconds if load.total is None else inf)
         self._total = inf if load.total is None else load.total
         self._number = 0
-        self._under_way = load.in_flight
+        self._in_flight = load.in_flight
         self._took_s: list[float] = []
         self._failure: BaseException | None = None
         self._done = threading.Event()
@@ -134,8 +134,8 @@ class _Run:
         if now < self._until and self._number < self._total and self._failure is None:
             self._ask()
             return
-        self._under_way -= 1
-        if not self._under_way:
+        self._in_flight -= 1
+        if not self._in_flight:
             self._done.set()
 
 

@@ -153,7 +153,7 @@ def _why_refused(token: Token) -> str:
 def _why_unanswered(token: Token, reasons: Mapping[NodeId, str], timeout_s: float) -> str:
     places = {node: f"{node} at {at}" for node, at in token.nodes.items()}
     said = ", ".join(f"{places.get(node, node)}: {reason}" for node, reason in reasons.items())
-    cure = f"check zraft status there and the firewall, then repeat this command; if these nodes are gone, {_NEW_ONE}"
+    fix = f"check zraft status there and the firewall, then repeat this command; if these nodes are gone, {_NEW_ONE}"
     if all(map(is_private, token.nodes.values())) and {*reasons.values()} == {NOT_CONNECTED}:
-        cure = f"these are loopback addresses, so only nodes on the host of the cluster can join; {cure}"
-    return f"no leader of {token.cluster} has let this node in within {timeout_s:g} s ({said}); {cure}"
+        fix = f"these are loopback addresses, so only nodes on the host of the cluster can join; {fix}"
+    return f"no leader of {token.cluster} has let this node in within {timeout_s:g} s ({said}); {fix}"

@@ -16,8 +16,8 @@ NAME_MAX = 64
 def checked(machine: object, payload: object, read: object, what: str) -> tuple[str, bytes, Callable[[bytes], Any]]:
     """Return the first arguments of a `Call`; `what` is the name of the parameter for `payload`."""
     if not isinstance(payload, bytes | bytearray | memoryview):
-        cure = "write b'...', or text.encode()" if isinstance(payload, str) else "encode it first"
-        raise WrongArgument(f"{what} must be bytes, not {type(payload).__name__}; {cure}")
+        fix = "write b'...', or text.encode()" if isinstance(payload, str) else "encode it first"
+        raise WrongArgument(f"{what} must be bytes, not {type(payload).__name__}; {fix}")
     if not callable(read):
         raise WrongArgument(f"read must be a function that converts the bytes of the answer, not {type(read).__name__}")
     return machine_name(machine), bytes(payload), read  # A copy, if the program can still change it.

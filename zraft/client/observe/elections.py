@@ -40,7 +40,7 @@ class Candidacy(msgspec.Struct, frozen=True):
     """When the candidacy ended, or started if the end is unknown; in milliseconds since 1970, by that node's clock."""
 
 
-class Election(msgspec.Struct, frozen=True):
+class ElectionRecord(msgspec.Struct, frozen=True):
     """The election of one term."""
 
     term: Term
@@ -50,7 +50,7 @@ class Election(msgspec.Struct, frozen=True):
     """Ordered by the names of the candidates."""
 
 
-def merged_elections(won: Iterable[commands.Election], events: Iterable[Event]) -> list[Election]:
+def merged_elections(won: Iterable[commands.Election], events: Iterable[Event]) -> list[ElectionRecord]:
     """Return the elections of all terms with any record, oldest first.
 
     Parameters
@@ -88,9 +88,9 @@ def merged_elections(won: Iterable[commands.Election], events: Iterable[Event]) 
     return [_election(term, terms[term]) for term in sorted(terms)]
 
 
-def _election(term: Term, candidacies: dict[NodeId, Candidacy]) -> Election:
+def _election(term: Term, candidacies: dict[NodeId, Candidacy]) -> ElectionRecord:
     winner = next((node for node, each in sorted(candidacies.items()) if each.outcome == WON), None)
-    return Election(term, winner, tuple(candidacies[node] for node in sorted(candidacies)))
+    return ElectionRecord(term, winner, tuple(candidacies[node] for node in sorted(candidacies)))
 
 
 def _weight(candidacy: Candidacy) -> tuple[bool, int, bytes]:

@@ -7,7 +7,7 @@ from functools import partial
 from zraft.client.transport.status import TIMEOUT_S, ask, read_status
 from zraft.client.transport.voters import why_no_writes
 from zraft.config import Config, Node, listening
-from zraft.config.endpoints import on_this_machine
+from zraft.config.endpoints import on_this_host
 from zraft.config.secret import keyring_of
 from zraft.errors import AccessDenied, ConfigError, Unavailable
 from zraft.raft.types import NodeId
@@ -86,7 +86,7 @@ class _Probe:
         if node is None:
             self._cluster_id, self._endpoint = 0, f"tcp://127.0.0.1:{config.discovery.port + 1}"
         else:
-            self._cluster_id, self._endpoint = config.cluster_id, on_this_machine(listening(config, node).client)
+            self._cluster_id, self._endpoint = config.cluster_id, on_this_host(listening(config, node).client)
 
     def works(self) -> str:
         if waiting := self._greet():

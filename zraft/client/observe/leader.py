@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zraft.client.observe.subscriptions import Subscriptions
-from zraft.client.transport.status import ask_all, elected, survey
+from zraft.client.transport.status import ask_all, ask_nodes, elected
 from zraft.config import Config
 from zraft.errors import ClusterReplaced, ConfigError, Unavailable, ZraftError
 from zraft.raft.types import NodeId
@@ -93,7 +93,7 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
     if before.node == target:
         return before
     request = functools.partial(TransferRequest, target=target)
-    reply = survey(config, request, nodes=[before.node], timeout_s=max(0.0, until - monotonic()))[before.node]
+    reply = ask_nodes(config, request, nodes=[before.node], timeout_s=max(0.0, until - monotonic()))[before.node]
     if reply is None:
         raise Unavailable(f"the leader {before.node} did not answer in time; check with zraft leader")
     if reply.outcome != Outcome.DONE:

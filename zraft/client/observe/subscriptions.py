@@ -29,7 +29,7 @@ from zraft.wire.requests import RecentEvents
 from zraft.wire.subscription import Heard, Subscription
 
 if TYPE_CHECKING:
-    from zraft.discovery.finding import SurveyReader
+    from zraft.discovery.finding import LookupReader
 
 PATIENCE_MS = 100
 """How long to hold back events while waiting for past ones: each event should be shown within 200 ms."""
@@ -63,12 +63,12 @@ class Subscriptions:
         """Polls all sockets. The user may register others."""
         wanted = [config.node(name) for name in nodes]
         self._adds_joined = len(wanted) == len(config.nodes)
-        self._surveys: SurveyReader | None = None
+        self._lookups: LookupReader | None = None
         """None unless the nodes are found by a name."""
         if config.discovery.dns is not None:
-            from zraft.discovery.finding import surveys_for  # noqa: PLC0415 - most clusters list their nodes
+            from zraft.discovery.finding import lookups_for  # noqa: PLC0415 - most clusters list their nodes
 
-            self._surveys = surveys_for(config)
+            self._lookups = lookups_for(config)
         names.prepare(node.events for node in wanted)
         for node in wanted:
             self._subscribe(node)
@@ -85,8 +85,8 @@ class Subscriptions:
 
     def read(self, ready: Collection[Any]) -> list[Heard]:
         """Return what has arrived from the nodes that have a socket in `ready`."""
-        if self._surveys is not None:
-            self._follow_surveys(self._surveys)
+        if self._lookups is not None:
+            self._follow_lookups(self._lookups)
         found = [each.take() for each in self.nodes.values() if any(socket in ready for socket in each.sockets)]
         for each in self.nodes.values():
             each.renew()
@@ -95,8 +95,8 @@ class Subscriptions:
 
     def check_cluster(self) -> None:
         """Raise `ClusterReplaced` if another cluster answers in place of this one, and `KeyRefused` if none lets it in."""
-        if self._surveys is not None and isinstance(self._surveys.trouble, ClusterReplaced | KeyRefused):
-            raise self._surveys.trouble.with_traceback(None)
+        if self._lookups is not None and isinstance(self._lookups.trouble, ClusterReplaced | KeyRefused):
+            raise self._lookups.trouble.with_traceback(None)
         check_cluster([each.questions for each in self.nodes.values()])
         if all(each.questions.absent_since is not None for each in self.nodes.values()):
             return  # The client ports will tell what is wrong with the key.
@@ -128,10 +128,10 @@ class Subscriptions:
         self.config = msgspec.structs.replace(self.config, nodes=(*others, node))
         self._subscribe(node)
 
-    def _follow_surveys(self, surveys: "SurveyReader") -> None:
+    def _follow_lookups(self, lookups: "LookupReader") -> None:
         """Subscribe to the members that a new survey shows, and leave those that have left."""
-        surveys.surveyor.look()
-        if (found := surveys.read()) is not None and self._adds_joined:
+        lookups.resolver.look()
+        if (found := lookups.read()) is not None and self._adds_joined:
             from zraft.discovery.members import node_of  # noqa: PLC0415 - as above
 
             self._meet_nodes([node_of(self.config, node) for node in found.members])

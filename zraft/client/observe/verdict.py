@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
-from zraft.client.observe.headcount import ARRIVING, CUT_OFF, Headcount, headcount
+from zraft.client.observe.votercount import ARRIVING, CUT_OFF, VoterCount, voter_count
 from zraft.client.transport.sides import split_brain
 from zraft.client.transport.status import differences, elected, is_removed
 from zraft.client.transport.voters import Voters
@@ -18,7 +18,7 @@ from zraft.discovery.hostnames import hosts_of, telling, with_hosts
 from zraft.raft.types import NodeId
 from zraft.text import spoken
 from zraft.wire import splitbrain
-from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, Hindrance, Status
+from zraft.wire.requests import LAST_RESORT, LAST_RESORT_OF_REPLICAS, StallReason, Status
 from zraft.wire.scriptlease import ScriptRun
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
@@ -41,7 +41,7 @@ class Level(StrEnum):
     """Two generations of the cluster serve, so two leader scripts run, and the data diverges."""
 
 
-class Process(NamedTuple):
+class ProcessState(NamedTuple):
     """What the supervisor says of the process of a node."""
 
     state: str
@@ -50,7 +50,7 @@ class Process(NamedTuple):
     """Why it does not run."""
 
 
-Processes = Mapping[NodeId, Process]
+Processes = Mapping[NodeId, ProcessState]
 
 
 class Verdict(NamedTuple):
@@ -97,7 +97,7 @@ def judge(
     """
     if sides := split_brain(statuses):
         return Verdict(Level.SPLIT_BRAIN, splitbrain.summary(sides), splitbrain.advice(sides))
-    nodes = headcount(statuses, members)
+    nodes = voter_count(statuses, members)
     is_supervised = any(name in (processes or ()) for name in nodes.down)  # Else they run elsewhere.
     processes = processes if processes and is_supervised else {}
     leader = elected(nodes.known, len(nodes.voters.names))
@@ -110,22 +110,22 @@ def judge(
     return Verdict(verdict.level, with_hosts(verdict.text, hosts), with_hosts(verdict.advice, hosts))
 
 
-def _with_leader(nodes: Headcount, processes: Processes, told: Status, before: NodeId | None) -> Verdict:
+def _with_leader(nodes: VoterCount, processes: Processes, told: Status, before: NodeId | None) -> Verdict:
     who = f"{told.node} leads{_for(told.role_s)}{f' ({before} before)' if before else ''}."
     verdict = _paused(told, who) or _failing(nodes, processes, told)
     verdict = verdict or _with_addresses(_serving(nodes, processes, told, who), nodes)
     return _with_differences(_with_conflicts(verdict, nodes), nodes)
 
 
-def _serving(nodes: Headcount, processes: Processes, leader: Status, who: str) -> Verdict:
+def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) -> Verdict:
     """Return the verdict on a cluster that serves, and whose leader script does not fail."""
-    if cut := [name for name in nodes.answering if nodes.hindered.get(name) == CUT_OFF]:
+    if cut := [name for name in nodes.answering if nodes.stalled.get(name) == CUT_OFF]:
         rest = [name for name in nodes.answering if name not in cut]
         undo = "; zraft cluster heal" if any(nodes.known[name].cut_off_from for name in nodes.answering) else ""
         about = f"{_are(cut)} cut off from {leader.node}: {_may_fail(nodes.spare)}{undo}"
         return Verdict(Level.DEGRADED, f"{who}  Network cut: {' '.join(cut)} | {' '.join(rest)}", about)
     text = f"{who}  {_how_many(nodes)}: {_may_fail(nodes.spare)}."
-    if missing := _joined(_about_down(nodes, processes) if nodes.down else "", _about_hindered(nodes, nodes.answering)):
+    if missing := _joined(_about_down(nodes, processes) if nodes.down else "", _about_stalled(nodes, nodes.answering)):
         return Verdict(Level.DEGRADED, text, missing)
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
         return Verdict(Level.DEGRADED, text, f"{_are(ill)} not healthy: zraft status {ill[0]}")
@@ -137,29 +137,29 @@ def _serving(nodes: Headcount, processes: Processes, leader: Status, who: str) -
     return Verdict(Level.OK, text, _failed_before(nodes, leader) or about)
 
 
-def _about_hindered(nodes: Headcount, names: Iterable[NodeId]) -> str:
+def _about_stalled(nodes: VoterCount, names: Iterable[NodeId]) -> str:
     """Return why the first of these nodes that answers is not up, and what to do; empty if all are up."""
-    name = next((name for name in names if name in nodes.hindered), None)
+    name = next((name for name in names if name in nodes.stalled), None)
     if name is None:
         return ""
-    why = nodes.hindered[name]
+    why = nodes.stalled[name]
     if why == ARRIVING:
         return f"{name} {why}"
-    if why == Hindrance.LOST_DATA:
+    if why == StallReason.LOST_DATA:
         return f"{name} {why}: zraft member replace {name}"
     is_test = any(status.cut_off_from for status in nodes.known.values())
     return f"{name} {why}: {'zraft cluster heal' if is_test else f'zraft status {name}'}"
 
 
-def _about_learners(nodes: Headcount) -> str:
+def _about_learners(nodes: VoterCount) -> str:
     """Return what is wrong with a learner; empty if nothing is. The cluster does not depend on it."""
     if silent := [name for name in nodes.voters.learners if name not in nodes.known]:
         return f"the learner {silent[0]} does not answer: start it, or zraft member remove {silent[0]}"
-    about = _about_hindered(nodes, nodes.voters.learners)
+    about = _about_stalled(nodes, nodes.voters.learners)
     return about and f"the learner {about}"
 
 
-def _with_conflicts(verdict: Verdict, nodes: Headcount) -> Verdict:
+def _with_conflicts(verdict: Verdict, nodes: VoterCount) -> Verdict:
     """Return the verdict with the first conflict as its advice, if there is one: that is the cause."""
     known = nodes.known.values()
     first = next((each.conflicts[0] for each in known if each.conflicts and not is_removed(each, known)), None)
@@ -168,7 +168,7 @@ def _with_conflicts(verdict: Verdict, nodes: Headcount) -> Verdict:
     return Verdict(Level.DEGRADED if verdict.level is Level.OK else verdict.level, verdict.text, first)
 
 
-def _with_nodes_out(verdict: Verdict, nodes: Headcount) -> Verdict:
+def _with_nodes_out(verdict: Verdict, nodes: VoterCount) -> Verdict:
     """Return the verdict with advice for the first node that stays out, unless another side needs advice more."""
     out = [each for each in nodes.known.values() if each.stays_out]
     if not out:
@@ -191,7 +191,7 @@ def _with_strangers(verdict: Verdict, statuses: Iterable[Status | None]) -> Verd
     return Verdict(Level.DEGRADED if verdict.level is Level.OK else verdict.level, verdict.text, advice)
 
 
-def _with_differences(verdict: Verdict, nodes: Headcount) -> Verdict:
+def _with_differences(verdict: Verdict, nodes: VoterCount) -> Verdict:
     """Return the verdict with the oldest difference between the nodes, if there is one."""
     found = differences(nodes.known.values())
     if not found:
@@ -203,7 +203,7 @@ def _with_differences(verdict: Verdict, nodes: Headcount) -> Verdict:
     return Verdict(verdict.level, text, _joined(verdict.advice, found[0].advice))
 
 
-def _with_addresses(verdict: Verdict, nodes: Headcount) -> Verdict:
+def _with_addresses(verdict: Verdict, nodes: VoterCount) -> Verdict:
     """Return the verdict with other advice if something is wrong, and nodes get each other's messages: that is the cause."""
     mistakes = [f"{other} leads to {name}" for name, status in nodes.known.items() for other in status.mistaken_for]
     if not mistakes or verdict.level is Level.OK:
@@ -211,7 +211,7 @@ def _with_addresses(verdict: Verdict, nodes: Headcount) -> Verdict:
     return verdict._replace(advice=f"the address of {', that of '.join(sorted(mistakes))}: correct the addresses")
 
 
-def _failed_before(nodes: Headcount, leader: Status) -> str:
+def _failed_before(nodes: VoterCount, leader: Status) -> str:
     """Return on which other nodes the leader script has failed when they led last; empty if on none."""
     runs = {name: nodes.known[name].script for name in nodes.answering if name != leader.node}
     failed = [name for name, run in runs.items() if run is not None and run.state == "failed"]
@@ -236,7 +236,7 @@ def _paused(leader: Status, who: str) -> Verdict | None:
     )
 
 
-def _failing(nodes: Headcount, processes: Processes, leader: Status) -> Verdict | None:
+def _failing(nodes: VoterCount, processes: Processes, leader: Status) -> Verdict | None:
     """Return the verdict if the newest run of the leader script has failed, on any node."""
     runs = {name: run for name in nodes.answering if (run := nodes.known[name].script) is not None}
     newest = max(runs.values(), key=lambda run: run.term, default=None)
@@ -269,7 +269,7 @@ def _to_repair(names: list[NodeId]) -> str:
 # -- no leader ---------------------------------------------------------------------------------------------------------
 
 
-def _without_leader(nodes: Headcount, processes: Processes, leaderless_s: float | None) -> Verdict:
+def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float | None) -> Verdict:
     since = f"for {spoken(leaderless_s)}.  " if leaderless_s and leaderless_s >= 1 else ""
     voters, answering = nodes.voters, nodes.answering
     groups = groups_of({name: frozenset({*answering} & {*nodes.known[name].cut_off_from}) for name in answering})
@@ -282,26 +282,26 @@ def _without_leader(nodes: Headcount, processes: Processes, leaderless_s: float 
         text = f"{_how_many(nodes)}, {_are_needed(voters)}."
         advice = "an election takes about a second; if this lasts: zraft events"
         if nodes.spare < 0 and not _is_deposed_soon(nodes):
-            advice = _joined(_about_hindered(nodes, answering), _to_start(nodes, processes))
+            advice = _joined(_about_stalled(nodes, answering), _to_start(nodes, processes))
         elif not processes and (unseen := _unseen_leader(nodes)):
             advice = f"the others follow {unseen}, which does not answer here; if this lasts, check its client endpoint and firewall"
     return Verdict(Level.NO_LEADER, f"{since}Nothing can be written.  {text}", advice)
 
 
-def _is_deposed_soon(nodes: Headcount) -> bool:
+def _is_deposed_soon(nodes: VoterCount) -> bool:
     """Whether a majority answers that is only cut off from a leader. It elects another one."""
     able = [
-        name for name in nodes.answering if nodes.hindered.get(name) in (None, ARRIVING, CUT_OFF, Hindrance.UNHEARD)
+        name for name in nodes.answering if nodes.stalled.get(name) in (None, ARRIVING, CUT_OFF, StallReason.UNHEARD)
     ]
     return nodes.voters.has_majority(able)
 
 
-def _unseen_leader(nodes: Headcount) -> NodeId | None:
+def _unseen_leader(nodes: VoterCount) -> NodeId | None:
     """Return the node that all others follow, if it does not answer."""
     return next((name for name in nodes.down if all(nodes.known[each].leader == name for each in nodes.up)), None)
 
 
-def _to_start(nodes: Headcount, processes: Processes) -> str:
+def _to_start(nodes: VoterCount, processes: Processes) -> str:
     """Return what to do with the nodes that are down, so that there is a majority again."""
     down = nodes.down
     resort = LAST_RESORT_OF_REPLICAS if hosts_of(nodes.known.values()) else LAST_RESORT
@@ -329,19 +329,19 @@ def _to_start(nodes: Headcount, processes: Processes) -> str:
     return f"do: {_enough(nodes, list(dict.fromkeys((*paused, *down))), commands)}"
 
 
-def _needed(nodes: Headcount, down: list[NodeId]) -> list[NodeId]:
+def _needed(nodes: VoterCount, down: list[NodeId]) -> list[NodeId]:
     """Return as many of these nodes as a majority needs; all, if they are too few."""
     enough = (down[:count] for count in range(1, len(down)) if nodes.voters.has_majority([*nodes.up, *down[:count]]))
     return next(enough, down)
 
 
-def _enough(nodes: Headcount, down: list[NodeId], commands: Mapping[NodeId, str]) -> str:
+def _enough(nodes: VoterCount, down: list[NodeId], commands: Mapping[NodeId, str]) -> str:
     """Return the nodes that a majority needs, each after its command, and the others as alternatives."""
     needed = _needed(nodes, down)
     return " and ".join(commands[name] + name for name in needed) + _or(down[len(needed) :])
 
 
-def _about_down(nodes: Headcount, processes: Processes) -> str:
+def _about_down(nodes: VoterCount, processes: Processes) -> str:
     """Return what is known of the nodes that do not answer, and what to do."""
     down = nodes.down
     first = processes.get(down[0])
@@ -360,7 +360,7 @@ def _about_down(nodes: Headcount, processes: Processes) -> str:
     return f"{does}: zraft cluster status" if processes else f"{does}; check its {place}"
 
 
-def _starts_by_itself(process: Process | None) -> bool:
+def _starts_by_itself(process: ProcessState | None) -> bool:
     return process is not None and process.state in ("backoff", "restarting", "running")
 
 
@@ -412,7 +412,7 @@ def _are_needed(voters: Voters) -> str:
     return f"{voters.majority} {'is' if voters.majority == 1 else 'are'} needed"
 
 
-def _how_many(nodes: Headcount) -> str:
+def _how_many(nodes: VoterCount) -> str:
     count = len(nodes.voters.names)
     return f"{len(nodes.up)} of {count} node{'' if count == 1 else 's'} up"
 

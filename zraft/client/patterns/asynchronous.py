@@ -278,7 +278,7 @@ class AsyncSemaphore(_Holder):
 
     async def wait_lost(self, timeout_s: float | None = None) -> bool:
         """Wait until `lost` is set; return False if the time is over first."""
-        return await call(self._part.present.wait_lost, timeout_s)
+        return await call(self._part.own_slot.wait_lost, timeout_s)
 
     async def __aenter__(self) -> AsyncSlot:
         slot = await call(self._part.take, None)
@@ -289,4 +289,4 @@ class AsyncSemaphore(_Holder):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await call(self._part.give, blocks.end(self, self._part.present), is_unwinding=error is not None)
+        await call(self._part.release_slot, blocks.end(self, self._part.own_slot), is_unwinding=error is not None)

@@ -89,18 +89,18 @@ class Lifecycle:
             case State.RUNNING:
                 return State.STOPPING, now + self._grace_ms
             case State.STOPPING if not (facts.has_callbacks or facts.has_threads):
-                return self._end_turn(facts)
+                return self._end_holding(facts)
             case State.STOPPING if is_due:
                 return State.OVERDUE, inf
             case State.OVERDUE if facts.is_closing or facts.has_quit or not facts.has_callbacks:
-                return self._end_turn(facts)
+                return self._end_holding(facts)
             case State.RELEASED if facts.is_closing:
                 return State.CLOSED, inf
             case State.RELEASED if is_due and not facts.has_callbacks:
                 return State.QUEUED, inf
         return self.state, self.due_ms
 
-    def _end_turn(self, facts: Facts) -> tuple[State, float]:
+    def _end_holding(self, facts: Facts) -> tuple[State, float]:
         if facts.now_ms - self._started_ms >= DELAY_MAX_MS:
             self._delay_ms = 0
         return State.RELEASED, facts.now_ms + (self._longer_delay() if facts.has_quit else 0)

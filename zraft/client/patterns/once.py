@@ -12,7 +12,7 @@ from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program, operation, steps
 from zraft.client.kv import KeyValueClient
 from zraft.client.lockholders import ONCE, own_note
-from zraft.client.locks import Lock, Turn
+from zraft.client.locks import Lock, Waiter
 from zraft.client.patterns import blocks
 from zraft.client.transactions import Compare, Get, Nested, Put, encoded, expiring, milliseconds, raw
 from zraft.errors import LockLost, OutcomeUnknown, SessionExpired, Unavailable
@@ -78,33 +78,33 @@ class Once:
     @operation
     def enter(self) -> Program[bool]:
         """Begin a block; return whether it is to do the work."""
-        turn = None
+        waiter = None
         if not (yield from steps(self.is_done)()):
-            turn = yield from steps(self.lock.join)(b"", self._wait_s, threading.Event(), in_block=True)
-        if turn is not None:
+            waiter = yield from steps(self.lock.join)(b"", self._wait_s, threading.Event(), in_block=True)
+        if waiter is not None:
             try:
                 is_done = yield from steps(self.is_done)()
             except BaseException:
-                yield from steps(self.lock.end)(turn, is_unwinding=True)
+                yield from steps(self.lock.end)(waiter, is_unwinding=True)
                 raise
             if is_done:
-                yield from steps(self.lock.end)(turn, is_unwinding=True)
-                turn = None
-        blocks.begin(self, turn)
-        return turn is not None
+                yield from steps(self.lock.end)(waiter, is_unwinding=True)
+                waiter = None
+        blocks.begin(self, waiter)
+        return waiter is not None
 
     @operation
     def exit(self, *, has_failed: bool) -> Program[None]:
         """End a block. The outcome of the work does not depend on whether the lock can be given back just now."""
-        turn = blocks.end(self, self.lock.turn)
+        waiter = blocks.end(self, self.lock.holder)
         try:
-            if turn is not None and not has_failed:
-                yield from steps(self.record)(turn)
+            if waiter is not None and not has_failed:
+                yield from steps(self.record)(waiter)
         finally:
-            yield from steps(self.lock.end)(turn, is_unwinding=True)
+            yield from steps(self.lock.end)(waiter, is_unwinding=True)
 
     @operation
-    def record(self, turn: Turn) -> Program[None]:
+    def record(self, waiter: Waiter) -> Program[None]:
         """Record the success; go on trying while the lock lasts.
 
         Raises
@@ -114,8 +114,8 @@ class Once:
         OutcomeUnknown
             It was lost, and the record may have been written before.
         """
-        value = own_note(ONCE, token=turn.token)
-        holds = Compare(turn.key, "create_revision", "=", turn.token)
+        value = own_note(ONCE, token=waiter.token)
+        holds = Compare(waiter.key, "create_revision", "=", waiter.token)
         recording, may_be_written = Nested([holds, self._is_missing], [Put(self._key, value)], [Get(self._key)]), False
         lost = LockLost(f"the lock of once {self._name} was lost during the work, so another may repeat that")
         while True:
@@ -123,7 +123,7 @@ class Once:
                 result: TransactionResult = yield self._transaction(recording)
             except (Unavailable, OutcomeUnknown, SessionExpired) as error:
                 may_be_written |= not isinstance(error, Unavailable)
-                if not turn.lease.lost.is_set():
+                if not waiter.lease.lost.is_set():
                     continue
                 raise (OutcomeUnknown(f"{lost}, unless it was recorded") if may_be_written else lost) from error
             found = [entry.value for each in result.results if isinstance(each, Read) for entry in each.found.entries]

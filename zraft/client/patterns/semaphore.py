@@ -15,7 +15,7 @@ from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program, operation, steps
 from zraft.client.leases import Lease
 from zraft.client.lockholders import SEMAPHORE, own_note, read_note
-from zraft.client.locks import Lock, Turn, waiting_time
+from zraft.client.locks import Lock, Waiter, waiting_time
 from zraft.client.patterns import blocks, owners
 from zraft.client.transactions import end_of_prefix, raw
 from zraft.client.watches import Watch
@@ -30,7 +30,7 @@ SETTLE_MS = 2_000
 _LOOK_S = 0.2
 
 
-class _SlotTurn(Turn):
+class _SlotWaiter(Waiter):
     """A place in the line of a semaphore."""
 
     def __init__(self, caller: Caller, name: str | bytes, lease: Lease, slots: int) -> None:
@@ -41,13 +41,13 @@ class _SlotTurn(Turn):
         self._seen: tuple[list[int], float] = [], 0.0
         """The revisions at the front of the queue, and since when they are the same."""
 
-    def looking(self) -> Range:
+    def position_query(self) -> Range:
         """Return the query for this program's key, and as many before it as there are slots."""
-        return msgspec.structs.replace(super().looking(), limit=self._slots + 1, keys_only=False)
+        return msgspec.structs.replace(super().position_query(), limit=self._slots + 1, keys_only=False)
 
-    def has_turn(self, found: Found, now_ms: float) -> bool:
+    def has_acquired(self, found: Found, now_ms: float) -> bool:
         """Return whether a slot is free for this program, and choose it."""
-        if super().has_turn(msgspec.structs.replace(found, entries=found.entries[:2]), now_ms):
+        if super().has_acquired(msgspec.structs.replace(found, entries=found.entries[:2]), now_ms):
             return True
         taken = [self._slot_of(each) for each in found.entries[1:]]
         self._is_next = None not in taken
@@ -75,16 +75,16 @@ class _SlotTurn(Turn):
     def _slot_of(self, entry: KeyValue) -> int | None:
         note = read_note(entry.value)
         if note is not None and note.slots not in (0, self._slots):
-            name = printable(self.line[:-1])
+            name = printable(self.prefix[:-1])
             self.log.warning("semaphore %s has %d slots here, and %d on %s", name, self._slots, note.slots, note.host)
         return None if note is None else note.slot
 
     def _watch_ahead(self, revision: int) -> Watch:
         if not self._is_next:
             return super()._watch_ahead(revision)
-        return self._caller.watcher.watch(self.line, end_of_prefix(self.line), revision, previous=False, puts=False)
+        return self._caller.watcher.watch(self.prefix, end_of_prefix(self.prefix), revision, previous=False, puts=False)
 
-    def _may_be_turn(self, changes: Watch) -> bool:
+    def _may_acquire(self, changes: Watch) -> bool:
         return changes.take(0) is not None
 
 
@@ -100,7 +100,7 @@ class Slot(Lock):
     def __init__(self, caller: Caller, name: str | bytes, slots: int, ttl_s: float) -> None:
         super().__init__(caller, name, ttl_s, kind=SEMAPHORE)
         self._slots = slots
-        self._newest: _SlotTurn | None = None
+        self._newest: _SlotWaiter | None = None
 
     @property
     def slot(self) -> int:
@@ -109,8 +109,8 @@ class Slot(Lock):
             raise InvalidRequest("this semaphore has not been acquired, so it has no slot")
         return self._newest.slot
 
-    def _new_turn(self, lease: Lease) -> Turn:
-        self._newest = _SlotTurn(self._caller, self._name, lease, self._slots)
+    def _new_waiter(self, lease: Lease) -> Waiter:
+        self._newest = _SlotWaiter(self._caller, self._name, lease, self._slots)
         return self._newest
 
 
@@ -134,7 +134,7 @@ class Semaphore:
         return self._by_process.setdefault(this_process(), {})
 
     @property
-    def present(self) -> Slot:
+    def own_slot(self) -> Slot:
         """The slot that the caller means."""
         known, is_owner = owners.known_slots(self)
         last = known[-1] if is_owner and known else self._last
@@ -143,22 +143,22 @@ class Semaphore:
     def _releasable(self, known: list[Slot], is_owner: bool) -> Iterator[Slot]:
         """Yield the held slots that a caller may mean, the likeliest first."""
         slots = [*known] if is_owner else [*self._held.copy(), *known]
-        return (each for each in reversed(slots) if each in self._held and each.turn is not None)
+        return (each for each in reversed(slots) if each in self._held and each.holder is not None)
 
     @property
     def slot(self) -> int:
         """The number of the slot, from 0."""
-        return self.present.slot
+        return self.own_slot.slot
 
     @property
     def token(self) -> int:
         """The fencing token: higher than that of everyone who got a slot before."""
-        return self.present.token
+        return self.own_slot.token
 
     @property
     def lost(self) -> threading.Event:
         """Set when the slot may have passed on."""
-        return self.present.lost
+        return self.own_slot.lost
 
     @operation
     def acquire(
@@ -180,7 +180,7 @@ class Semaphore:
     def _release(self, known: list[Slot], is_owner: bool) -> Program[None]:
         for slot in self._releasable(known, is_owner):
             if self._held.pop(slot, False) is None:  # Otherwise another thread was faster.
-                yield from steps(self.give)(slot)
+                yield from steps(self.release_slot)(slot)
                 return
         if is_owner and self._held and not self._has_warned:
             self._has_warned = True
@@ -200,14 +200,14 @@ class Semaphore:
         if not (yield from steps(slot.acquire)(timeout_s)):
             return None
         self._held[slot], self._last = None, slot
-        own[:] = *(each for each in own if each.turn is not None), slot
+        own[:] = *(each for each in own if each.holder is not None), slot
         return slot
 
     @operation
-    def give(self, slot: Slot, *, is_unwinding: bool = False) -> Program[None]:
+    def release_slot(self, slot: Slot, *, is_unwinding: bool = False) -> Program[None]:
         """Give back a slot that `take` has returned."""
         self._held.pop(slot, None)
-        return steps(slot.end)(slot.turn, is_unwinding=is_unwinding)
+        return steps(slot.end)(slot.holder, is_unwinding=is_unwinding)
 
     def __enter__(self) -> Slot:
         slot = self.take(None)
@@ -218,4 +218,4 @@ class Semaphore:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.give(blocks.end(self, self.present), is_unwinding=error is not None)
+        self.release_slot(blocks.end(self, self.own_slot), is_unwinding=error is not None)

@@ -14,13 +14,13 @@ from typing import Self
 from zraft.client.calls.caller import Caller
 from zraft.client.leases import Lease
 from zraft.client.lockholders import SINGLETON, own_note, read_note
-from zraft.client.locks import key_in_line
+from zraft.client.locks import queue_key
 from zraft.client.patterns import deadlocks, exits
 from zraft.client.patterns.lifecycle import Facts, Lifecycle, State
 from zraft.client.patterns.locktimes import LockTimes
 from zraft.client.patterns.runs import Run, log
 from zraft.client.patterns.servers import warn_of_reloader
-from zraft.client.patterns.standby import StandbyLock, StandbyTurn
+from zraft.client.patterns.standby import StandbyLock, StandbyWaiter
 from zraft.client.transactions import raw
 from zraft.errors import (
     ClusterReplaced,
@@ -78,7 +78,7 @@ class Singleton:
     ) -> None:
         self._lock = StandbyLock(caller, raw(name), ttl_s, self._note_holder)
         if (limits := caller.limits) is not None:
-            longest = key_in_line(raw(name), (1 << 63) - 1)
+            longest = queue_key(raw(name), (1 << 63) - 1)
             check_entry(longest, own_note(SINGLETON), limits.key_bytes_max, limits.value_bytes_max)
         self._caller, self._name, self._times, self._new_run = caller, printable(raw(name)), times, new_run
         self.token, self.was_standby = 0, False
@@ -87,7 +87,7 @@ class Singleton:
         self._process = this_process()
         self._closing, self._woken, self._closed = threading.Event(), threading.Event(), threading.Event()
         self._active: Lease | None = None
-        self._turn: StandbyTurn | None = None
+        self._holder: StandbyWaiter | None = None
         self._is_in_outage = self._has_named_holder = False
         self._older_work: set[object] = set()
         """What the program's threads were doing before this turn."""
@@ -168,14 +168,14 @@ class Singleton:
     def _facts(self) -> Facts:
         if exits.has_program_ended() or not self._caller.is_open:
             self._closing.set()
-        turn, run = self._turn, self._run
+        waiter, run = self._holder, self._run
         has_callbacks = run is not None and not run.has_ended
         return Facts(
             has_callbacks=has_callbacks,
             has_threads=self._life.state is State.STOPPING and not has_callbacks and self._has_busy_threads(),
             has_quit=run is not None and run.has_quit,
-            has_lock=turn is not None and not turn.lease.lost.is_set(),
-            may_run_until_ms=-inf if turn is None else self._stops_ms(turn.lease),
+            has_lock=waiter is not None and not waiter.lease.lost.is_set(),
+            may_run_until_ms=-inf if waiter is None else self._stops_ms(waiter.lease),
             is_refused=self.error is not None and not self._is_in_outage,
             is_closing=self._closing.is_set(),
             now_ms=boot_ms(),
@@ -191,15 +191,15 @@ class Singleton:
 
     def _queue(self) -> None:
         try:
-            turn = self._lock.join(b"", None, self._closing)
+            waiter = self._lock.join(b"", None, self._closing)
         except ZraftError as error:
             self._note_failure(error)
             return
         halt_unless(self._process)
-        if turn is not None:
-            assert isinstance(turn, StandbyTurn), "the lock makes no other turns"
-            turn.on_renewal = self._woken.set
-            self._turn, self.error = turn, None
+        if waiter is not None:
+            assert isinstance(waiter, StandbyWaiter), "the lock makes no other turns"
+            waiter.on_renewal = self._woken.set
+            self._holder, self.error = waiter, None
             self._is_in_outage = self._has_named_holder = False
 
     def _note_failure(self, error: ZraftError) -> None:
@@ -222,12 +222,12 @@ class Singleton:
             log.info("singleton %s is a standby, and waits for %s", self._name, holder)
 
     def _start_work(self) -> None:
-        assert self._turn is not None, "the lock is held"
-        self._turn.witness.begin_work()
+        assert self._holder is not None, "the lock is held"
+        self._holder.witness.begin_work()
         self._older_work = set(threads.background_work(_CLOSING))
         self._run = self._new_run(self._name, self._woken.set)
-        deadlocks.held[deadlocks.identity(self._caller, self._turn.line[:-1])] = self._run.is_current
-        self.token, self._active = self._turn.token, self._turn.lease
+        deadlocks.held[deadlocks.identity(self._caller, self._holder.prefix[:-1])] = self._run.is_current
+        self.token, self._active = self._holder.token, self._holder.lease
         log.info("singleton %s starts, with the token %d", self._name, self.token)
         self._run.begin()
 
@@ -251,13 +251,13 @@ class Singleton:
             )
 
     def _release(self) -> None:
-        turn, self._turn, self._active, self._older_work = self._turn, None, None, set()
-        if turn is not None and self._run is not None:
-            identity = deadlocks.identity(self._caller, turn.line[:-1])
+        waiter, self._holder, self._active, self._older_work = self._holder, None, None, set()
+        if waiter is not None and self._run is not None:
+            identity = deadlocks.identity(self._caller, waiter.prefix[:-1])
             if deadlocks.held.get(identity) == self._run.is_current:
                 del deadlocks.held[identity]
         try:
-            self._lock.end(turn)
+            self._lock.end(waiter)
         except ZraftError as error:
             log.info("singleton %s could not hand over, and its client goes on trying: %s", self._name, error)
 

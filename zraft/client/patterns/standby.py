@@ -6,7 +6,7 @@ from zraft.client.calls.caller import Caller
 from zraft.client.calls.operations import Program
 from zraft.client.leases import Lease
 from zraft.client.lockholders import SINGLETON, own_note
-from zraft.client.locks import Attempt, Lock, Turn
+from zraft.client.locks import Attempt, Lock, Waiter
 from zraft.client.patterns.reaper import Reaper
 from zraft.client.patterns.witness import Witness
 from zraft.machines.kv.commands import KeyValue
@@ -17,7 +17,7 @@ Report = Callable[[KeyValue, bool], None]
 _AHEAD_MAX = 1_000
 
 
-class StandbyTurn(Turn):
+class StandbyWaiter(Waiter):
     """A place in the queue of a singleton."""
 
     def __init__(self, caller: Caller, name: str | bytes, lease: Lease, report: Report) -> None:
@@ -33,7 +33,7 @@ class StandbyTurn(Turn):
         return note if limits is None or len(note) <= limits.value_bytes_max else own_note(kind)
 
     def wait(self, attempt: Attempt) -> Program[bool]:
-        """Wait as `Turn.wait` does, and remove the keys of ended processes meanwhile."""
+        """Wait as `Waiter.wait` does, and remove the keys of ended processes meanwhile."""
         try:
             return (yield from super().wait(attempt))
         finally:
@@ -67,5 +67,5 @@ class StandbyLock(Lock):
         spawns.install()  # In the program's thread, before the threads of its singletons start.
         self._report = report
 
-    def _new_turn(self, lease: Lease) -> Turn:
-        return StandbyTurn(self._caller, self._name, lease, self._report)
+    def _new_waiter(self, lease: Lease) -> Waiter:
+        return StandbyWaiter(self._caller, self._name, lease, self._report)

@@ -22,7 +22,7 @@ from zraft.wire.sockets import Socket
 from zraft.wire.waiting import IN, OUT, wait
 
 if TYPE_CHECKING:
-    from zraft.discovery.finding import SurveyReader
+    from zraft.discovery.finding import LookupReader
 
 LEARN_EVERY_S = 1.0
 """How often a busy client asks for the list of nodes. Over time, all nodes that it knew may leave the cluster."""
@@ -110,7 +110,7 @@ class EventLoop:
         """Links that refused a message, to poll until one of them accepts it."""
         self._sources: list[tuple[Socket | int, int]] = []
         """What the loop polls, with flags: the alarm and the links above."""
-        self._surveys: SurveyReader | None = None
+        self._lookups: LookupReader | None = None
         """None unless the nodes are found by a name."""
         self._sought: Topology | None = None
         """What is known of a cluster that has not been found yet."""
@@ -130,8 +130,8 @@ class EventLoop:
 
     def close(self) -> None:
         """Close every socket. ZeroMQ still sends pending messages, for LINGER_MS."""
-        if self._surveys is not None:
-            self._surveys.surveyor.remove_listener(self._alarm.ring)
+        if self._lookups is not None:
+            self._lookups.resolver.remove_listener(self._alarm.ring)
         self._connector.close(LINGER_MS)
 
     def run_once(self, until: float | None = None) -> None:
@@ -148,8 +148,8 @@ class EventLoop:
             A signal handler raised an exception while the loop slept. The next call continues normally.
         """
         now = monotonic()
-        if self._surveys is not None:
-            self._follow_surveys(self._surveys, now)
+        if self._lookups is not None:
+            self._follow_lookups(self._lookups, now)
         refused = self._send_hellos(now) if self._topology is None else self._send_due(now)
         has_missed, self._has_missed = self._has_missed, False
         for name in self._readable if has_missed else ():  # The link has read its monitor.
@@ -239,8 +239,8 @@ class EventLoop:
 
     def _attempt(self, request: PendingRequest, now: float) -> bool:
         """Send `request` to the best node that is connected; return False if none is."""
-        if request.avoid is not None and self._surveys is not None:  # A connection may lead to a former address.
-            self._surveys.surveyor.look()
+        if request.avoid is not None and self._lookups is not None:  # A connection may lead to a former address.
+            self._lookups.resolver.look()
         for node in self._session.order(request, now):
             self._poll_answers_of(node)
             if id := self._links[node].send(request.message, request.batch):
@@ -256,8 +256,8 @@ class EventLoop:
 
     def _missed(self, name: str, now: float) -> None:
         self._has_missed = True
-        if self._surveys is not None:
-            self._surveys.surveyor.look()
+        if self._lookups is not None:
+            self._lookups.resolver.look()
         self._session.route.unreachable(name, now, self._links[name].obstacle)
 
     # Receiving
@@ -332,7 +332,7 @@ class EventLoop:
     def _add_nodes(self, endpoints: dict[NodeId, str], now: float, moved: Container[NodeId] = ()) -> None:
         """Connect to nodes that have joined or `moved`, and to unreachable nodes that have another endpoint."""
         known = {} if self._topology is None else self._topology.endpoints
-        if self._topology is not None and self._surveys is not None:
+        if self._topology is not None and self._lookups is not None:
             endpoints = self._topology.endpoints_of(endpoints)
         others = {node: at for node, at in endpoints.items() if known.get(node) != at}
         new = {node: at for node, at in others.items() if node in moved or not self._reaches(node, now)}
@@ -351,19 +351,19 @@ class EventLoop:
         self._topology = msgspec.structs.replace(self._topology, endpoints=known | new)
         self._on_topology(self._topology)
 
-    def _follow_surveys(self, surveys: "SurveyReader", now: float) -> None:
+    def _follow_lookups(self, lookups: "LookupReader", now: float) -> None:
         """Act on a new survey, if there is one."""
         if self._sought is not None:
-            surveys.surveyor.look()
+            lookups.resolver.look()
             self._session.route.absence = str(
-                surveys.trouble or f"the name {surveys.surveyor.name} is still being looked up"
+                lookups.trouble or f"the name {lookups.resolver.name} is still being looked up"
             )
-        if not surveys.has_news:
+        if not lookups.has_news:
             return
-        found = surveys.read()
-        self._session.route.absence = str(surveys.trouble or "")
-        if isinstance(surveys.trouble, ClusterReplaced | KeyRefused):
-            self._session.shut_out(surveys.trouble)
+        found = lookups.read()
+        self._session.route.absence = str(lookups.trouble or "")
+        if isinstance(lookups.trouble, ClusterReplaced | KeyRefused):
+            self._session.shut_out(lookups.trouble)
         if found is not None and self._sought is not None:
             self._set_cluster(self._sought.with_found(found))
         elif found is not None and self._topology is not None and not self._topology.single_node:
@@ -395,11 +395,11 @@ class EventLoop:
         self._hello_at.clear()
         self._connector.set_cluster(topology.cluster_id, topology.newest)
         self._replace_links(links)
-        if topology.surveyor is not None:
-            from zraft.discovery.finding import SurveyReader  # noqa: PLC0415 - most clusters list their nodes
+        if topology.resolver is not None:
+            from zraft.discovery.finding import LookupReader  # noqa: PLC0415 - most clusters list their nodes
 
-            self._surveys = SurveyReader(topology.surveyor, topology.cluster_id)
-            topology.surveyor.add_listener(self._alarm.ring)
+            self._lookups = LookupReader(topology.resolver, topology.cluster_id)
+            topology.resolver.add_listener(self._alarm.ring)
         if self._topology is None:
             return
         self._session.set_nodes(list(topology.endpoints), topology.name)

@@ -65,7 +65,7 @@ def closed_error() -> Unavailable:
     return Unavailable("the client was closed before the call was served; nothing happened")
 
 
-def closed_under_way_error() -> OutcomeUnknown:
+def closed_in_flight_error() -> OutcomeUnknown:
     """Return the error for a command that was in flight when the client was closed."""
     return OutcomeUnknown("the client was closed while the command was in flight; it is applied once or never")
 

@@ -156,7 +156,7 @@ class LeaseKeeper:
         self._woken.ring()
         return [revoking(number) for number in numbers]
 
-    def under_way(self) -> list[Future[None]]:
+    def in_flight(self) -> list[Future[None]]:
         """Return the futures of the leases that this process is giving back."""
         return [] if self._connection.is_inherited else [*self._given_back.values()]
 
@@ -241,4 +241,4 @@ def revoking(number: int) -> Call[None]:
 @atexit.register
 def _finish_giving_back() -> None:
     """Let a program that ends without closing its clients leave the lines in which it has given up waiting."""
-    wait([future for keeper in [*_keepers] for future in keeper.under_way()], LAST_CALLS_S)
+    wait([future for keeper in [*_keepers] for future in keeper.in_flight()], LAST_CALLS_S)

@@ -4,7 +4,7 @@ import os
 from collections import Counter
 
 from zraft.config import Config, listening
-from zraft.config.endpoints import on_this_machine
+from zraft.config.endpoints import on_this_host
 from zraft.config.environment import CONTAINER_PORT
 from zraft.wire import names, sockets
 
@@ -23,7 +23,7 @@ def use_own_nodes(config: Config) -> dict[str, str]:
     for node in here:
         if all(map(sockets.is_tcp, (node.peer, node.client, node.events))):
             bound = listening(config, node.id, env=None if len(here) == 1 else {})  # A container has one node.
-            found |= {node.client: on_this_machine(bound.client), node.events: on_this_machine(bound.events)}
+            found |= {node.client: on_this_host(bound.client), node.events: on_this_host(bound.events)}
     uses = Counter(found.values())
     found = {endpoint: bound for endpoint, bound in found.items() if uses[bound] == 1 and bound != endpoint}
     names.shortcuts.update(found)

@@ -39,7 +39,7 @@ from zraft.client.transport.batches import (
 )
 from zraft.client.transport.failures import (
     closed_error,
-    closed_under_way_error,
+    closed_in_flight_error,
     fail_all,
     interrupted_error,
     invalid_answer,
@@ -537,7 +537,7 @@ class ClientSession:
             _log.warning("the client is closed, so %d commands that have no answer yet fail", count)
         if self._writing:
             unknown = self._writing.unresolved > 0
-            fail_all(self._writing.waiting(), lambda: closed_under_way_error() if unknown else closed_error())
+            fail_all(self._writing.waiting(), lambda: closed_in_flight_error() if unknown else closed_error())
         for reading in [lane.request for lane in (*self._lanes, self._watching)]:
             if reading:
                 fail_all(reading.waiting(), closed_error)
@@ -560,10 +560,10 @@ class ClientSession:
 
         Used after an interrupt inside the event loop, when the state of the requests is uncertain.
         """
-        under_way = self._taken + self._answered
+        in_flight = self._taken + self._answered
         for request in self._pending():
-            under_way += request.calls
-        for call in under_way:
+            in_flight += request.calls
+        for call in in_flight:
             if not call.done():
                 call.set_exception(interrupted_error())
         fresh = ClientSession(self._patience_s, self._random, self._sequence_base)

@@ -1,6 +1,6 @@
 """Asks nodes for their status, and finds the leader and newly joined nodes in the answers.
 
-`survey` sends any other request to many nodes at once, in the same way.
+`ask_nodes` sends any other request to many nodes at once, in the same way.
 """
 
 import functools
@@ -215,7 +215,7 @@ def newcomers(config: Config, members: Mapping[NodeId, Endpoints], known: Collec
 # -- one request to many nodes -----------------------------------------------------------------------------------------
 
 
-def survey(
+def ask_nodes(
     config: Config,
     request: Callable[[int], requests.Request],
     *,
@@ -262,7 +262,7 @@ def ask(
     keyring: Keyring | None = None,
     is_all: bool = False,
 ) -> dict[NodeId, requests.Reply | None]:
-    """Like `survey`, but take client endpoints instead of a configuration. An empty name means any node.
+    """Like `ask_nodes`, but take client endpoints instead of a configuration. An empty name means any node.
 
     If these are all nodes (`is_all`), and another cluster answers in their place, raise `ClusterReplaced`.
     """

@@ -18,7 +18,7 @@ from zraft.wire.generations import NewestSeen
 
 if TYPE_CHECKING:
     from zraft.discovery.finding import Found
-    from zraft.discovery.surveyor import Surveyor
+    from zraft.discovery.resolver import Resolver
 
 _ASK_S = 0.8
 """How long to wait for nodes to list the others."""
@@ -37,7 +37,7 @@ class Topology(msgspec.Struct, frozen=True):
     """The cluster's name and configuration file, for error messages; empty when only endpoints are known."""
     keyring: Keyring | None = None
     """The keys with which to connect; None for plain text."""
-    surveyor: "Surveyor | None" = None
+    resolver: "Resolver | None" = None
     """Finds the nodes, if they are found by a name. Until it has, there are no endpoints, and the id may be 0."""
     shortcuts: dict[str, str] = {}
     """Where the nodes of this machine listen, by endpoint. A copy of a client takes them to its process."""
@@ -64,37 +64,37 @@ class Topology(msgspec.Struct, frozen=True):
         if config.discovery.dns is None:
             return listed
         from zraft.discovery.finding import chosen_id, is_located  # noqa: PLC0415 - most clusters list their nodes
-        from zraft.discovery.surveyor import surveyor_of  # noqa: PLC0415
+        from zraft.discovery.resolver import resolver_of  # noqa: PLC0415
 
         known = endpoints if is_located(config) else {}
         return msgspec.structs.replace(
-            listed, cluster_id=chosen_id(config), endpoints=known, surveyor=surveyor_of(config)
+            listed, cluster_id=chosen_id(config), endpoints=known, resolver=resolver_of(config)
         )
 
     def endpoints_of(self, nodes: Iterable[NodeId]) -> dict[NodeId, str]:
-        """Return the client endpoints of nodes that `surveyor` finds."""
-        surveyor = self.surveyor
-        assert surveyor is not None, "the nodes are listed"
-        return {node: names.endpoint_of(node, surveyor.name, surveyor.port + 1) for node in nodes}
+        """Return the client endpoints of nodes that `resolver` finds."""
+        resolver = self.resolver
+        assert resolver is not None, "the nodes are listed"
+        return {node: names.endpoint_of(node, resolver.name, resolver.port + 1) for node in nodes}
 
     def with_found(self, found: "Found") -> "Topology":
         """Return the topology that a survey has shown."""
-        assert self.surveyor is not None, "the nodes are listed"
+        assert self.resolver is not None, "the nodes are listed"
         return msgspec.structs.replace(
             self,
             cluster_id=found.cluster_id,
             endpoints=self.endpoints if self.single_node else self.endpoints_of(found.members),
             limits=found.limits,
-            name=f"{found.name} (the name {self.surveyor.name})",
+            name=f"{found.name} (the name {self.resolver.name})",
         )
 
     def present(self) -> "Topology":
         """Return it with the present members, if they are found by a name and any answers. That may wait for a survey."""
-        if self.surveyor is not None:
+        if self.resolver is not None:
             from zraft.discovery.finding import cluster_in  # noqa: PLC0415 - as above
 
             try:
-                return self.with_found(cluster_in(self.surveyor.recent(), self.surveyor, self.cluster_id))
+                return self.with_found(cluster_in(self.resolver.recent(), self.resolver, self.cluster_id))
             except Unavailable as error:
                 if isinstance(error, ClusterReplaced):
                     raise
@@ -160,13 +160,13 @@ def read_topology(cluster_id: int, endpoint: str, reply: requests.Reply, keyring
 def _found_by_name(endpoint: str, reply: requests.Reply, keyring: Keyring | None) -> Topology:
     """Return the topology of the cluster that has the name in an endpoint, or will have it."""
     from zraft.discovery.finding import waiting_for  # noqa: PLC0415 - as in `Topology.of`
-    from zraft.discovery.surveyor import surveyor_at  # noqa: PLC0415
+    from zraft.discovery.resolver import resolver_at  # noqa: PLC0415
 
     name = names.host_name(endpoint)
     if name is None:
         raise ProtocolError(f"it has no cluster yet{waiting_for(reply.result)}")
     return Topology(
-        0, {}, Limits(), keyring=keyring, surveyor=surveyor_at(name, int(endpoint.rpartition(":")[2]) - 1, keyring)
+        0, {}, Limits(), keyring=keyring, resolver=resolver_at(name, int(endpoint.rpartition(":")[2]) - 1, keyring)
     )
 
 

@@ -70,10 +70,10 @@ def voters_of(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId
 def why_no_writes(status: Status) -> str:
     """Return why a node that leads can commit nothing; empty if it can, and for other nodes."""
     voters = Voters.told_by(status)
-    hindered = [name for name in voters.names if name in status.hindered]
-    if not hindered or voters.has_majority({*voters.names} - {*hindered}):
+    stalled = [name for name in voters.names if name in status.hindered]
+    if not stalled or voters.has_majority({*voters.names} - {*stalled}):
         return ""
-    return f"nothing can be written: {', '.join(f'{name} {status.hindered[name]}' for name in hindered)}"
+    return f"nothing can be written: {', '.join(f'{name} {status.hindered[name]}' for name in stalled)}"
 
 
 def _majority(count: int) -> int:

@@ -27,7 +27,7 @@ class Lanes:
         self._on_trial: WeakKeyDictionary[Watch, int] = WeakKeyDictionary()
         """With the number of the first query for each."""
         self._may_try = True
-        self._apart: WeakSet[Watch] = WeakSet()
+        self._catching_up: WeakSet[Watch] = WeakSet()
         """Those of the sweep, and those that wait for one."""
         self._returning: WeakSet[Watch] = WeakSet()
         """Those whose sweep has ended, until the current lane has them."""
@@ -37,33 +37,35 @@ class Lanes:
     @property
     def has_apart(self) -> bool:
         """Whether there is work for a sweep."""
-        return bool(self._apart)
+        return bool(self._catching_up)
 
     def regroup(self, watches: list[Watch]) -> None:
         """Give each of all watches its lane; in place of `WatchQueries.regroup` for the current one."""
-        members = {each for each in (*self.current.watches(), *self._returning) if _goes_on(each)} - {*self._apart}
+        members = {each for each in (*self.current.watches(), *self._returning) if _goes_on(each)} - {
+            *self._catching_up
+        }
         self._returning.clear()
         settled = [each.next for each in members if each not in self._on_trial]
         front = min(settled) if settled else max((each.next for each in members), default=0)
         front = min(front, self._newest + 1) if self._newest else front  # A watch may begin in the future.
         for watch in watches:
             if watch.is_full:
-                self._apart.discard(watch)
-            elif watch in members or watch in self._apart:
+                self._catching_up.discard(watch)
+            elif watch in members or watch in self._catching_up:
                 continue
             elif watch.next >= front or (self._may_try and watch.next + NEAR > front):
                 self._on_trial[watch] = self.current.number + 1
             else:
-                self._apart.add(watch)
-        self.current.regroup(watches, self._apart)
+                self._catching_up.add(watch)
+        self.current.regroup(watches, self._catching_up)
 
     def ask_behind(self) -> Queries | None:
         """Return the next request of the sweep. While one waits, that is the same again: its answer tells the progress."""
         if not (self.behind.is_waiting and len(self.behind)):
-            self._apart = WeakSet(filter(_goes_on, self._apart))
+            self._catching_up = WeakSet(filter(_goes_on, self._catching_up))
             before = self.behind.watches()
-            reached = min((each.next for each in before if each in self._apart), default=0)
-            sweep = [each for each in self._apart if each.next >= reached]
+            reached = min((each.next for each in before if each in self._catching_up), default=0)
+            sweep = [each for each in self._catching_up if each.next >= reached]
             if {*sweep} != {*before} or not sweep:
                 self.behind.regroup(sweep)
         return self.behind.ask()
@@ -91,13 +93,13 @@ class Lanes:
         if failed and any(each.next > reached and _goes_on(each) for each in self.current.watches()):
             for each in failed:
                 del self._on_trial[each]
-            self._apart.update(failed)
+            self._catching_up.update(failed)
             self._may_try, self.current.is_outdated = False, True
 
     def _end_sweep(self) -> None:
         for watch in self.behind.watches():
-            if watch in self._apart:
-                self._apart.remove(watch)
+            if watch in self._catching_up:
+                self._catching_up.remove(watch)
                 self._returning.add(watch)
         self.behind.regroup([])
         self.current.is_outdated = True

@@ -7,7 +7,7 @@ from zraft.gateway.etcd.failures import Code, Failure
 from zraft.gateway.etcd.member import Member
 from zraft.wire.requests import Status
 
-_CURES = {
+_FIXES = {
     pb.NOSPACE: "the store is still full; delete keys, or raise limits.store_bytes_max on all nodes",
     pb.CORRUPT: "the node has diverged from the others; zraft verify names the fix",
 }
@@ -32,4 +32,4 @@ async def check_disarmed(member: Member, request: pb.AlarmRequest) -> None:
     """Raise a `Failure` if the cause of an alarm lasts."""
     for each in await all_alarms(member):
         if each.alarm == request.alarm and (each.alarm == pb.NOSPACE or each.memberID == request.memberID):
-            raise Failure(Code.FAILED_PRECONDITION, f"zraft: {_CURES[each.alarm]}")
+            raise Failure(Code.FAILED_PRECONDITION, f"zraft: {_FIXES[each.alarm]}")

@@ -15,7 +15,7 @@ from zraft.gateway.etcd import auth, cluster, election, health, kv, lease, lock,
 from zraft.gateway.etcd.backlogs import Backlogs
 from zraft.gateway.etcd.failures import Code, Failure, denied, failure_of, no_leader, refusal, too_many
 from zraft.gateway.etcd.leadership import Leadership
-from zraft.gateway.etcd.line import Lines
+from zraft.gateway.etcd.lockqueue import Lines
 from zraft.gateway.etcd.member import Member
 from zraft.gateway.etcd.service import Call, Common, Kind, Method, Requests, Send
 from zraft.gateway.logins import Logins
@@ -47,7 +47,7 @@ class Api:
         probes = Health(backend, settings.timeout_s)
         self.common = Common(member, logins, Lines(backend.store), set(), Backlogs(), snapshots, probes)
         self.budget = budget
-        self._calls, self._streams = _UnderWay(CALLS_MAX), _UnderWay(STREAMS_MAX)
+        self._calls, self._streams = _InFlight(CALLS_MAX), _InFlight(STREAMS_MAX)
         self._calls_bytes = 0
         self._leadership = Leadership(backend, self._end_leaderless)
         logins.on_change.append(self._end_outdated)
@@ -73,8 +73,8 @@ class Api:
             raise too_many()
         self._calls_bytes += size
         try:
-            under_way = self._calls if call.method.kind is Kind.UNARY else self._streams
-            return await self._run(under_way, call, _answer, request)
+            in_flight = self._calls if call.method.kind is Kind.UNARY else self._streams
+            return await self._run(in_flight, call, _answer, request)
         finally:
             self._calls_bytes -= size
 
@@ -84,9 +84,9 @@ class Api:
             await self._run(self._streams, call, call.method.handle, requests, send)
 
     async def _run(
-        self, under_way: "_UnderWay", call: Call, work: Callable[..., Awaitable[Result]], *arguments: Any
+        self, in_flight: "_InFlight", call: Call, work: Callable[..., Awaitable[Result]], *arguments: Any
     ) -> Result:
-        task = under_way.add(call)
+        task = in_flight.add(call)
         try:
             if (outdated := self._why_outdated(call)) is not None:  # While its request was on its way.
                 raise outdated
@@ -101,11 +101,11 @@ class Api:
         except NoRoom:
             raise too_many() from None
         except asyncio.CancelledError:
-            if (failure := under_way.failure_of(task)) is None:  # Its client has gone.
+            if (failure := in_flight.failure_of(task)) is None:  # Its client has gone.
                 raise
             raise failure from None
         finally:
-            under_way.remove(task)
+            in_flight.remove(task)
 
     def _why_outdated(self, call: Call) -> Failure | None:
         """Return the error for a user whose line has changed. On "unavailable", clients begin again by themselves."""
@@ -168,7 +168,7 @@ async def _limited(work: Awaitable[Result], timeout_s: float) -> Result:
         raise Failure(Code.DEADLINE_EXCEEDED, "context deadline exceeded") from None
 
 
-class _UnderWay:
+class _InFlight:
     """The calls of one kind that are being carried out, by their tasks; at most `most`."""
 
     def __init__(self, most: int) -> None:

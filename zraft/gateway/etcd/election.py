@@ -6,7 +6,7 @@ from zraft.client.transactions import Delete, Put
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.failures import Code, Failure
 from zraft.gateway.etcd.fields import entry_of, lease_of
-from zraft.gateway.etcd.line import still_there
+from zraft.gateway.etcd.lockqueue import still_there
 from zraft.gateway.etcd.service import Call, Kind, Send, Service
 from zraft.gateway.users import Right
 
@@ -16,9 +16,9 @@ service = Service("v3electionpb.Election")
 @service.method("Campaign", "election/campaign", pb.CampaignRequest, Right.WRITE, Kind.WAITING)
 async def campaign(call: Call, request: pb.CampaignRequest) -> pb.CampaignResponse:
     """Stand for election, and answer once the client leads."""
-    place, _ = await call.common.lines.take_turn(call.user, request.name, request.lease, request.value)
-    leader = pb.LeaderKey(name=request.name, key=place.key, rev=place.token, lease=place.lease)
-    return pb.CampaignResponse(header=call.member.header(place.joined_at), leader=leader)
+    entry, _ = await call.common.lines.acquire(call.user, request.name, request.lease, request.value)
+    leader = pb.LeaderKey(name=request.name, key=entry.key, rev=entry.token, lease=entry.lease)
+    return pb.CampaignResponse(header=call.member.header(entry.joined_at), leader=leader)
 
 
 @service.method("Proclaim", "election/proclaim", pb.ProclaimRequest, Right.WRITE)

@@ -11,8 +11,8 @@ service = Service("v3lockpb.Lock")
 @service.method("Lock", "lock/lock", pb.LockRequest, Right.WRITE, Kind.WAITING)
 async def lock(call: Call, request: pb.LockRequest) -> pb.LockResponse:
     """Wait for a lock, and return the key that holds it."""
-    place, revision = await call.common.lines.take_turn(call.user, request.name, request.lease)
-    return pb.LockResponse(header=call.member.header(revision), key=place.key)
+    entry, revision = await call.common.lines.acquire(call.user, request.name, request.lease)
+    return pb.LockResponse(header=call.member.header(revision), key=entry.key)
 
 
 @service.method("Unlock", "lock/unlock", pb.UnlockRequest, Right.WRITE)

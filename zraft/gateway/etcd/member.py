@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from zraft.client.asynchronous import AsyncClient
 from zraft.client.observe.health import EMPTY_READ
-from zraft.client.transport.status import survey
+from zraft.client.transport.status import ask_nodes
 from zraft.errors import AccessDenied, FutureRevision, Unavailable
 from zraft.gateway.backend import Backend
 from zraft.gateway.etcd import messages_pb2 as pb
@@ -121,7 +121,7 @@ class Member:
         with suppress(AccessDenied):
             return await self.revision() if own.differences else (await self.read_own(REVISION)).revision
         nothing = functools.partial(EMPTY_READ, source=From.STALE)
-        reply = (await self.backend.run(survey, self.backend.config, nothing, nodes=[own.node]))[own.node]
+        reply = (await self.backend.run(ask_nodes, self.backend.config, nothing, nodes=[own.node]))[own.node]
         if reply is None:
             raise Unavailable(f"{own.node} does not answer")
         return 0 if reply.header is None else reply.header.revision

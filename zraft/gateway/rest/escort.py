@@ -16,7 +16,7 @@ from pydantic import BaseModel, ConfigDict
 
 from zraft.client.calls.caller import Caller
 from zraft.client.client import Client
-from zraft.client.history import Candidacy, Election, HistoryClient, LeaderPeriod
+from zraft.client.history import Candidacy, ElectionRecord, HistoryClient, LeaderPeriod
 from zraft.client.transport.status import ask_statuses, elected
 from zraft.cluster.localrecords import LocalRecords
 from zraft.config import Config
@@ -331,7 +331,7 @@ def _by_term(found: dict[Term, dict[str, Any]], term: Term | None, noun: str, no
     return Envelope(data=data, message=_text(f"Successfully fetched {noun}{'s' if term is None else ''}", *notes))
 
 
-def _election(election: Election) -> dict[str, Any]:
+def _election(election: ElectionRecord) -> dict[str, Any]:
     candidates = [_candidate(each) for each in election.candidacies]
     return {"term": election.term, "leader": election.leader, "candidates": candidates}
 

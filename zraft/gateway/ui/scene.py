@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from zraft.client.observe.elections import WON, Candidacy, Election
+from zraft.client.observe.elections import WON, Candidacy, ElectionRecord
 from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.config import Config
@@ -154,7 +154,7 @@ class Picture:
         }
         return {name: _encode(part) for name, part in found.items()}
 
-    def _with_leader(self, election: Election) -> Election:
+    def _with_leader(self, election: ElectionRecord) -> ElectionRecord:
         """Add the winner from the history. An event that told of it may have been lost."""
         leader = election.leader or self._leaders.get(election.term)
         if leader == election.leader:
@@ -284,7 +284,7 @@ def reasons(periods: Iterable[LeaderPeriod]) -> dict[Term, str]:
     return {after.term: f"{before.node}: {before.why}" for before, after in pairwise(periods) if before.why}
 
 
-def election_part(election: Election, known: Mapping[Term, str]) -> dict[str, Any]:
+def election_part(election: ElectionRecord, known: Mapping[Term, str]) -> dict[str, Any]:
     """Return what the page shows of an election."""
     candidacies = election.candidacies
     winner = next((each for each in candidacies if each.node == election.leader), None)

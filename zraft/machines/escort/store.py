@@ -25,7 +25,7 @@ from zraft.machines.escort.commands import (
     Step,
     Vector,
 )
-from zraft.machines.machine import Applied, Errand
+from zraft.machines.machine import Applied, ScheduledCommand
 from zraft.raft.types import Ballot, Membership, NodeId
 
 HISTORY_ROWS_MAX = 10_000
@@ -94,15 +94,15 @@ class Escort:
 
     # -- errands -------------------------------------------------------------------------------------------------------
 
-    def errand(self, random: Random) -> Errand | None:
+    def errand(self, random: Random) -> ScheduledCommand | None:
         """Return the command that places members without a place, else the next step of the march."""
         missing = self._without_place()
         if missing:
-            return Errand(0, _encode(Place(self._choose_places(missing, random))))
+            return ScheduledCommand(0, _encode(Place(self._choose_places(missing, random))))
         march = self._state.marching
         if march is None or march.arrived:
             return None
-        return Errand(march.due_ms, _encode(Step(march.number, march.steps + 1)))
+        return ScheduledCommand(march.due_ms, _encode(Step(march.number, march.steps + 1)))
 
     def _without_place(self) -> list[NodeId]:
         state = self._state

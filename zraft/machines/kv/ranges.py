@@ -30,7 +30,7 @@ _ORDER = itemgetter(0)
 _decode_value = msgspec.msgpack.Decoder(bytes).decode
 
 
-class Page(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class RangePage(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A `commands.Found` whose entries are already encoded."""
 
     entries: list[msgspec.Raw]
@@ -74,7 +74,7 @@ def check(space: KeySpace, query: Range, sorted_max: int) -> Work[None]:
 
 def read(
     space: KeySpace, query: Range, term: int, view: View | None = None, page_max: tuple[int, int] | None = None
-) -> Work[Page]:
+) -> Work[RangePage]:
     """Return the entries of a range that `check` has accepted.
 
     Parameters
@@ -88,14 +88,14 @@ def read(
     bytes_max, keys_max = page_max or (PAGE_BYTES_MAX, LOOKED_AT_MAX)
     count = 0 if query.uncounted else (yield from view.count(query.key, end_of(query.key, query.end)))
     if query.count_only:
-        return Page([], count, False, None, space.present_revision, term)
+        return RangePage([], count, False, None, space.present_revision, term)
     if query.order != Field.KEY:
         entries, more = yield from _first_of((yield from _sorted(view, query)), query, bytes_max)
-        return Page(entries, count, more, None, space.present_revision, term)
+        return RangePage(entries, count, more, None, space.present_revision, term)
     entries, key = yield from _by_key(view, query, bytes_max, keys_max)
     # A descending range goes on before the last key that was looked at, which is right after this one.
     following = key + b"\0" if key is not None and query.descending else key
-    return Page(entries, count, key is not None, following, space.present_revision, term)
+    return RangePage(entries, count, key is not None, following, space.present_revision, term)
 
 
 def _by_key(view: View, query: Range, bytes_max: int, keys_max: int) -> Work[tuple[list[msgspec.Raw], bytes | None]]:

@@ -51,7 +51,7 @@ from zraft.machines.kv.history import HistoryPart
 from zraft.machines.kv.keyspace import KEY_BYTES, LEASE_BYTES, KeySpace, size_of_entry
 from zraft.machines.kv.sortedkeys import SortedKeys, in_order
 from zraft.machines.kv.views import LiveView
-from zraft.machines.machine import Applied, Errand, Lease
+from zraft.machines.machine import Applied, Lease, ScheduledCommand
 from zraft.machines.quota import Quota
 from zraft.machines.work import Work, finish, sliced
 from zraft.raft.types import Ballot, Membership
@@ -180,19 +180,21 @@ class KeyValueStore:
         """The first revision that can be read; the changes before it are unknown."""
         return self._compacted if self.space.history is None else self.space.history.compacted
 
-    def errand(self, random: Random) -> Errand | None:
+    def errand(self, random: Random) -> ScheduledCommand | None:
         """Return the command that sets the configured limits, if others are in force, or one that frees memory or keys."""
         if self._has_quota and self.quota.bytes_max != self._quota_configured.bytes_max:
-            return Errand(0, _encode(self._quota_configured))
+            return ScheduledCommand(0, _encode(self._quota_configured))
         if self.limits != self._configured:
-            return Errand(0, _encode(self._configured))
+            return ScheduledCommand(0, _encode(self._configured))
         history = self.space.history
         if history is not None and history.bytes_max != self._history_configured.bytes_max:
-            return Errand(0, _encode(self._history_configured))
+            return ScheduledCommand(0, _encode(self._history_configured))
         must_sweep = history is not None and history.must_sweep
         if (deadline_ms := self.space.deadlines.next_ms) is not None:
-            return Errand(0 if must_sweep else min(deadline_ms, self._expired_ms + _TIME_LOGGED_MS), _encode(Expire()))
-        return Errand(0, _encode(Sweep())) if must_sweep else None
+            return ScheduledCommand(
+                0 if must_sweep else min(deadline_ms, self._expired_ms + _TIME_LOGGED_MS), _encode(Expire())
+            )
+        return ScheduledCommand(0, _encode(Sweep())) if must_sweep else None
 
     def raise_level(self, level: int, at: Applied) -> None:
         """Begin to keep history, and from level 3 on to have a quota."""
@@ -543,7 +545,7 @@ class KeyValueStore:
             yield part
 
 
-def _encoded_page(page: _Page | ranges.Page, live: LiveView | None) -> bytes:
+def _encoded_page(page: _Page | ranges.RangePage, live: LiveView | None) -> bytes:
     """Encode a page, with `expired_ms` if keys were hidden. Older clients ignore that field."""
     return _encode(page if live is None else (*msgspec.structs.astuple(page), live.time_ms))
 

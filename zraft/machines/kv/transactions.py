@@ -28,10 +28,10 @@ from zraft.machines.kv.commands import (
     Transaction,
     Write,
 )
+from zraft.machines.kv.costestimate import CostEstimate, check_changed, kept_by, reads_too_much
 from zraft.machines.kv.keyspace import KeySpace, decode_kept
 from zraft.machines.kv.rangeindex import merged
-from zraft.machines.kv.ranges import Page, end_of
-from zraft.machines.kv.rehearsal import Rehearsal, check_changed, kept_by, reads_too_much
+from zraft.machines.kv.ranges import RangePage, end_of
 from zraft.machines.kv.views import View
 from zraft.machines.machine import Applied
 from zraft.machines.quota import Quota
@@ -65,7 +65,7 @@ class _Removed(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
 
 
 class _Read(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=2):
-    found: Page
+    found: RangePage
 
 
 class _Result(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
@@ -91,14 +91,14 @@ class Run:
     def __init__(self, space: KeySpace, limits: SetLimits, quota: Quota, at: Applied, deadline_ms: int = 0) -> None:
         self._space, self._limits, self._quota, self._deadline_ms = space, limits, quota, deadline_ms
         self._level, self._term = at.feature_level, at.term
-        self._rehearsal = Rehearsal(space, self._level, deadline_ms)
+        self._cost_estimate = CostEstimate(space, self._level, deadline_ms)
         self._operations = self._removed = 0
 
     @property
     def effort(self) -> int:
         """Its work so far in keys looked at, also if it was refused; the same on all nodes."""
-        copying = self._rehearsal.kept_bytes // BYTES_PER_EFFORT
-        return OPERATION_EFFORT * self._operations + self._rehearsal.looked_at + self._removed + copying
+        copying = self._cost_estimate.kept_bytes // BYTES_PER_EFFORT
+        return OPERATION_EFFORT * self._operations + self._cost_estimate.looked_at + self._removed + copying
 
     def carry_out(self, transaction: Transaction) -> Work[bytes]:
         """Return the encoded `commands.TransactionResult`; raise `InvalidRequest` or `StoreFull` to refuse it."""
@@ -117,7 +117,7 @@ class Run:
         """Compare all conditions, and return what is to be done."""
         if self._level >= WHOLE_TRANSACTIONS:
             for condition in transaction.conditions:
-                yield from self._rehearsal.compare(condition.key, condition.end)
+                yield from self._cost_estimate.compare(condition.key, condition.end)
         holds = True
         for condition in transaction.conditions:
             holds = holds and (yield from self._holds(condition))
@@ -156,14 +156,14 @@ class Run:
         for step in steps:
             yield from self._check(step)
             if self._level >= WHOLE_TRANSACTIONS:
-                yield from self._rehearsal.carry_out(step)
+                yield from self._cost_estimate.carry_out(step)
         if self._level >= QUOTA:
-            yield from self._rehearsal.check_room(self._quota)
+            yield from self._cost_estimate.check_room(self._quota)
         elif self._level >= WHOLE_TRANSACTIONS:
             _check_leases(self._space, steps)
         else:
             yield from _check_estimates(self._space, steps)
-        self._rehearsal.end()
+        self._cost_estimate.end()
 
     def _check(self, step: Step) -> Work[None]:
         """Refuse an operation that cannot be carried out."""
@@ -196,7 +196,7 @@ class Run:
         return _Result(branch.succeeded, results, self._space.present_revision, self._term)
 
     def _read(self, query: Range) -> Work[_Read]:
-        page = self._rehearsal.page_of(query) or (yield from ranges.read(self._space, query, self._term))
+        page = self._cost_estimate.page_of(query) or (yield from ranges.read(self._space, query, self._term))
         return _Read(msgspec.structs.replace(page, revision=self._space.present_revision, term=self._term))
 
     def _remove(self, step: Remove) -> Work[_Removed]:

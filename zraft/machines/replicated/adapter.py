@@ -22,8 +22,9 @@ import msgspec
 
 from zraft.errors import InvalidRequest, WrongArgument
 from zraft.machines.failures import MissingZone
-from zraft.machines.machine import Applied, not_in_force
+from zraft.machines.machine import Applied, schema_not_enabled
 from zraft.machines.replicated import legacy, snapshots
+from zraft.machines.replicated.annotations import PLAIN, copy_defaults, reset
 from zraft.machines.replicated.answers import Form, require_subclasses
 from zraft.machines.replicated.base import AT, Replicated
 from zraft.machines.replicated.codec import checked
@@ -37,7 +38,6 @@ from zraft.machines.replicated.codec.sharing import long_texts, require_size, si
 from zraft.machines.replicated.codec.table import CURRENT, Refused, Rules, encode
 from zraft.machines.replicated.codec.writer import Writer
 from zraft.machines.replicated.flatwarning import DOUBTED, PLACES_MAX, FlatWarning, described
-from zraft.machines.replicated.hints import PLAIN, copy_defaults, reset
 from zraft.machines.replicated.interface import (
     EXACT_CODEC,
     LEGACY_CODEC,
@@ -50,7 +50,7 @@ from zraft.machines.replicated.names import command_name, error_name, record_nam
 from zraft.machines.replicated.offer import Offer
 from zraft.machines.replicated.querytime import QueryPlace
 from zraft.machines.schemas import EXACT, GRAPHS
-from zraft.raft.types import Edition
+from zraft.raft.types import Schema
 
 CHUNK_BYTES = 100 << 10
 _PLAIN_FORM = int(Form.PLAIN)
@@ -91,9 +91,9 @@ class Adapter:
     def __init__(self, kind: type[Replicated]) -> None:
         self.interface = interface_of(kind)
         self.offer = Offer(kind)
-        self.edition = self.offer.edition
+        self.schema = self.offer.schema
         self._kind, self._shape = kind, shape_of(kind)
-        self._legacy = legacy.Snapshots(kind, self.offer.hinted)
+        self._legacy = legacy.Snapshots(kind, self.offer.annotated)
         self.flat_warning, self.doubt_warning = FlatWarning(), FlatWarning(DOUBTED)
         self.refuses_doubts = False
         """Whether a snapshot fails for what `doubt_warning` would name; for tests and the simulator."""
@@ -103,7 +103,7 @@ class Adapter:
         """Whether the state comes from the legacy codec, so that nodes may differ; see `zraft.machines.handover`."""
         self.is_exact = True
         """Whether the exact codec is in force."""
-        self._put_in_force(self.edition)
+        self._enable_schema(self.schema)
         self.state: Replicated = self._first_state()
         """The object of the class."""
 
@@ -127,13 +127,13 @@ class Adapter:
         request = self._request(command)
         method = self._commands.get(request.method)
         if method is None:
-            raise not_in_force(command_name(request.method))
+            raise schema_not_enabled(command_name(request.method))
         for name in request.uses:
             if name not in self._names:
-                raise not_in_force(name)
+                raise schema_not_enabled(name)
         for name in request.further_uses or ():
             if name not in self._names and record_name(name.partition(".")[0]) in self._names:
-                raise not_in_force(name)
+                raise schema_not_enabled(name)
         if AT.get(None) is not at:
             AT.set(at)
         return self._call(method, request, request.codec if self.is_exact else LEGACY_CODEC)
@@ -146,7 +146,7 @@ class Adapter:
         if method is None or method.is_command:
             raise InvalidRequest(f"the class {self._kind.__name__} on this node has no query {request.method}")
         if method.since > self._version:
-            raise not_in_force(f"version {method.since}")
+            raise schema_not_enabled(f"version {method.since}")
         reads = QueryPlace.time_reads[0]
         try:
             return self._call(method, request, request.codec)
@@ -261,7 +261,7 @@ class Adapter:
         return encode((Form.TABLE, table))
 
     def _legacy_answer(self, method: Method, result: Any) -> bytes:
-        if type(result) is method.result_hint and type(result) in PLAIN:
+        if type(result) is method.result_annotation and type(result) in PLAIN:
             return encode(("", result))
         require_size(method.result_place, result, checked.ANSWER_VALUES_MAX, checked.UPGRADE)
         data = legacy.encode(result)
@@ -269,7 +269,7 @@ class Adapter:
             result = method.decode_result(data)  # So 0 for a float is 0.0, as on a node that has restored it.
         except msgspec.ValidationError:
             return encode(("", msgspec.Raw(data)))
-        return legacy.encode(("", self._legacy.in_force(result, self._left_out) if method.is_command else result))
+        return legacy.encode(("", self._legacy.enabled(result, self._left_out) if method.is_command else result))
 
     def describe(self, command: bytes) -> str:
         """Return a command as it was called."""
@@ -354,22 +354,22 @@ class Adapter:
 
     # -- editions ------------------------------------------------------------------------------------------------------
 
-    def follow(self, edition: Edition, *, is_first: bool = False) -> None:
+    def follow(self, schema: Schema, *, is_first: bool = False) -> None:
         """Note that an edition is in force from here on. The first one decides by which rules the state begins."""
         was_exact = self.is_exact
         if self._left_out:
             reset(self.state, self.offer.records, self._left_out)
-        self._put_in_force(edition)
+        self._enable_schema(schema)
         if is_first:
             self.restore(())
         elif self.is_exact and not was_exact:
             self.awaits_handover = True
 
-    def _put_in_force(self, edition: Edition) -> None:
-        self._version, self._names = edition.version, edition.all_names
+    def _enable_schema(self, schema: Schema) -> None:
+        self._version, self._names = schema.version, schema.all_names
         self.is_exact, self._has_graphs = EXACT in self._names, GRAPHS in self._names
         self._commands = {each.name: each for each in self.interface.commands if command_name(each.name) in self._names}
-        self._left_out = {(record, field.name) for record, field in self.offer.new_fields(edition)}
+        self._left_out = {(record, field.name) for record, field in self.offer.new_fields(schema)}
 
 
 def _is_flat(result: Any) -> bool:

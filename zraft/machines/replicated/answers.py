@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from zraft.machines.replicated import legacy, models
+from zraft.machines.replicated.annotations import mistakes_in
 from zraft.machines.replicated.codec import checked
 from zraft.machines.replicated.codec.reader import read
 from zraft.machines.replicated.codec.records import Attribute
@@ -23,9 +24,8 @@ from zraft.machines.replicated.codec.shapes import ANY, Shape, shape_of
 from zraft.machines.replicated.codec.sharing import require_size
 from zraft.machines.replicated.codec.table import Graph, Refused, Rules, encode
 from zraft.machines.replicated.family import subclasses_of
-from zraft.machines.replicated.hints import mistakes_in
 from zraft.machines.replicated.names import subclass_name
-from zraft.machines.replicated.typeinfo import HINT_ERRORS, fits_msgspec
+from zraft.machines.replicated.typeinfo import ANNOTATION_ERRORS, fits_msgspec
 
 decode_graph = msgspec.msgpack.Decoder(Graph).decode
 
@@ -50,7 +50,7 @@ def is_exception(answer: bytes) -> bool:
 class Part(msgspec.Struct, array_like=True):
     """An argument or attribute of an exception."""
 
-    hinted_as: str
+    annotated_as: str
     """The name under which its class has a hint for it; empty for `Any`."""
     value: msgspec.Raw
     """A `Table` or a `Graph`."""
@@ -95,7 +95,7 @@ class Errors:
         self,
         error: Exception,
         declared: list[type],
-        in_force: Container[str] | None,
+        enabled: Container[str] | None,
         left_out: Container[Attribute],
         rules: Rules,
     ) -> tuple[Raised, dict[str, type]]:
@@ -104,21 +104,21 @@ class Errors:
         A subclass that is not in force counts as its base, as on the nodes that lack it. None stands for all names.
         """
         family = [each for each in type(error).__mro__ if issubclass(each, tuple(declared))]
-        kinds = [each for each in family if self._is_in_force(each, declared, in_force)]
+        kinds = [each for each in family if self._is_enabled(each, declared, enabled)]
         raised = Raised([self._name_of(each) for each in kinds], [], {}, [])
         shapes, flattened = self._shapes_of(kinds[0], is_current=rules.is_current), dict[str, type]()
 
-        def part(name: str, value: Any, hinted: Iterable[str]) -> Part:
-            for hint in (*hinted, ""):
-                roots = [(f"{kinds[0].__name__}.{name}", value, shapes.get(hint, ANY))]
+        def part(name: str, value: Any, annotated: Iterable[str]) -> Part:
+            for annotation in (*annotated, ""):
+                roots = [(f"{kinds[0].__name__}.{name}", value, shapes.get(annotation, ANY))]
                 try:
                     written, writer = checked.write(roots, left_out=left_out, has_links=False, rules=rules)
-                    require_subclasses(writer.records, in_force)
+                    require_subclasses(writer.records, enabled)
                 except Refused as why:
                     refusal = why
                     continue
                 flattened.update(writer.flattened)
-                return Part(hint, msgspec.Raw(encode(written)))
+                return Part(annotation, msgspec.Raw(encode(written)))
             stand_in, flattened[refusal.path] = _stand_in(value), type(value)
             if stand_in != _placeholder(value):
                 raised.notes.append(f"{refusal}; it has arrived in plain types")
@@ -135,13 +135,15 @@ class Errors:
         }
         return raised, flattened
 
-    def _is_in_force(self, kind: type, declared: list[type], in_force: Container[str] | None) -> bool:
+    def _is_enabled(self, kind: type, declared: list[type], enabled: Container[str] | None) -> bool:
         is_foreign = self._name_of(kind) != kind.__name__
-        return in_force is None or kind in declared or is_foreign or subclass_name(kind) in in_force
+        return enabled is None or kind in declared or is_foreign or subclass_name(kind) in enabled
 
     def _shapes_of(self, kind: type, *, is_current: bool = True) -> dict[str, Shape]:
         if (kind, is_current) not in self._shapes:
-            shapes = {name: shape_of(each) for name, each in hints_in(kind).items() if is_current or fits_msgspec(each)}
+            shapes = {
+                name: shape_of(each) for name, each in annotations_in(kind).items() if is_current or fits_msgspec(each)
+            }
             self._shapes[kind, is_current] = {name: each for name, each in shapes.items() if not each.is_any}
         return self._shapes[kind, is_current]
 
@@ -157,7 +159,7 @@ class Errors:
         shapes = self._shapes_of(self._by_name[name])
 
         def value(part: Part) -> Any:
-            return read(decode_graph(part.value), [(name, shapes.get(part.hinted_as, ANY))])[0]
+            return read(decode_graph(part.value), [(name, shapes.get(part.annotated_as, ANY))])[0]
 
         attributes = {key: value(each) for key, each in raised.attributes.items()}
         error = rebuilt(self._by_name[name], list(map(value, raised.args)), attributes)
@@ -168,19 +170,19 @@ class Errors:
         return error
 
 
-def hints_in(kind: Any) -> dict[str, Any]:
+def annotations_in(kind: Any) -> dict[str, Any]:
     """Return the usable hints that an exception has for its attributes, and for the parameters of its `__init__`."""
     try:
-        hints = typing.get_type_hints(kind.__init__) | typing.get_type_hints(kind)
-    except HINT_ERRORS:  # Then its values travel as under `Any`, which says what it loses.
+        annotations = typing.get_type_hints(kind.__init__) | typing.get_type_hints(kind)
+    except ANNOTATION_ERRORS:  # Then its values travel as under `Any`, which says what it loses.
         return {}
-    return {name: each for name, each in hints.items() if name != "return" and not any(mistakes_in(each, name))}
+    return {name: each for name, each in annotations.items() if name != "return" and not any(mistakes_in(each, name))}
 
 
-def require_subclasses(records: Iterable[tuple[Any, Any, Any]], in_force: Container[str] | None) -> None:
+def require_subclasses(records: Iterable[tuple[Any, Any, Any]], enabled: Container[str] | None) -> None:
     """Raise `Refused` if the `Writer.records` have a subclass that some node may lack."""
     for record, _, place in records:
-        if in_force is not None and record.is_subclass and subclass_name(record.kind) not in in_force:
+        if enabled is not None and record.is_subclass and subclass_name(record.kind) not in enabled:
             why = "is not in force; import it in the module of the class, on all nodes"
             raise Refused(place.path, f"holds {subclass_name(record.kind)}, which {why}")
 

@@ -8,9 +8,9 @@ from typing import Any, ClassVar, Concatenate, Protocol, overload
 import msgspec
 
 from zraft.machines.machine import Applied
+from zraft.machines.replicated.annotations import copy_defaults
 from zraft.machines.replicated.calls import Command, Parameters, Query, Result
 from zraft.machines.replicated.checks import check
-from zraft.machines.replicated.hints import copy_defaults
 from zraft.machines.replicated.reading import MARK, Mark
 
 AT = ContextVar[Applied]("at")

@@ -10,12 +10,20 @@ import msgspec
 
 from zraft.errors import ConfigError
 from zraft.machines.replicated import legacy
+from zraft.machines.replicated.annotations import UNSTORABLE, mistakes_in
 from zraft.machines.replicated.codec import checked
 from zraft.machines.replicated.codec.convert import Converter, Misfit
 from zraft.machines.replicated.codec.shapes import shape_of
 from zraft.machines.replicated.codec.table import Refused
-from zraft.machines.replicated.hints import UNSTORABLE, mistakes_in
-from zraft.machines.replicated.reading import MARK, Mark, attributes_of, declared_in, hints_of, marked_in, parameters_of
+from zraft.machines.replicated.reading import (
+    MARK,
+    Mark,
+    attributes_of,
+    declared_in,
+    marked_in,
+    parameters_of,
+    signature_annotations,
+)
 from zraft.machines.replicated.typeinfo import annotations_of
 
 _RESERVED = {"version": "version = 2", "errors": "errors = (QueueEmpty,)", "at": ""}
@@ -44,9 +52,9 @@ def _mistakes_in_attributes(kind: Any) -> Iterator[str]:
         yield f"{owner}.version is {kind.version!r}; it must be a whole number from 1 on"
     if "errors" not in taken and not all(isinstance(e, type) and issubclass(e, Exception) for e in declared_in(kind)):
         yield f"{owner}.errors must be a tuple of exception classes, such as errors = (KeyError,)"
-    hinted = {name for each in kind.__mro__ for name in annotations_of(each)}
+    annotated = {name for each in kind.__mro__ for name in annotations_of(each)}
     for name, value in attributes.items():
-        if isinstance(value, _DATA) and name not in hinted and not name.startswith("__") and not name.isupper():
+        if isinstance(value, _DATA) and name not in annotated and not name.startswith("__") and not name.isupper():
             yield (
                 f"{owner}.{name} has no type annotation, so it is no field, and would not be stored; write {name}: "
                 f"{type(value).__name__} = ..., or for a constant {name.upper()} or {name}: ClassVar"
@@ -81,10 +89,10 @@ def _mistake_in_default(field: msgspec.structs.FieldInfo) -> str:
     return ""
 
 
-def _has_always_loaded(default: Any, hint: Any) -> bool:
+def _has_always_loaded(default: Any, annotation: Any) -> bool:
     """Return whether the legacy codec takes a default. Such a class loads, and its snapshot says what is wrong."""
     try:
-        legacy.decoder(hint)(msgspec.msgpack.encode(default))
+        legacy.decoder(annotation)(msgspec.msgpack.encode(default))
     except UNSTORABLE:
         return False
     return type(default) in (dict, list) or not isinstance(default, dict | list)
@@ -112,12 +120,12 @@ def _mistakes_in_method(function: Any, where: str, version: Any) -> Iterator[str
         if parameter.kind not in _NAMED:
             yield f"{where}: each argument travels by its name; replace {parameter} by a named one, such as a list or a dict"
     try:
-        hints, result = hints_of(function)
+        annotations, result = signature_annotations(function)
     except (NameError, TypeError) as error:
         yield _UNREADABLE.format(where, error)
         return
-    for place, hint in [
-        *((f"{where}({name})", each) for name, each in hints.items()),
+    for place, annotation in [
+        *((f"{where}({name})", each) for name, each in annotations.items()),
         (f"the result of {where}", result),
     ]:
-        yield from mistakes_in(hint, place, is_replicated=mark.is_command)
+        yield from mistakes_in(annotation, place, is_replicated=mark.is_command)

@@ -10,11 +10,11 @@ from typing import Any
 import msgspec
 from msgspec import inspect as types
 
+from zraft.machines.replicated.annotations import SEQUENCE, default_of, shortened
 from zraft.machines.replicated.codec.compare import Comparer
 from zraft.machines.replicated.codec.records import layout_of
 from zraft.machines.replicated.codec.scalars import TEXTUAL
 from zraft.machines.replicated.codec.table import Refused
-from zraft.machines.replicated.hints import SEQUENCE, default_of, shortened
 from zraft.machines.replicated.typeinfo import inner_types, type_info
 from zraft.machines.schemas import AS_DEFAULT, AS_FIELDS, AS_VARYING
 
@@ -39,7 +39,7 @@ def varies(field: types.Field) -> bool:
 
 
 def names_of(name: str, field: types.Field) -> Iterator[str]:
-    """Yield the `Edition.extras` for the default of a field or argument, and for those of the named tuples within."""
+    """Yield the `Schema.extras` for the default of a field or argument, and for those of the named tuples within."""
     if (kind := _kind_of(field)) is not None:
         yield name + kind
     for each in _fields_of_rows(field.type, set()):

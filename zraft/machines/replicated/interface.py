@@ -15,6 +15,7 @@ from msgspec.structs import asdict
 
 from zraft.errors import ConfigError, InvalidRequest, MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
 from zraft.machines.replicated import legacy
+from zraft.machines.replicated.annotations import PLAIN, UNSTORABLE, Records, is_default, records_in
 from zraft.machines.replicated.answers import Errors, Form, Raised, decode_graph, rebuilt
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.checks import check
@@ -26,9 +27,8 @@ from zraft.machines.replicated.codec.reader import read
 from zraft.machines.replicated.codec.shapes import Record, shape_of
 from zraft.machines.replicated.codec.sharing import size_of
 from zraft.machines.replicated.codec.table import Graph, Refused, Rules, Unreadable, encode
-from zraft.machines.replicated.hints import PLAIN, UNSTORABLE, Records, is_default, records_in
 from zraft.machines.replicated.names import argument_name, field_name, record_name, subclass_name, titles_of_namesakes
-from zraft.machines.replicated.reading import MARK, Mark, declared_in, hints_of, marked_in, parameters_of
+from zraft.machines.replicated.reading import MARK, Mark, declared_in, marked_in, parameters_of, signature_annotations
 from zraft.machines.replicated.typeinfo import fits_msgspec
 from zraft.machines.schemas import EXACT, GRAPHS
 
@@ -71,7 +71,7 @@ class Request(msgspec.Struct, array_like=True, gc=False):
     is_watched: bool = False
     """Whether a watch repeats this query, which then makes no time pass."""
     further_uses: tuple[str, ...] | None = None
-    """As `uses`, for the `Edition.extras`. None from a client before zraft 0.12, which reads no graph."""
+    """As `uses`, for the `Schema.extras`. None from a client before zraft 0.12, which reads no graph."""
 
 
 decode_request = msgspec.msgpack.Decoder(Request).decode
@@ -90,25 +90,28 @@ class Method:
         self.name, self.function, self._errors = name, function, errors
         mark: Mark = getattr(function, MARK)
         self.is_command, self.since = mark
-        self.hints, self.result_hint = hints_of(function)
+        self.annotations, self.result_annotation = signature_annotations(function)
         """The hints by argument, and that of the result; `Any` where there is none."""
-        self._shapes = {each: shape_of(hint) for each, hint in self.hints.items()}
-        self.result_place, self.result_shape = f"the result of {name}", shape_of(self.result_hint)
+        self._shapes = {each: shape_of(annotation) for each, annotation in self.annotations.items()}
+        self.result_place, self.result_shape = f"the result of {name}", shape_of(self.result_annotation)
         parameters = parameters_of(function)
         self.required = frozenset(each.name for each in parameters if each.default is each.empty)
         self._positional = sum(each.kind is not each.KEYWORD_ONLY for each in parameters)
-        self._bind = msgspec.defstruct(name, [(each, Any, UNSET) for each in self.hints], gc=False)
+        self._bind = msgspec.defstruct(name, [(each, Any, UNSET) for each in self.annotations], gc=False)
         """Gives each argument its name, many times faster than `inspect` does."""
-        fields = [(each, hint) if each in self.required else (each, hint, UNSET) for each, hint in self.hints.items()]
+        fields = [
+            (each, annotation) if each in self.required else (each, annotation, UNSET)
+            for each, annotation in self.annotations.items()
+        ]
         arguments = msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True, gc=False)
         self._decode_arguments = legacy.decoder(arguments)
-        self.decode_result = legacy.decoder(self.result_hint)
+        self.decode_result = legacy.decoder(self.result_annotation)
         self._fits_msgspec = fits_msgspec(arguments)
-        self._has_options = len(self.required) < len(self.hints)
+        self._has_options = len(self.required) < len(self.annotations)
         self._takes_floats = any(float in each.scalars for each in self._shapes.values())
         """If so, the log gets the converted arguments: under a wider hint, an int would replay as an int."""
         self._is_plain = self._fits_msgspec and all(
-            not each.is_any and each.scalars <= PLAIN and len(each.scalar_hints) == len(each.names)
+            not each.is_any and each.scalars <= PLAIN and len(each.scalar_annotations) == len(each.names)
             for each in self._shapes.values()
         )
         """Whether msgspec alone converts and keeps all arguments."""
@@ -223,7 +226,7 @@ class Method:
         return self._converted(dict(zip(exact.names, values, strict=True)), Converter())
 
     def _wrong(self, why: str) -> WrongArgument:
-        return WrongArgument(f"wrong call of {self.name}({', '.join(self.hints)}): {why}")
+        return WrongArgument(f"wrong call of {self.name}({', '.join(self.annotations)}): {why}")
 
     # -- answers, in a client ------------------------------------------------------------------------------------------
 
@@ -309,10 +312,17 @@ class Interface:
         self.name = kind.__name__.lower()
         """The name of the machine, unless the configuration gives another."""
         self.errors = Errors(kind, declared_in(kind))
-        signatures = [hints_of(each) for each in marked_in(kind).values() if getattr(each, MARK).is_command]
-        self.hints = [kind, *(hint for arguments, result in signatures for hint in (result, *arguments.values()))]
+        signatures = [
+            signature_annotations(each) for each in marked_in(kind).values() if getattr(each, MARK).is_command
+        ]
+        self.annotations = [
+            kind,
+            *(annotation for arguments, result in signatures for annotation in (result, *arguments.values())),
+        ]
         """The class, and the hints of its commands."""
-        self.records: Records = {record: each for hint in self.hints for record, each in records_in(hint).items()}
+        self.records: Records = {
+            record: each for annotation in self.annotations for record, each in records_in(annotation).items()
+        }
         self.namesakes = titles_of_namesakes(self.records)
         self.methods = {name: Method(name, each, self.errors, self.namesakes) for name, each in marked_in(kind).items()}
 

@@ -10,13 +10,13 @@ from typing import Any, get_origin
 
 import msgspec
 
+from zraft.machines.replicated.annotations import UNSTORABLE, Records, copy_defaults, without
 from zraft.machines.replicated.codec.checked import ANSWER_VALUES_MAX, STATE_VALUES_MAX, UPGRADE
 from zraft.machines.replicated.codec.convert import Converter, Misfit
 from zraft.machines.replicated.codec.shapes import Shape, shape_of
 from zraft.machines.replicated.codec.sharing import require_size
-from zraft.machines.replicated.hints import UNSTORABLE, Records, copy_defaults, without
 from zraft.machines.replicated.legacysharing import Links, Sharing
-from zraft.machines.replicated.typeinfo import COLLECTIONS, fits_msgspec, plain_hint
+from zraft.machines.replicated.typeinfo import COLLECTIONS, fits_msgspec, plain_annotation
 from zraft.machines.snapshotmarks import UNCOMPARED
 
 LINKED = UNCOMPARED + b"\x92"
@@ -25,11 +25,11 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode_links = msgspec.msgpack.Decoder(tuple[Links, msgspec.Raw]).decode
 
 
-def decoder(hint: Any) -> Callable[[bytes | msgspec.Raw], Any]:
+def decoder(annotation: Any) -> Callable[[bytes | msgspec.Raw], Any]:
     """Return the function that decodes a value by its hint."""
-    if not fits_msgspec(hint):
-        return partial(_converted, shape_of(hint))
-    return msgspec.msgpack.Decoder(hint, dec_hook=_collection).decode
+    if not fits_msgspec(annotation):
+        return partial(_converted, shape_of(annotation))
+    return msgspec.msgpack.Decoder(annotation, dec_hook=_collection).decode
 
 
 def _converted(shape: Shape, data: bytes | msgspec.Raw) -> Any:
@@ -40,12 +40,12 @@ def _converted(shape: Shape, data: bytes | msgspec.Raw) -> Any:
         raise msgspec.ValidationError(str(error)) from error
 
 
-def _collection(hint: Any, value: Any) -> Any:
+def _collection(annotation: Any, value: Any) -> Any:
     """Decode a container of `collections`, which a class may have gained since its client or its snapshot."""
-    kind = get_origin(hint) or hint
+    kind = get_origin(annotation) or annotation
     if kind not in COLLECTIONS:
         return value
-    plain = decoder(plain_hint(hint))(_encode(value))
+    plain = decoder(plain_annotation(annotation))(_encode(value))
     return defaultdict(None, plain) if kind is defaultdict else Counter(plain) if kind is Counter else kind(plain)
 
 
@@ -84,7 +84,7 @@ class Snapshots:
         copy_defaults(state)
         return state
 
-    def in_force(self, value: Any, left_out: Container[tuple[type, str]]) -> Any:
+    def enabled(self, value: Any, left_out: Container[tuple[type, str]]) -> Any:
         """Return a value, for the encoder, without the fields that are left out."""
         if not left_out:
             return value
@@ -92,7 +92,7 @@ class Snapshots:
 
     def restored(self, state: Any, left_out: Container[tuple[type, str]]) -> Any:
         """Return a state as another node would restore it; raise TypeError if it would not."""
-        state = self.in_force(state, left_out)
+        state = self.enabled(state, left_out)
         try:
             return self._decode(_encode(state))
         except UNSTORABLE as error:
@@ -110,7 +110,7 @@ class Snapshots:
     def write(self, state: Any, left_out: Container[tuple[type, str]]) -> Iterator[bytes]:
         """Yield the part of a snapshot that is not compared, which may be empty, and then the rest."""
         require_size(self._kind.__name__, state, STATE_VALUES_MAX, UPGRADE)
-        data = _encode(self.in_force(self.restored(state, left_out), left_out))
+        data = _encode(self.enabled(self.restored(state, left_out), left_out))
         links = Sharing(self._records, left_out).find(state)
         yield LINKED + _encode(links) if links else b""
         yield data

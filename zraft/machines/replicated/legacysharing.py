@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from zraft.machines.replicated.hints import PLAIN, Records, set_field
+from zraft.machines.replicated.annotations import PLAIN, Records, set_field
 
 Step = int | str
 Path = tuple[Step, ...]

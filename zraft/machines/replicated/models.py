@@ -36,10 +36,10 @@ def validates(kind: Any) -> bool:
     return isinstance(kind, type) and "__pydantic_validator__" in vars(kind)
 
 
-def meant_by(hint: Any) -> Any:
+def meant_by(annotation: Any) -> Any:
     """Return the type of the values of a hint such as `EmailStr`; otherwise the hint."""
-    is_of_pydantic = str(getattr(hint, "__module__", "")).startswith("pydantic.")
-    return _MARKERS.get(getattr(hint, "__name__", ""), hint) if is_of_pydantic else hint
+    is_of_pydantic = str(getattr(annotation, "__module__", "")).startswith("pydantic.")
+    return _MARKERS.get(getattr(annotation, "__name__", ""), annotation) if is_of_pydantic else annotation
 
 
 def declared(kind: Any) -> dict[str, Any]:
@@ -51,8 +51,8 @@ def fields_of(kind: Any, describe: Callable[[Any], types.Type]) -> Iterator[type
     """Yield the fields of a model. They are stored by their names, so an alias may change."""
     kind.model_rebuild()
     for name, each in declared(kind).items():
-        hint = Optional[each.annotation] if each.default is None else each.annotation  # noqa: UP045 - for x: str = None
-        yield with_default(types.Field(name, name, describe(hint)), each)
+        annotation = Optional[each.annotation] if each.default is None else each.annotation  # noqa: UP045 - for x: str = None
+        yield with_default(types.Field(name, name, describe(annotation)), each)
 
 
 def with_default(field: types.Field, info: Any) -> types.Field:

@@ -1,11 +1,11 @@
-"""The words by which an `Edition` names the parts of a class. They are replicated, and must never change."""
+"""The words by which an `Schema` names the parts of a class. They are replicated, and must never change."""
 
 from collections import Counter
 
 from msgspec import inspect as types
 
+from zraft.machines.replicated.annotations import Records
 from zraft.machines.replicated.base import Replicated
-from zraft.machines.replicated.hints import Records
 from zraft.machines.replicated.typeinfo import inner_types
 
 

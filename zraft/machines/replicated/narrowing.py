@@ -21,7 +21,9 @@ ANYTHING = "anything"
 LATER = ", later in a union"
 """Follows a kind that stored data tells from an earlier member only by a name. Data without a name is of the first."""
 _STEP = re.compile(r"""\[(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\w+)\]""")
-_KEPT_WITHOUT_HINT = frozenset({ANYTHING, "None", "bool", "int", "float", "str", "bytes", "list", "dict", "TypedDict"})
+_KEPT_WITHOUT_ANNOTATION = frozenset(
+    {ANYTHING, "None", "bool", "int", "float", "str", "bytes", "list", "dict", "TypedDict"}
+)
 """The kinds that the legacy codec also brings back under `Any`. Old requests and snapshots stay in that codec."""
 
 
@@ -41,13 +43,13 @@ class Fact(NamedTuple):
 
 
 def packed(facts: Iterable[Fact]) -> bytes:
-    """Return facts as an `Edition` has them. Each answer to a heartbeat carries them, and bytes are cheap to decode."""
+    """Return facts as an `Schema` has them. Each answer to a heartbeat carries them, and bytes are cheap to decode."""
     ordered = sorted(set(facts))
     return msgspec.msgpack.encode(ordered) if ordered else b""
 
 
 def unpacked(data: bytes) -> set[Fact]:
-    """Return the facts of an `Edition`."""
+    """Return the facts of an `Schema`."""
     return set(msgspec.msgpack.decode(data, type=list[Fact])) if data else set()
 
 
@@ -105,12 +107,12 @@ def _inner(info: Any) -> list[tuple[str, types.Type]]:
     return [("[item]", info.item_type)] if hasattr(info, "item_type") else []
 
 
-def uncovered(in_force: set[Fact], own: set[Fact], classes: Container[str]) -> list[Fact]:
+def uncovered(enabled: set[Fact], own: set[Fact], classes: Container[str]) -> list[Fact]:
     """Return the facts in force that a class no longer takes; `classes` are the names of its records."""
     by_name = defaultdict(list)
     for each in own:
         by_name[each.name].append(each)
-    known = [each for each in in_force if each.name in by_name and each.kind != "Custom"]  # No data has that kind.
+    known = [each for each in enabled if each.name in by_name and each.kind != "Custom"]  # No data has that kind.
     dicts = {(each.name, each.place) for each in own if each.kind == "dict"}
     known += [
         Fact(name, f"{place}[key]", "str")
@@ -125,7 +127,7 @@ def _covers(new: Fact, old: Fact, classes: Container[str]) -> bool:
     if len(own_steps) > len(old_steps) or not all(map(_includes, own_steps, old_steps)):
         return False
     if new.kind == ANYTHING:
-        return not _KEPT_WITHOUT_HINT.isdisjoint((old.kind, _wider(old.kind)))
+        return not _KEPT_WITHOUT_ANNOTATION.isdisjoint((old.kind, _wider(old.kind)))
     if len(own_steps) < len(old_steps) or new.kind not in (old.kind, _wider(old.kind)):
         return False
     ours, theirs = msgspec.json.decode(new.limits), msgspec.json.decode(old.limits)

@@ -1,4 +1,4 @@
-"""What a class offers on this node, as an `Edition`, and whether it fits the edition in force."""
+"""What a class offers on this node, as an `Schema`, and whether it fits the edition in force."""
 
 from collections.abc import Iterator
 from typing import Any, get_origin
@@ -7,10 +7,10 @@ import msgspec
 from msgspec import inspect as types
 
 from zraft.machines.replicated import defaults, narrowing
-from zraft.machines.replicated.answers import hints_in
+from zraft.machines.replicated.annotations import Records, default_kinds, default_of, kinds_in, records_in
+from zraft.machines.replicated.answers import annotations_in
 from zraft.machines.replicated.base import Replicated
 from zraft.machines.replicated.family import subclasses_of
-from zraft.machines.replicated.hints import Records, default_kinds, default_of, kinds_in, records_in
 from zraft.machines.replicated.interface import interface_of
 from zraft.machines.replicated.names import (
     argument_name,
@@ -23,7 +23,7 @@ from zraft.machines.replicated.names import (
 from zraft.machines.replicated.reading import parameters_of
 from zraft.machines.replicated.typeinfo import is_collection, parts_of, type_info, usable_info
 from zraft.machines.schemas import AS, AS_ANYTHING, EXACT, GRAPHS
-from zraft.raft.types import Edition
+from zraft.raft.types import Schema
 
 _Slot = tuple[types.Type, Any]
 """The type and the default of a field or argument."""
@@ -35,17 +35,21 @@ class Offer:
     def __init__(self, kind: type[Replicated]) -> None:
         self._kind, self._interface = kind, interface_of(kind)
         commands = self._interface.commands
-        hints = self._interface.hints
-        self.hinted = self._interface.records
+        annotations = self._interface.annotations
+        self.annotated = self._interface.records
         """The class itself, and the records in its fields and commands."""
         errors = self._interface.errors
         raised = errors.own_subclasses()
-        in_errors = [hint for each in (*errors.declared.values(), *raised) for hint in hints_in(each).values()]
-        subclasses = _subclasses_in(hints + in_errors)
-        others = {record: each for hint in (*in_errors, *subclasses) for record, each in records_in(hint).items()}
-        self.records: Records = {**others, **self.hinted}
+        in_errors = [
+            annotation for each in (*errors.declared.values(), *raised) for annotation in annotations_in(each).values()
+        ]
+        subclasses = _subclasses_in(annotations + in_errors)
+        others = {
+            record: each for annotation in (*in_errors, *subclasses) for record, each in records_in(annotation).items()
+        }
+        self.records: Records = {**others, **self.annotated}
         """These, those in its exceptions, their subclasses, and the records within those."""
-        slots = _fields_of(self.hinted) | dict(self._arguments())
+        slots = _fields_of(self.annotated) | dict(self._arguments())
         names = {*_with_kinds(slots), *(command_name(each.name) for each in commands)}
         names.update(map(error_name, errors.declared.values()))
         slots = _fields_of(self.records) | slots
@@ -59,7 +63,7 @@ class Offer:
         ordered = tuple(sorted(names)), tuple(sorted(details - names))
         self._facts.update(self._further_facts())
         extras = tuple(sorted(set(self._extras()) - names - details))
-        self.edition = Edition(kind.version, *ordered, narrowing.packed(self._facts), extras)
+        self.schema = Schema(kind.version, *ordered, narrowing.packed(self._facts), extras)
 
     def _further_facts(self) -> Iterator[narrowing.Fact]:
         """Yield the facts of records that share a name, and those of results whose union has an order."""
@@ -69,7 +73,7 @@ class Offer:
         for method in self._interface.commands:
             facts = [
                 each
-                for each in narrowing.facts_of(method.result_place, type_info(method.result_hint))
+                for each in narrowing.facts_of(method.result_place, type_info(method.result_annotation))
                 if each.kind.startswith("a record")
             ]
             yield from facts if any(each.kind.endswith(narrowing.LATER) for each in facts) else ()
@@ -90,22 +94,22 @@ class Offer:
         for method in self._interface.commands:
             for each in parameters_of(method.function):
                 default = msgspec.NODEFAULT if each.default is each.empty else each.default
-                yield argument_name(method.name, each.name), (type_info(method.hints[each.name]), default)
+                yield argument_name(method.name, each.name), (type_info(method.annotations[each.name]), default)
 
-    def new_fields(self, edition: Edition) -> list[tuple[type, types.Field]]:
+    def new_fields(self, schema: Schema) -> list[tuple[type, types.Field]]:
         """Return the fields that an edition lacks. A record that it lacks altogether is new as a whole, or has a new name."""
-        names = edition.all_names
-        found = [(record, field) for record in self.records for field in self._new_in(record, edition, names)]
+        names = schema.all_names
+        found = [(record, field) for record in self.records for field in self._new_in(record, schema, names)]
         inherited = [
             (record, field)
             for record, fields in self.records.items()
             for base, new in found
             for field in fields
-            if record not in self.hinted and base in record.__mro__[1:] and field.name == new.name
+            if record not in self.annotated and base in record.__mro__[1:] and field.name == new.name
         ]
         return found + inherited
 
-    def _new_in(self, record: type, edition: Edition, names: frozenset[str]) -> list[types.Field]:
+    def _new_in(self, record: type, schema: Schema, names: frozenset[str]) -> list[types.Field]:
         fields, title = self.records[record], self._interface.namesakes.get(record)
         if title and record_name(title) in names:
             return [each for each in fields if f"{title}.{each.encode_name}" not in names]
@@ -115,7 +119,7 @@ class Offer:
         if record is self._kind or len(new) < len(fields) or record_name(record.__name__) in names:
             return new
         # An edition of zraft 0.11 names a record without fields only as a subclass, or in its hints.
-        is_known = subclass_name(record) in names or f'{{"class":"{record.__name__}"}}'.encode() in edition.hints
+        is_known = subclass_name(record) in names or f'{{"class":"{record.__name__}"}}'.encode() in schema.annotations
         return new if is_known and not any(each.required for each in new) else []
 
     def _is_elder(self, record: type, names: frozenset[str]) -> bool:
@@ -125,22 +129,22 @@ class Offer:
         changes = {kind: len(old ^ {field_name(kind, each) for each in self.records[kind]}) for kind in titles}
         return names.isdisjoint(map(record_name, titles.values())) and changes[record] == min(changes.values())
 
-    def without_default(self, edition: Edition) -> list[str]:
+    def without_default(self, schema: Schema) -> list[str]:
         """Return what is new since an edition and has no default, so that calls and snapshots of that edition lack it."""
-        names = edition.all_names
+        names = schema.all_names
         commands = [each for each in self._interface.commands if command_name(each.name) in names]
         required = [argument_name(each.name, name) for each in commands for name in sorted(each.required)]
-        required += [field_name(record, field) for record, field in self.new_fields(edition) if field.required]
+        required += [field_name(record, field) for record, field in self.new_fields(schema) if field.required]
         return [name for name in required if name not in names]
 
-    def varying(self, edition: Edition) -> list[str]:
+    def varying(self, schema: Schema) -> list[str]:
         """Return the fields that are new since an edition, and whose default differs from call to call."""
-        return [field_name(record, field) for record, field in self.new_fields(edition) if defaults.varies(field)]
+        return [field_name(record, field) for record, field in self.new_fields(schema) if defaults.varies(field)]
 
-    def narrowed(self, edition: Edition) -> list[str]:
+    def narrowed(self, schema: Schema) -> list[str]:
         """Return what the hints of an edition take, and those of this class do not."""
         classes = {each.__name__ for each in self.records}
-        return list(map(str, narrowing.uncovered(narrowing.unpacked(edition.hints), self._facts, classes)))
+        return list(map(str, narrowing.uncovered(narrowing.unpacked(schema.annotations), self._facts, classes)))
 
 
 def _fields_of(records: Records) -> dict[str, _Slot]:
@@ -158,10 +162,10 @@ def _with_kinds(slots: dict[str, _Slot]) -> Iterator[str]:
         yield from (f"{name}{AS}{kind}" for kind in kinds_in(info) | default_kinds(default))
 
 
-def _subclasses_in(hints: list[Any]) -> list[type]:
+def _subclasses_in(annotations: list[Any]) -> list[type]:
     """Return the subclasses of all records within some hints, and within these subclasses."""
     found: dict[type, None] = {}
-    waiting = [type_info(hint) for hint in hints]
+    waiting = [type_info(annotation) for annotation in annotations]
     while waiting:
         for _, part in parts_of(waiting.pop()):
             if not isinstance(part, types.StructType | types.DataclassType):

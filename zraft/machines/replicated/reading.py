@@ -46,7 +46,9 @@ def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
     return list(inspect.signature(function).parameters.values())[1:]
 
 
-def hints_of(function: Callable[..., Any]) -> tuple[dict[str, Any], Any]:
+def signature_annotations(function: Callable[..., Any]) -> tuple[dict[str, Any], Any]:
     """Return the hints of a method by argument, and that of its result; `Any` where there is none."""
-    hints = typing.get_type_hints(function, include_extras=True)
-    return {each.name: hints.get(each.name, Any) for each in parameters_of(function)}, hints.get("return", Any)
+    annotations = typing.get_type_hints(function, include_extras=True)
+    return {each.name: annotations.get(each.name, Any) for each in parameters_of(function)}, annotations.get(
+        "return", Any
+    )

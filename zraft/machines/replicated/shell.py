@@ -95,7 +95,9 @@ def _signature(method: Method) -> Signature:
 def _request(method: Method, text: str) -> bytes:
     try:
         given = dict(json.loads(text, parse_float=Decimal))
-        arguments = {name: _with_floats(each, [shape_of(method.hints.get(name, Any))]) for name, each in given.items()}
+        arguments = {
+            name: _with_floats(each, [shape_of(method.annotations.get(name, Any))]) for name, each in given.items()
+        }
     except (ValueError, TypeError) as error:
         raise WrongArgument(f"the arguments are no JSON object: {error}") from None
     except RecursionError:

@@ -18,7 +18,7 @@ from zraft.orderedset import OrderedSet
 
 COLLECTIONS: dict[type, type] = {deque: list, OrderedSet: list, Counter: dict, OrderedDict: dict, defaultdict: dict}
 """Each is described as the plain container beside it, within a `Metadata` that `collection_of` reads."""
-HINT_ERRORS = (TypeError, ValueError, NameError, NotImplementedError)
+ANNOTATION_ERRORS = (TypeError, ValueError, NameError, NotImplementedError)
 """What msgspec raises for a hint that it cannot use."""
 _ALIASES_MAX = 8
 """How often an alias may stand within itself, as in ``Pair[Pair[int]]``."""
@@ -33,9 +33,9 @@ class Unusable(types.CustomType):
     """The field of `cls` that is at fault, if known."""
 
 
-def type_info(hint: Any) -> types.Type:
+def type_info(annotation: Any) -> types.Type:
     """Return the description of a hint; its mistakes are parts of the type `Unusable`."""
-    return _Translator(()).translate(hint)  # type: ignore[no-untyped-call]
+    return _Translator(()).translate(annotation)  # type: ignore[no-untyped-call]
 
 
 def collection_of(info: types.Type) -> type | None:
@@ -49,9 +49,9 @@ def is_collection(info: types.Type) -> bool:
     return collection_of(info) is not None or (is_wrapper and any(map(is_collection, inner_types(info))))
 
 
-def plain_hint(hint: Any) -> Any:
+def plain_annotation(annotation: Any) -> Any:
     """Return the hint of the plain container for a hint of one of the `COLLECTIONS`."""
-    origin, arguments = get_origin(hint) or hint, get_args(hint)
+    origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
     plain: Any = COLLECTIONS[origin]
     return plain[(*arguments, Any) if origin is Counter else arguments] if arguments else plain
 
@@ -82,11 +82,11 @@ def usable_info(kind: type) -> types.Type | None:
     return None if any(isinstance(part, Unusable) for _, part in parts_of(info)) else info
 
 
-def fits_msgspec(hint: Any) -> bool:
+def fits_msgspec(annotation: Any) -> bool:
     """Return whether msgspec can decode a hint with the help of `legacy`. zraft 0.11 has no other hints."""
     translator = _Translator(())  # type: ignore[no-untyped-call]
-    translator.translate(hint)
-    return translator.fits_msgspec and _is_decodable(hint)
+    translator.translate(annotation)
+    return translator.fits_msgspec and _is_decodable(annotation)
 
 
 def members_of(info: types.Type, collection: type | None = None) -> list[tuple[Any, type | None]]:
@@ -98,10 +98,10 @@ def members_of(info: types.Type, collection: type | None = None) -> list[tuple[A
     return [(info, collection)]
 
 
-def _is_decodable(hint: Any) -> bool:
+def _is_decodable(annotation: Any) -> bool:
     try:
-        msgspec.msgpack.Decoder(hint)
-    except (*HINT_ERRORS, RecursionError):
+        msgspec.msgpack.Decoder(annotation)
+    except (*ANNOTATION_ERRORS, RecursionError):
         return False
     return True
 
@@ -128,7 +128,7 @@ class _Translator(types._Translator):
             if around:
                 raise
             return Unusable(object, f"the alias {typ} contains itself; use a dataclass that holds itself, or Any")
-        except HINT_ERRORS as error:
+        except ANNOTATION_ERRORS as error:
             return _unusable(object, error)
         finally:
             self._aliases = around
@@ -144,7 +144,7 @@ class _Translator(types._Translator):
                 Annotated[object if t is Union else COLLECTIONS.get(kind, kind), msgspec.Meta(**limits)]
             )
         if kind in COLLECTIONS:
-            inner = get_args(plain_hint(kind[args] if args else kind))
+            inner = get_args(plain_annotation(kind[args] if args else kind))
             return types.Metadata(self._translate_inner(COLLECTIONS[kind], inner, **limits), extra={_EXTRA: kind})
         if kind in (Real.date, Real.datetime):
             return SCALARS[kind].described_as(**limits)  # type: ignore[no-any-return]
@@ -169,7 +169,7 @@ class _Translator(types._Translator):
                     self.cache[kind].fields = tuple(models.fields_of(kind, self.translate))
                 return self.cache[kind]
             info = super()._translate_inner(kind, args, **limits)  # type: ignore[no-untyped-call]
-        except (*HINT_ERRORS, KeyError) as error:
+        except (*ANNOTATION_ERRORS, KeyError) as error:
             return _unusable(kind, error)
         if len(self.cache) > known and models.validates(kind):
             declared = models.declared(kind)
@@ -199,7 +199,9 @@ def _unusable(kind: Any, error: BaseException) -> Unusable:
     """Return the error of a class in our words, with the field at fault."""
     if isinstance(error, NameError):
         written = {
-            name: str(hint) for base in getattr(kind, "__mro__", ()) for name, hint in annotations_of(base).items()
+            name: str(annotation)
+            for base in getattr(kind, "__mro__", ())
+            for name, annotation in annotations_of(base).items()
         }
         field = next((name for name, text in written.items() if re.search(rf"\b{error.name}\b", text)), "")
         return Unusable(

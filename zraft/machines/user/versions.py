@@ -13,11 +13,11 @@ from zraft.errors import UnfitMachine
 from zraft.machines import featurelevel, reset
 from zraft.machines.classes import is_adapter
 from zraft.machines.failures import refusal_answer
-from zraft.machines.machine import Observer, StateMachine, not_in_force
+from zraft.machines.machine import Observer, StateMachine, schema_not_enabled
 from zraft.machines.registry import DESCRIBERS
 from zraft.machines.schemas import AS, AS_DEFAULT, missing_from
 from zraft.machines.user.chunks import restore
-from zraft.raft.types import Edition, Editions, Entry, EntryKind
+from zraft.raft.types import Entry, EntryKind, Schema, Schemas
 from zraft.text import one_line
 from zraft.wire.requests import Batch, BatchHead, MachineView
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 THE_MACHINE = "the machine"
 """Stands for a machine as a whole, where the names of an edition stand for its parts."""
-WAITS = refusal_answer(not_in_force(THE_MACHINE))
+WAITS = refusal_answer(schema_not_enabled(THE_MACHINE))
 """The answer to any call of a machine that is not in force."""
 NAMES_SHOWN_MAX = 4
 _AFRESH = "If the data may go, start without it, as with zraft cluster up --fresh and your --machine"
@@ -36,28 +36,28 @@ _decode_head = msgspec.msgpack.Decoder(BatchHead).decode
 _decode_batch = msgspec.msgpack.Decoder(Batch).decode
 
 
-def edition_of(machine: StateMachine) -> Edition:
+def schema_of(machine: StateMachine) -> Schema:
     """Return the edition of a user's machine. In a class with four methods, `version` may also mean something else."""
     if is_adapter(machine):
-        return machine.edition
+        return machine.schema
     version = getattr(type(machine), "version", 1)
-    return Edition(version if type(version) is int and 1 <= version < 1 << 63 else 1)
+    return Schema(version if type(version) is int and 1 <= version < 1 << 63 else 1)
 
 
-def common(editions: Iterable[Edition], in_force: Edition | None = None) -> Edition:
+def common(schemas: Iterable[Schema], enabled: Schema | None = None) -> Schema:
     """Return what all of some editions have.
 
-    A field that is new since `in_force` is left out while its defaults differ: stored records would begin with these.
+    A field that is new since `enabled` is left out while its defaults differ: stored records would begin with these.
     """
-    given = list(editions)
+    given = list(schemas)
     shared = _combined(given, min, set.intersection)
-    if in_force is None or shared is given[0]:
+    if enabled is None or shared is given[0]:
         return shared
     disputed = {
         name.partition(AS)[0] for each in given for name in each.all_names - shared.all_names if AS_DEFAULT in name
     }
-    owners = {name.partition(AS)[0].rpartition(".")[0] for name in in_force.all_names}
-    held = {name for name in disputed - in_force.all_names if name.rpartition(".")[0] in owners}
+    owners = {name.partition(AS)[0].rpartition(".")[0] for name in enabled.all_names}
+    held = {name for name in disputed - enabled.all_names if name.rpartition(".")[0] in owners}
     names, details, extras = (
         tuple(n for n in each if n.partition(AS)[0] not in held)
         for each in (shared.names, shared.details, shared.extras)
@@ -65,21 +65,21 @@ def common(editions: Iterable[Edition], in_force: Edition | None = None) -> Edit
     return msgspec.structs.replace(shared, names=names, details=details, extras=extras)
 
 
-def merged(known: Editions, more: Editions) -> Editions:
+def merged(known: Schemas, more: Schemas) -> Schemas:
     """Return what either has."""
     return known | {name: _combined([known.get(name, each), each], max, set.union) for name, each in more.items()}
 
 
-def _combined(editions: list[Edition], pick: Callable[[list[int]], int], join: Callable[..., set[Any]]) -> Edition:
-    if all(each == editions[0] for each in editions):
-        return editions[0]
+def _combined(schemas: list[Schema], pick: Callable[[list[int]], int], join: Callable[..., set[Any]]) -> Schema:
+    if all(each == schemas[0] for each in schemas):
+        return schemas[0]
     from zraft.machines.replicated.narrowing import packed, unpacked  # noqa: PLC0415 - most nodes have no class
 
-    names, all_names = join(*(set(e.names) for e in editions)), join(*(set(e.all_names) for e in editions))
-    hints = packed(join(*(unpacked(each.hints) for each in editions)))
-    older = join(*(set(each.names + each.details) for each in editions))
+    names, all_names = join(*(set(e.names) for e in schemas)), join(*(set(e.all_names) for e in schemas))
+    annotations = packed(join(*(unpacked(each.annotations) for each in schemas)))
+    older = join(*(set(each.names + each.details) for each in schemas))
     first, details, extras = (tuple(sorted(each)) for each in (names, older - names, all_names - older))
-    return Edition(pick([each.version for each in editions]), first, details, hints, extras)
+    return Schema(pick([each.version for each in schemas]), first, details, annotations, extras)
 
 
 def listed(names: list[str]) -> str:
@@ -102,9 +102,9 @@ class OwnMachines:
     def __init__(self, machines: Mapping[str, StateMachine]) -> None:
         self._mounted = set(machines)
         self._machines = {name: each for name, each in sorted(machines.items()) if name not in DESCRIBERS}
-        self.offered: Editions = {name: edition_of(each) for name, each in self._machines.items()}
+        self.offered: Schemas = {name: schema_of(each) for name, each in self._machines.items()}
         """What their classes can do on this node."""
-        self.in_force: Editions = {}
+        self.enabled: Schemas = {}
         """Part of the replicated state. It is replaced, and never changed."""
         self.classes = {name: each for name, each in self._machines.items() if is_adapter(each)}
         """Those that are `Replicated` classes."""
@@ -113,75 +113,75 @@ class OwnMachines:
 
     def version(self, name: str) -> int:
         """Return the version in force of a machine."""
-        edition = self.in_force.get(name)
-        return 1 if edition is None else edition.version
+        schema = self.enabled.get(name)
+        return 1 if schema is None else schema.version
 
     def waits(self, name: str, level: int) -> bool:
         """Return whether this is the name of a user's machine that is not in force at a level, or of no machine here."""
-        if name in self.in_force or (name in self._mounted and name not in self.offered):
+        if name in self.enabled or (name in self._mounted and name not in self.offered):
             return False
         return level >= featurelevel.OWN_MACHINES or name not in self.ungated
 
     def views(self) -> dict[str, MachineView]:
         """Return the machines for the status of the node."""
         return {
-            name: MachineView(each.version, self.version(name) if name in self.in_force else None)
+            name: MachineView(each.version, self.version(name) if name in self.enabled else None)
             for name, each in self.offered.items()
             if name != reset.MACHINE
         }
 
-    def add(self, editions: Editions, before: int, level: int) -> None:
+    def add(self, schemas: Schemas, before: int, level: int) -> None:
         """Bring more into force, with an entry that raises the feature level from `before`; raises as `require` does."""
-        self.replace(merged(self.in_force, editions))
+        self.replace(merged(self.enabled, schemas))
         if before < featurelevel.OWN_MACHINES <= level:
             self.forget_observations()
 
-    def replace(self, editions: Editions) -> None:
+    def replace(self, schemas: Schemas) -> None:
         """Have exactly these editions in force; raises as `require` does."""
-        self.require(editions)
-        before, self.in_force = self.in_force, editions
-        for name, edition in editions.items():
-            if name in self.classes and edition != before.get(name):
-                self.classes[name].follow(edition, is_first=name not in before)
+        self.require(schemas)
+        before, self.enabled = self.enabled, schemas
+        for name, schema in schemas.items():
+            if name in self.classes and schema != before.get(name):
+                self.classes[name].follow(schema, is_first=name not in before)
 
     def forget_observations(self) -> None:
         """Empty the machines that are not in force. One that was mounted later has observed the log on its own."""
         for name, machine in self._machines.items():
-            if name not in self.in_force and isinstance(machine, Observer):
+            if name not in self.enabled and isinstance(machine, Observer):
                 restore(name, machine, ())
 
-    def require(self, editions: Editions) -> None:
+    def require(self, schemas: Schemas) -> None:
         """Raise `UnfitMachine`, with the cure, unless this node can run these editions."""
-        for name, edition in editions.items():
+        for name, schema in schemas.items():
             if name not in self._machines:
                 raise not_mounted(name, "the cluster uses")
             machine, own = self._machines[name], self.offered[name]
-            if own.version < edition.version:
+            if own.version < schema.version:
                 raise UnfitMachine(
                     f"the class of the state machine {name} is too old: it has version {own.version}, and version "
-                    f"{edition.version} is enabled; give this node the class that the others have"
+                    f"{schema.version} is enabled; give this node the class that the others have"
                 )
-            if lacking := missing_from(own, edition):
+            if lacking := missing_from(own, schema):
                 raise UnfitMachine(
                     f"the class of the state machine {name} is too old, or has lost something: it lacks {listed(lacking)}, which "
                     f"the cluster's data may need; put that back, even if you use it no more. {_AFRESH}"
                 )
             if is_adapter(machine):
-                _require_fit(name, machine, edition)
+                _require_fit(name, machine, schema)
 
     def check_log(self, entries: Iterable[Entry], level: int) -> None:
         """Raise `UnfitMachine` now if it would be raised while entries are applied; they begin at a feature level."""
-        known = self.in_force
+        known = self.enabled
         for entry in entries:
             name = _machine_of(entry)
             if name == featurelevel.MACHINE:
-                raised, editions = featurelevel.read_all(_decode_batch(entry.data).commands)
-                known, level = merged(known, editions), max(level, raised)
+                raised, schemas = featurelevel.read_all(_decode_batch(entry.data).commands)
+                known, level = merged(known, schemas), max(level, raised)
                 self.require(known)
             elif name and name not in self._mounted and level < featurelevel.OWN_MACHINES:
                 raise not_mounted(name, f"entry {entry.index} of the log is for")
         for name, machine in self.classes.items():  # A field that has come into force earlier is not judged again.
-            require_steady_defaults(name, machine, known.get(name, Edition()))
+            require_steady_defaults(name, machine, known.get(name, Schema()))
 
     def warnings(self) -> list[str]:
         """Return which classes hold values that do not come back the same."""
@@ -191,22 +191,22 @@ class OwnMachines:
         return [one_line(f"the state machine {name} {text}") for name, text in texts if text]
 
 
-def _require_fit(name: str, machine: "Adapter", edition: Edition) -> None:
-    if narrowed := machine.offer.narrowed(edition):
+def _require_fit(name: str, machine: "Adapter", schema: Schema) -> None:
+    if narrowed := machine.offer.narrowed(schema):
         raise UnfitMachine(
             f"the class of the state machine {name} has a narrower type annotation, or another type: it lacks {listed(narrowed)}, which "
             f"the cluster's data may need; keep the old annotation, or keep it first in a union, or add a new field or argument. {_AFRESH}"
         )
-    if required := machine.offer.without_default(edition):
+    if required := machine.offer.without_default(schema):
         raise UnfitMachine(
             f"the class of the state machine {name} needs a default for what is new, since the cluster's data lacks "
             f"it: {listed(required)}. {_AFRESH}"
         )
 
 
-def require_steady_defaults(name: str, machine: "Adapter", edition: Edition) -> None:
+def require_steady_defaults(name: str, machine: "Adapter", schema: Schema) -> None:
     """Raise `UnfitMachine` if a field that is new since an edition would begin with another value on each node."""
-    if varying := machine.offer.varying(edition):
+    if varying := machine.offer.varying(schema):
         raise UnfitMachine(
             f"the class of the state machine {name} has a new field whose default differs from call to call, so nodes would "
             f"diverge: {listed(varying)}; give it a constant default such as None, and set it by a command"

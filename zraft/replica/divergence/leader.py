@@ -21,9 +21,9 @@ from zraft.raft.types import EntryKind, Index, NodeId
 from zraft.replica.divergence.checksums import SIZE
 from zraft.replica.divergence.node import Comparison, difference_of, groups_of
 from zraft.replica.environment import Network
-from zraft.replica.hindrances import Hindrances
+from zraft.replica.stalls import StallDetector
 from zraft.wire.comparison import ANSWERS, STATE, DigestOrder, Digests, Finding, Inquiry, Report, Verification
-from zraft.wire.requests import Hindrance
+from zraft.wire.requests import StallReason
 
 EVERY_MS = 1_000.0
 """How often the nodes are asked, and how long a dispute waits for all of them."""
@@ -33,7 +33,7 @@ RECHECK_MS = 600_000
 """How long one may take that the leader has begun by itself."""
 FIRST_AFTER_MS = 2_000.0
 """When a new leader compares the used machines, from when it is established. The nodes have reported them by then."""
-_GETS_NO_ENTRIES = (Hindrance.STUCK, Hindrance.TOO_OLD, Hindrance.LACKS_MACHINE)
+_GETS_NO_ENTRIES = (StallReason.STUCK, StallReason.TOO_OLD, StallReason.LACKS_MACHINE)
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -80,7 +80,7 @@ class Referee:
         raft: Raft,
         leader: Leader,
         own: Comparison,
-        hindrances: Hindrances,
+        stalls: StallDetector,
         network: Network,
         *,
         every_ms: int = 0,
@@ -88,7 +88,7 @@ class Referee:
         self._raft = raft
         self.leader = leader
         self._own = own
-        self._hindrances = hindrances
+        self._stalls = stalls
         self._network = network
         self._reports: dict[NodeId, Report] = {}
         """The newest of each node."""
@@ -250,13 +250,13 @@ class Referee:
 
     def _why_never(self, node: NodeId, poll: _Poll) -> str:
         """Return why a member does not get to the entry of a comparison, although it answers; empty if it may."""
-        why, progress = self._hindrances.of(node), self.leader.progress.get(node)
+        why, progress = self._stalls.of(node), self.leader.progress.get(node)
         if why in _GETS_NO_ENTRIES and (progress is None or progress.match_index < poll.at):
             return str(why)
         if poll.at <= self._raft.log.commit_index:
             return ""
         current = self._raft.memberships.current
-        helps = {each: self._hindrances.of(each) in (None, Hindrance.REFILLED) for each in current.members}
+        helps = {each: self._stalls.of(each) in (None, StallReason.REFILLED) for each in current.members}
         return "" if quorum.tally(helps, current) is quorum.Tally.WON else "waits for a majority that gets further"
 
     def _is_old(self, node: NodeId) -> bool:
@@ -290,5 +290,5 @@ class Referee:
         if self._is_old(node):
             return "runs a version of zraft before 0.4"
         if not self._is_there(node):
-            return Hindrance.UNHEARD.value
+            return StallReason.UNHEARD.value
         return self._why_never(node, poll) or "did not finish in time"

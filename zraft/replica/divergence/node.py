@@ -243,11 +243,11 @@ def difference_of(finding: Finding) -> Difference | None:
         finding.at,
         tuple(groups),
         finding.majority,
-        _cure(finding),
+        _fix(finding),
     )
 
 
-def _cure(finding: Finding) -> str:
+def _fix(finding: Finding) -> str:
     """Return the steps that end a difference. A restart may replay the log to another state, so saving comes first."""
     steps = []
     if finding.machine not in DESCRIBERS:

@@ -91,7 +91,7 @@ class ReplayCheck:
             if is_late:
                 return None
         own = self._machines.own
-        names = own.in_force.keys() - own.ungated
+        names = own.enabled.keys() - own.ungated
         if not names or self.warnings or self._machines.index < self.at:
             return None
         self._digester.begin(self._machines.index, partial(self._machines.digests, names))

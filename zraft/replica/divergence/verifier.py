@@ -11,7 +11,7 @@ from zraft.raft.types import NodeId
 from zraft.replica.divergence.leader import Referee
 from zraft.replica.divergence.node import Comparison
 from zraft.replica.environment import Network
-from zraft.replica.hindrances import Hindrances
+from zraft.replica.stalls import StallDetector
 from zraft.wire.comparison import DigestOrder, Inquiry, Report, Verification
 from zraft.wire.requests import Outcome, Reply, VerifyRequest
 
@@ -33,12 +33,10 @@ class Verifier:
         How often a leader compares the states of the used machines; 0 for never.
     """
 
-    def __init__(
-        self, raft: Raft, own: Comparison, hindrances: Hindrances, network: Network, every_ms: int = 0
-    ) -> None:
+    def __init__(self, raft: Raft, own: Comparison, stalls: StallDetector, network: Network, every_ms: int = 0) -> None:
         self._raft = raft
         self._own = own
-        self._hindrances = hindrances
+        self._stalls = stalls
         self._network = network
         self._every_ms = every_ms
         self._referee: Referee | None = None
@@ -96,9 +94,7 @@ class Verifier:
         if not isinstance(role, Leader):
             self._referee = None
         elif self._referee is None or self._referee.leader is not role:
-            self._referee = Referee(
-                self._raft, role, self._own, self._hindrances, self._network, every_ms=self._every_ms
-            )
+            self._referee = Referee(self._raft, role, self._own, self._stalls, self._network, every_ms=self._every_ms)
         return self._referee
 
     def _report(self) -> None:

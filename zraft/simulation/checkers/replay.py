@@ -25,7 +25,7 @@ from zraft.errors import InvalidRequest, StoreFull
 from zraft.machines import failures, featurelevel
 from zraft.machines.kv import commands as kv
 from zraft.machines.kv.store import KeyValueStore
-from zraft.machines.machine import NOT_ENABLED, NOT_IN_FORCE, Applied, Observer, StateMachine
+from zraft.machines.machine import NOT_ENABLED, SCHEMA_NOT_ENABLED, Applied, Observer, StateMachine
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.user.versions import WAITS, OwnMachines
 from zraft.raft.types import FEATURE_LEVEL, Ballot, Entry, EntryKind, Membership, decode_membership
@@ -140,7 +140,7 @@ class LogChecker:
         if operation.kind is Kind.CLOSE and not _closes(entry, operation):
             raise _violation(operation, f"entry {entry.index} does not close that session")
 
-    def _check_batch(self, outcome: "Outcome", batch: Batch) -> None:
+    def _check_batch(self, outcome: "EntryOutcome", batch: Batch) -> None:
         """Compare a batch that is carried out at this entry with its operations."""
         index = outcome.entry.index
         operations = self._batches.get((batch.session, batch.sequence), [])
@@ -186,8 +186,8 @@ class LogChecker:
 
 def _is_same(answer: bytes, wanted: bytes) -> bool:
     """Return whether a client got the right answer. A leader adds the reason if the cluster does not know a command yet."""
-    if answer[0] == wanted[0] == Answer.INVALID and wanted.endswith(NOT_IN_FORCE.encode()):
-        return NOT_IN_FORCE.encode() in answer or NOT_ENABLED.encode() in answer
+    if answer[0] == wanted[0] == Answer.INVALID and wanted.endswith(SCHEMA_NOT_ENABLED.encode()):
+        return SCHEMA_NOT_ENABLED.encode() in answer or NOT_ENABLED.encode() in answer
     return answer == wanted or (wanted in _UNKNOWN and answer.startswith(wanted))
 
 
@@ -227,7 +227,7 @@ def describe(operation: Operation) -> str:
     return f"#{operation.number} {what}{batch} {operation.machine} {operation.request!r} ({when}) {operation.ending.value}{place}"
 
 
-class Outcome(msgspec.Struct, frozen=True):
+class EntryOutcome(msgspec.Struct, frozen=True):
     """The result of one entry."""
 
     entry: Entry
@@ -267,18 +267,18 @@ class Replay:
         self._own = OwnMachines(machines)
         self._last: Entry | None = None
 
-    def outcomes(self) -> Iterator[Outcome]:
+    def outcomes(self) -> Iterator[EntryOutcome]:
         """Apply the entries, and yield the outcome of each."""
         for entry in self._log:
             self._sessions.expire(entry.time_ms)
             self._last = entry
             yield self._apply(entry)
 
-    def _apply(self, entry: Entry) -> Outcome:
+    def _apply(self, entry: Entry) -> EntryOutcome:
         match entry.kind:
             case EntryKind.COMMAND:
                 batch = _decode_batch(entry.data)
-                return Outcome(entry, batch, self._carry_out(batch, entry))
+                return EntryOutcome(entry, batch, self._carry_out(batch, entry))
             case EntryKind.SESSION:
                 self._sessions.change(entry.index, _decode_change(entry.data), entry.time_ms)
             case EntryKind.NOOP:
@@ -288,7 +288,7 @@ class Replay:
             case EntryKind.MEMBERSHIP:
                 membership = self._membership = decode_membership(entry.data)
                 self._notify(lambda observer, at: observer.membership_changed(membership, at), entry)
-        return Outcome(entry)
+        return EntryOutcome(entry)
 
     def _notify(self, call: Callable[[Any, Applied], None], entry: Entry) -> None:
         for name, observer in self._observers.items():
@@ -305,8 +305,8 @@ class Replay:
             return None
         at = self._applied(entry, batch.session, batch.machine)
         if batch.machine == featurelevel.MACHINE:
-            level, editions = featurelevel.read_all(batch.commands)
-            self._own.add(editions, self._level, level)
+            level, schemas = featurelevel.read_all(batch.commands)
+            self._own.add(schemas, self._level, level)
             self._level = max(self._level, level)
             self.store.raise_level(self._level, at)
             return []

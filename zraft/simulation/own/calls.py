@@ -26,13 +26,13 @@ WEIGHTS = (1, 3, 9)
 
 def calls_of(machine: StateMachine) -> "Calls":
     """Return the calls for a machine of either kind."""
-    return HintedCalls(machine) if isinstance(machine, Adapter) else Calls(machine)
+    return AnnotatedCalls(machine) if isinstance(machine, Adapter) else Calls(machine)
 
 
 class Calls:
     """The calls of a class with four methods."""
 
-    cure = (
+    fix = (
         "give the class a method simulated_commands(self, random) that returns a list of commands, as bytes, "
         "which it accepts"
     )
@@ -74,10 +74,10 @@ class Calls:
         return False
 
 
-class HintedCalls(Calls):
+class AnnotatedCalls(Calls):
     """The calls of a `Replicated` class."""
 
-    cure = (
+    fix = (
         "give the class a method simulated_calls(self, random) that returns calls which it accepts, "
         'such as [("add", {"job": "a"})]'
     )
@@ -88,7 +88,7 @@ class HintedCalls(Calls):
         self._supply = getattr(machine.state, "simulated_calls", None)
         self._values = Values()
         self._types = {
-            name: {argument: type_info(hint) for argument, hint in method.hints.items()}
+            name: {argument: type_info(annotation) for argument, annotation in method.annotations.items()}
             for name, method in self._methods.items()
         }
         self._weights: dict[str, int] = {}
@@ -129,7 +129,7 @@ class HintedCalls(Calls):
     def _draw(self, method: Method, random: Random) -> bytes:
         """Return a request that the hints allow; nothing if none is found."""
         for _ in range(TRIES_MAX):
-            given = [name for name in method.hints if name in method.required or chance(random, 0.5)]
+            given = [name for name in method.annotations if name in method.required or chance(random, 0.5)]
             try:
                 arguments = {name: self._values.draw(self._types[method.name][name], name, random) for name in given}
                 request = method.encode((), arguments)

@@ -104,8 +104,8 @@ class Trial:
         sign = f"AttributeError: '{type(self._machine.state).__name__}' object "
         for number, outcome in enumerate(self._expected.outcomes, 1):
             if outcome.error.startswith(sign):
-                cure = "Only fields are stored: declare it in the class, with a type annotation and a default"
-                return Finding("I16", f"{self._call(number)} raises {outcome.error}. {cure}", outcome.where)
+                fix = "Only fields are stored: declare it in the class, with a type annotation and a default"
+                return Finding("I16", f"{self._call(number)} raises {outcome.error}. {fix}", outcome.where)
         return None
 
     def _forbidden_change(self, twin: Twin) -> Finding | None:
@@ -116,11 +116,11 @@ class Trial:
                 continue
             before, after = (twin.do(Play(self._steps[:end])).memory for end in (number - 1, number))
             changes = _differences(before, after, "{} goes from {} to {}", FIELD)
-            what, cure = "changes the state", "A query runs on one node only; let it only read, or make it a command"
+            what, fix = "changes the state", "A query runs on one node only; let it only read, or make it a command"
             if step.is_command:
                 what = f"gives {self._answer(step, outcome)}, but changes the state"
-                cure = "A refusal rolls nothing back; check first, then change"
-            return Finding("I4", _sentences(f"{self._call(number)} {what}", changes, cure))
+                fix = "A refusal rolls nothing back; check first, then change"
+            return Finding("I4", _sentences(f"{self._call(number)} {what}", changes, fix))
         return None
 
     def _other_circumstances(self, twin: Twin, other: Twin) -> Finding | None:

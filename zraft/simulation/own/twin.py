@@ -21,7 +21,7 @@ from zraft.machines.machine import Applied, StateMachine
 from zraft.machines.replicated.adapter import Adapter
 from zraft.machines.user import chunks
 from zraft.machines.user.tracebacks import locate_error
-from zraft.machines.user.versions import edition_of
+from zraft.machines.user.versions import schema_of
 from zraft.raft.types import FEATURE_LEVEL, Membership
 from zraft.simulation.machines import USER_MACHINE, create_own_machine
 from zraft.simulation.own.calls import calls_of
@@ -161,7 +161,7 @@ def _draw(path: str, job: Draw, done: Done) -> None:
     random = Random(job.seed)  # noqa: S311 - not for cryptography
     machine, calls = create_own_machine(path), calls_of(create_own_machine(path))
     count = random.randint(*STEPS)
-    for at in _places(random, edition_of(machine).version):
+    for at in _places(random, schema_of(machine).version):
         steps = [Step(each, at) for each in calls.commands(random)]
         if chance(random, 0.5):
             steps += [Step(each, at, is_command=False) for each in calls.queries(random) or [b""]]

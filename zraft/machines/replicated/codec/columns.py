@@ -220,13 +220,13 @@ def _note_absent(node: Any) -> None:
 
 
 def _open_record(node: Node, info: table.RecordInfo) -> None:
-    hinted = node.shape.records
+    annotated = node.shape.records
     if node.shape in (SKIPPED, CLASSLESS):
         node.within = [Node(node, SKIPPED) for _ in (*info.fields, *info.attributes)]
         return
     if info.subclass:
-        found = next(filter(None, (each.named(info.subclass) for each in hinted)), None)
-        found = found or next((each for each in hinted if each.kind.__name__ == info.subclass), None)
+        found = next(filter(None, (each.named(info.subclass) for each in annotated)), None)
+        found = found or next((each for each in annotated if each.kind.__name__ == info.subclass), None)
     else:
         found = node.shape.first_by_tag.get(info.tag)
     if found is None:

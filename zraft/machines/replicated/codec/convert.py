@@ -15,13 +15,13 @@ import msgspec
 
 from zraft.machines.errortext import text_of
 from zraft.machines.replicated import models
+from zraft.machines.replicated.annotations import PLAIN, SEQUENCE, conversion_for, default_of, set_field
 from zraft.machines.replicated.codec import table
 from zraft.machines.replicated.codec.records import flattened, layout_of
 from zraft.machines.replicated.codec.scalars import Real
 from zraft.machines.replicated.codec.shapes import ANY, Record, Shape
 from zraft.machines.replicated.codec.sharing import long_texts
 from zraft.machines.replicated.codec.trampoline import Call, run
-from zraft.machines.replicated.hints import PLAIN, SEQUENCE, conversion_for, default_of, set_field
 from zraft.orderedset import OrderedSet
 
 _CONTAINERS = (*SEQUENCE, *table.SETS, dict)
@@ -118,7 +118,7 @@ class Converter:
         if shape.is_any or value is msgspec.UNSET:
             self.is_simple = False
             return value
-        if not shape.scalar_hints and len(shape.records) == 1 and shape.records[0].validates:  # As a RootModel.
+        if not shape.scalar_annotations and len(shape.records) == 1 and shape.records[0].validates:  # As a RootModel.
             return self._validated(value, shape.records[0])
         is_time = isinstance(value, (Real.datetime, time))
         if kind not in shape.unlimited or self._is_wire:
@@ -286,8 +286,10 @@ def _takes(record: Record, value: dict[Any, Any]) -> bool:
         return False
     declared = models.declared(record.kind) if record.validates else {}
     for name, each in given.items():
-        hint, shape = getattr(declared.get(name), "annotation", None), record.shapes[name]
-        if get_origin(hint) is Literal and not any(each in (one, getattr(one, "value", one)) for one in get_args(hint)):
+        annotation, shape = getattr(declared.get(name), "annotation", None), record.shapes[name]
+        if get_origin(annotation) is Literal and not any(
+            each in (one, getattr(one, "value", one)) for one in get_args(annotation)
+        ):
             return False
         try:
             if type(each) in PLAIN and not shape.is_any and not record.validates:

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping
 from types import FunctionType
 from typing import Any
 
+from zraft.machines.replicated.annotations import PLAIN
 from zraft.machines.replicated.codec.records import layout_of
-from zraft.machines.replicated.hints import PLAIN
 
 CACHE = "cached_property"
 _DEPTH_MAX = 8

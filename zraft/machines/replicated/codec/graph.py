@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 from msgspec import Raw
 
+from zraft.machines.replicated.annotations import PLAIN
 from zraft.machines.replicated.codec import table
 from zraft.machines.replicated.codec.records import layout_of
 from zraft.machines.replicated.codec.scalars import SCALARS
@@ -31,7 +32,6 @@ from zraft.machines.replicated.codec.table import (
 )
 from zraft.machines.replicated.codec.trampoline import run
 from zraft.machines.replicated.codec.writer import CANONICAL_TREE_MAX, CYCLE, Job, Root, Writer
-from zraft.machines.replicated.hints import PLAIN
 
 SMALL_MAX = 32
 """An object of up to so many values, with all that it holds, is in no pool."""

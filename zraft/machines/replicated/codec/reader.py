@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from zraft.machines.replicated.annotations import default_of
 from zraft.machines.replicated.codec import table
 from zraft.machines.replicated.codec.columns import (
     MAPPINGS,
@@ -23,7 +24,6 @@ from zraft.machines.replicated.codec.columns import (
 from zraft.machines.replicated.codec.scalars import READERS
 from zraft.machines.replicated.codec.shapes import BUILT_IN, Record, Shape, wire_type
 from zraft.machines.replicated.codec.table import ABSENT, Table, Unreadable
-from zraft.machines.replicated.hints import default_of
 from zraft.orderedset import OrderedSet
 
 _REFILLED = frozenset({"list", "deque", "set", "OrderedSet", "bytearray", table.RECORD, *MAPPINGS})

@@ -10,11 +10,11 @@ import msgspec
 from msgspec import inspect as types
 
 from zraft.machines.replicated import models
+from zraft.machines.replicated.annotations import PLAIN
 from zraft.machines.replicated.codec.records import Layout, layout_of
 from zraft.machines.replicated.codec.scalars import SCALARS, TEXTUAL
 from zraft.machines.replicated.codec.table import encode
 from zraft.machines.replicated.family import subclasses_of
-from zraft.machines.replicated.hints import PLAIN
 from zraft.machines.replicated.typeinfo import members_of, parts_of, type_info, usable_info
 
 SCALAR_TYPES: dict[type, type] = {
@@ -66,10 +66,10 @@ class Shape:
         """The constraint of a mapping (True), and that of a sequence."""
         self.names: list[str] = []
         """All that it takes, for a message."""
-        self.scalar_hints: list[Any] = []
+        self.scalar_annotations: list[Any] = []
         self._decoder: msgspec.msgpack.Decoder[Any] | None = None
         self._members: list[Shape] = []
-        """A shape for each of the `scalar_hints`, if msgspec refuses their union."""
+        """A shape for each of the `scalar_annotations`, if msgspec refuses their union."""
 
     def converted(self, values: Sequence[Any], *, is_wire: bool = False) -> list[Any]:
         """Return values as the hinted scalars, by the rules of msgspec; raise ValueError if any does not fit.
@@ -77,7 +77,7 @@ class Shape:
         In a union a value keeps its own type if it can. With `is_wire`, the legacy codec may have lost that type, and the
         first member that fits is taken.
         """
-        if not self.scalar_hints:
+        if not self.scalar_annotations:
             raise ValueError(self.expected(values[0]))
         if self._decoder is None and not self._members:
             self._prepare()
@@ -90,25 +90,25 @@ class Shape:
                 return list(msgspec.convert(values, self._decoder.type))
         except (msgspec.MsgspecError, TypeError, ValueError) as error:
             # msgspec knows only the scalars of a union, and sees a Decimal as a str.
-            kind, is_union = type(values[0]), len(self.scalar_hints) < len(self.names)
+            kind, is_union = type(values[0]), len(self.scalar_annotations) < len(self.names)
             is_other = kind not in self.scalars and (is_union or kind not in PLAIN)
             raise ValueError(self.expected(values[0]) if is_other else str(error).partition(" - at `$")[0]) from None
 
     def _prepare(self) -> None:
         if TEXTUAL.isdisjoint(self.scalars):
             with suppress(TypeError):  # msgspec refuses this union.
-                self._decoder = msgspec.msgpack.Decoder(list[Union[tuple(self.scalar_hints)]])  # type: ignore[misc]  # noqa: UP007
+                self._decoder = msgspec.msgpack.Decoder(list[Union[tuple(self.scalar_annotations)]])  # type: ignore[misc]  # noqa: UP007
                 return
-        members = [Shape() for _ in self.scalar_hints]
-        for member, hint in zip(members, self.scalar_hints, strict=True):
-            member.scalar_hints = [hint]
+        members = [Shape() for _ in self.scalar_annotations]
+        for member, annotation in zip(members, self.scalar_annotations, strict=True):
+            member.scalar_annotations = [annotation]
         self._members = members
 
     def _converted_by_member(self, value: Any, *, is_wire: bool) -> Any:
         found = []
         for member in self._members:
             with suppress(ValueError):
-                if (kind := member.scalar_hints[0]) not in TEXTUAL:
+                if (kind := member.scalar_annotations[0]) not in TEXTUAL:
                     found += member.converted([value])
                 elif isinstance(value, str | PurePath | kind):
                     found.append(value if type(value) in TEXTUAL and isinstance(value, kind) else kind(str(value)))
@@ -203,9 +203,9 @@ def _annotated(kind: type) -> list[str]:
     return list(getattr(kind, "__annotations__", ()))
 
 
-def shape_of(hint: Any) -> Shape:
+def shape_of(annotation: Any) -> Shape:
     """Return the shape of a hint that has no mistakes."""
-    return _Builder().shape(type_info(hint))
+    return _Builder().shape(type_info(annotation))
 
 
 def limits_of(info: types.Type) -> dict[str, Any]:
@@ -257,15 +257,15 @@ class _Builder:
         if (scalar := scalar_type(info)) is not None:
             shape.scalars.add(scalar)
             shape.unlimited |= set() if limits else {scalar}
-            shape.scalar_hints.append(Annotated[scalar, msgspec.Meta(**limits)] if limits else scalar)
+            shape.scalar_annotations.append(Annotated[scalar, msgspec.Meta(**limits)] if limits else scalar)
             return scalar
         if isinstance(info, types.LiteralType):
             shape.scalars.update(map(type, info.values))
-            shape.scalar_hints.append(Literal[info.values])
+            shape.scalar_annotations.append(Literal[info.values])
             return Literal
         if isinstance(info, types.EnumType):
             shape.enums.append(info.cls)
-            shape.scalar_hints.append(info.cls)
+            shape.scalar_annotations.append(info.cls)
         elif isinstance(info, types.StructType | types.DataclassType):
             shape.begins_with_record |= shape.mapping is None
             shape.records.append(self.record(info))

@@ -6,9 +6,9 @@ from itertools import chain
 from operator import length_hint
 from typing import Any, NamedTuple
 
+from zraft.machines.replicated.annotations import PLAIN, SEQUENCE
 from zraft.machines.replicated.codec.records import layout_of
 from zraft.machines.replicated.codec.table import LONG_TEXT, MAPPINGS, TEXT_PER_VALUE, Links, Refused
-from zraft.machines.replicated.hints import PLAIN, SEQUENCE
 
 SIZE_MAX = 1 << 60
 """Sizes stop here, so that their sums stay cheap."""

@@ -9,6 +9,7 @@ from typing import Any
 
 from msgspec import Raw, UnsetType
 
+from zraft.machines.replicated.annotations import NO_SET, OR_ORDERED_SET, PLAIN, conversion_for
 from zraft.machines.replicated.codec import table
 from zraft.machines.replicated.codec.records import Attribute, Layout, flattened, layout_of, values_of
 from zraft.machines.replicated.codec.scalars import (
@@ -23,7 +24,6 @@ from zraft.machines.replicated.codec.scalars import (
 from zraft.machines.replicated.codec.shapes import ANY, BUILT_IN, Record, Shape, wire_type
 from zraft.machines.replicated.codec.sharing import SIZE_MAX, SharedObjects, contains_itself, long_texts
 from zraft.machines.replicated.codec.table import CURRENT, TEXT_PER_VALUE, Column, Place, Refused, Rules, Table, encode
-from zraft.machines.replicated.hints import NO_SET, OR_ORDERED_SET, PLAIN, conversion_for
 from zraft.orderedset import OrderedSet
 
 Root = tuple[str, Any, Shape]

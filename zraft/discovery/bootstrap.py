@@ -1,7 +1,7 @@
 """How empty nodes that know only a name found one cluster, or join the one that exists. No I/O.
 
 There are no requests for this. A node that waits shows its `Standing` in its answer to `Hello`, and reads those of the
-others in each `Survey`. It shows only what it has stored.
+others in each `Lookup`. It shows only what it has stored.
 
 1. A node that hears of a cluster records its id, and never founds one. It is a founder if it has pledged itself to just
    that cluster; otherwise it joins.
@@ -26,7 +26,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec.structs import replace
 
-from zraft.discovery.survey import Sighting, Survey
+from zraft.discovery.lookup import Lookup, Sighting
 from zraft.raft.types import NodeId
 
 PATIENCE_MS = 10_000.0
@@ -40,7 +40,7 @@ RandomId = Annotated[NodeId, msgspec.Meta(pattern=r"^[0-9a-f]{8}\Z")]
 class Proposal(msgspec.Struct, frozen=True):
     """A cluster that a node wants to found."""
 
-    founders: Annotated[tuple[RandomId, ...], msgspec.Meta(min_length=1)]
+    initial_voters: Annotated[tuple[RandomId, ...], msgspec.Meta(min_length=1)] = msgspec.field(name="founders")
     """Sorted; the first one is the proposer."""
     number: int
     """Counts the proposals of the proposer, from 1."""
@@ -49,7 +49,7 @@ class Proposal(msgspec.Struct, frozen=True):
     @property
     def proposer(self) -> NodeId:
         """The node that decides whether the cluster is founded."""
-        return self.founders[0]
+        return self.initial_voters[0]
 
 
 class Identity(msgspec.Struct, frozen=True):
@@ -65,9 +65,9 @@ class Identity(msgspec.Struct, frozen=True):
     """Its directory has had a log, so one that is missing is lost."""
 
     @property
-    def founders(self) -> tuple[NodeId, ...]:
+    def initial_voters(self) -> tuple[NodeId, ...]:
         """The first voters of its cluster, if it is one of them."""
-        return self.pledge.founders if self.pledge is not None and self.pledge.cluster == self.cluster else ()
+        return self.pledge.initial_voters if self.pledge is not None and self.pledge.cluster == self.cluster else ()
 
 
 class Standing(msgspec.Struct, frozen=True):
@@ -91,7 +91,7 @@ class Terms(msgspec.Struct, frozen=True):
     """The node never founds a cluster."""
 
 
-class Founding:
+class Bootstrap:
     """One node without a cluster, from the start of its process until `identity.cluster` is set.
 
     After each `step`, the caller must store `identity` durably before it shows `hello` to anybody.
@@ -134,14 +134,14 @@ class Founding:
             "founding": standing,
         }
 
-    def step(self, survey: Survey, now_ms: float) -> None:
+    def step(self, lookup: Lookup, now_ms: float) -> None:
         """Decide what follows from a survey."""
-        seen = [each for each in survey.answers.values() if each is not None and not self._is_stranger(each)]
+        seen = [each for each in lookup.answers.values() if each is not None and not self._is_stranger(each)]
         if clusters := {f"{each.cluster_id:016x}" for each in seen if each.cluster_id}:
             self._enter(clusters)
             return
         standings = {each.node: standing for each in seen if (standing := _standing_of(each)) is not None}
-        obstacle = self._obstacle(survey, standings)
+        obstacle = self._obstacle(lookup, standings)
         listed = () if obstacle else tuple(sorted(standings))
         self._follow_pledge(listed, standings, now_ms)
         if listed and self.identity.pledge is None:
@@ -165,20 +165,20 @@ class Founding:
                 " the wrong one, or set cluster.id"
             )
 
-    def _obstacle(self, survey: Survey, standings: dict[NodeId, Standing]) -> str:
+    def _obstacle(self, lookup: Lookup, standings: dict[NodeId, Standing]) -> str:
         """Return what a survey lacks to be a list; empty if it is one."""
         dns = self._terms.dns
-        if survey.failure:
-            return f"for a look-up of {dns} that succeeds: {survey.failure}"
-        for address, each in sorted(survey.answers.items()):
+        if lookup.failure:
+            return f"for a look-up of {dns} that succeeds: {lookup.failure}"
+        for address, each in sorted(lookup.answers.items()):
             if each is not None and (self._is_stranger(each) or each.node not in standings):
                 return f"until {dns} no longer leads to {each.node} at {address}, which belongs to another cluster"
-        if twins := _twins_in(survey):
+        if twins := _twins_in(lookup):
             return f"until one process runs as {twins}; stop the copy, and delete its directory"
         if self._terms.cluster is not None or self._terms.join:
             return f"for a node of the cluster at {dns}; with {'--join' if self._terms.join else 'cluster.id'}, none is bootstrapped"
-        if silent := [address for address, each in survey.answers.items() if each is None]:
-            why = f"a node there {survey.obstacle}" if survey.obstacle else f"every address of {dns} must run a node"
+        if silent := [address for address, each in lookup.answers.items() if each is None]:
+            why = f"a node there {lookup.obstacle}" if lookup.obstacle else f"every address of {dns} must run a node"
             return f"for an answer from {_some(silent)}: {why}"
         return self._shortage(standings)
 
@@ -199,7 +199,7 @@ class Founding:
         if pledge is None:
             return
         if self._proposes():
-            if now_ms >= self._give_up_at or listed not in ((), pledge.founders):
+            if now_ms >= self._give_up_at or listed not in ((), pledge.initial_voters):
                 self.identity = replace(self.identity, pledge=None, given_up=pledge.number)
         elif pledge.proposer in standings and standings[pledge.proposer].given_up >= pledge.number:
             self.identity = replace(self.identity, pledge=None)
@@ -211,7 +211,7 @@ class Founding:
             cluster = f"{self._random_bits(64) or 1:016x}"  # On the wire, 0 means any cluster.
             self.identity = replace(me, pledge=Proposal(listed, me.given_up + 1, cluster))
             self._pledged, self._give_up_at = {me.node}, now_ms + PATIENCE_MS
-        elif proposal is not None and proposal.founders == listed:
+        elif proposal is not None and proposal.initial_voters == listed:
             self.identity = replace(me, pledge=proposal)
 
     def _count(self, standings: dict[NodeId, Standing]) -> None:
@@ -219,7 +219,7 @@ class Founding:
         proposal = self.identity.pledge
         assert proposal is not None
         self._pledged |= {node for node, each in standings.items() if each.pledge == proposal}
-        if self._pledged.issuperset(proposal.founders):
+        if self._pledged.issuperset(proposal.initial_voters):
             self.identity = replace(self.identity, cluster=proposal.cluster)
 
     def _proposes(self) -> bool:
@@ -241,10 +241,10 @@ class Founding:
         if pledge is None:
             return obstacle or f"for {listed[0]} to propose a cluster of {_some(listed)}"
         if self._proposes():
-            return obstacle or f"for the pledges of {_some(set(pledge.founders) - self._pledged)}"
+            return obstacle or f"for the pledges of {_some(set(pledge.initial_voters) - self._pledged)}"
         self._missed_since = inf if pledge.proposer in standings else min(self._missed_since, now_ms)
         if now_ms < self._missed_since + PATIENCE_MS:
-            return f"for {pledge.proposer} to bootstrap the cluster of {_some(pledge.founders)}"
+            return f"for {pledge.proposer} to bootstrap the cluster of {_some(pledge.initial_voters)}"
         return (
             f"for an answer from {pledge.proposer}, which may have bootstrapped a cluster with this node; if it is gone for"
             " good, stop all nodes and empty their storage.directory"
@@ -260,10 +260,10 @@ def _standing_of(seen: Sighting) -> Standing | None:
         return None
 
 
-def _twins_in(survey: Survey) -> str:
+def _twins_in(lookup: Lookup) -> str:
     """Return an id under which several processes answer, and their addresses; empty if there is none. Each could pledge."""
     processes: dict[NodeId, dict[int, str]] = {}
-    for address, each in sorted(survey.answers.items()):
+    for address, each in sorted(lookup.answers.items()):
         if each is not None:
             processes.setdefault(each.node, {}).setdefault(each.boot_id, address)
     return next((f"{node}, not those at {_some(at.values())}" for node, at in processes.items() if len(at) > 1), "")

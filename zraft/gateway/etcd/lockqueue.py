@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from zraft.client.asynchronous import AsyncClient
-from zraft.client.locks import key_in_line, look_at_line
+from zraft.client.locks import predecessor_range, queue_key
 from zraft.client.transactions import Compare, Delete, Get, Put
 from zraft.errors import Compacted, InvalidRequest
 from zraft.gateway.etcd.failures import Code, Failure
@@ -22,7 +22,7 @@ LEASE_S = 60
 """The time of the lease for a client that names none."""
 
 
-class Place(NamedTuple):
+class QueueEntry(NamedTuple):
     """A place in a line."""
 
     key: bytes
@@ -45,7 +45,7 @@ class Lines:
         self._told: set[bytes] = set()
         """Those of these keys for which a call has returned a turn."""
 
-    async def take_turn(self, user: User, name: bytes, lease: int, value: bytes | None = None) -> tuple[Place, int]:
+    async def acquire(self, user: User, name: bytes, lease: int, value: bytes | None = None) -> tuple[QueueEntry, int]:
         """Join a line, and return the place and the store's revision once all before it have gone.
 
         A call that ends before that leaves the line. With a `value`, that replaces the one of an earlier call.
@@ -53,19 +53,19 @@ class Lines:
         if not name:
             raise InvalidRequest("the name is empty")
         lease = lease_of(lease) or (await grant_lease(self._store, user, LEASE_S))[0]
-        key = key_in_line(name, lease)
+        key = queue_key(name, lease)
         self._calls[key] += 1
         joining, has_waited = asyncio.create_task(self._join(key, lease, value)), False
         try:
-            place = await asyncio.shield(joining)
+            entry = await asyncio.shield(joining)
             while True:
-                found = await self._store.kv.read(look_at_line(name, place.token))
+                found = await self._store.kv.read(predecessor_range(name, entry.token))
                 own, *before = [entry.key for entry in found.entries] or [b""]
                 if own != key:
                     raise Failure(Code.UNKNOWN, "mutex: session is expired")
                 if not before:
                     self._told.add(key)
-                    return place, found.revision
+                    return entry, found.revision
                 has_waited = True
                 await self._until_removed(name, {key, *before}, found.revision + 1)
         except BaseException:
@@ -77,17 +77,17 @@ class Lines:
                 del self._calls[key]
                 self._told.discard(key)
 
-    async def _join(self, key: bytes, lease: int, value: bytes | None) -> Place:
+    async def _join(self, key: bytes, lease: int, value: bytes | None) -> QueueEntry:
         kv, put = self._store.kv, Put(key, value or b"", lease)
         result = await kv.transaction(when=[Compare(key, "create_revision", "=", 0)], then=[put], otherwise=[Get(key)])
         if result.succeeded:
-            return Place(key, lease, result.revision, result.revision, is_new=True)
+            return QueueEntry(key, lease, result.revision, result.revision, is_new=True)
         (known,) = result.results
         assert isinstance(known, Read), "a transaction answers each operation in turn"
         (entry,) = known.found.entries
         if value is not None and value != entry.value:
             result = await kv.transaction(when=[still_there(key, entry.create_revision)], then=[put])
-        return Place(key, lease, entry.create_revision, result.revision, is_new=False)
+        return QueueEntry(key, lease, entry.create_revision, result.revision, is_new=False)
 
     async def _until_removed(self, name: bytes, keys: set[bytes], first: int) -> None:
         with suppress(Compacted):  # The caller looks again.
@@ -96,11 +96,11 @@ class Lines:
                     if removal.entry.key in keys:
                         return
 
-    async def _leave(self, joining: asyncio.Task[Place], *, has_waited: bool) -> None:
+    async def _leave(self, joining: asyncio.Task[QueueEntry], *, has_waited: bool) -> None:
         """Remove the key of a call that has failed, unless its client has the turn from another call, or still waits."""
-        place = await joining
-        if (place.is_new or has_waited) and self._calls[place.key] <= 1 and place.key not in self._told:
-            await self._store.kv.transaction(when=[still_there(place.key, place.token)], then=[Delete(place.key)])
+        entry = await joining
+        if (entry.is_new or has_waited) and self._calls[entry.key] <= 1 and entry.key not in self._told:
+            await self._store.kv.transaction(when=[still_there(entry.key, entry.token)], then=[Delete(entry.key)])
 
 
 def still_there(key: bytes, token: int) -> Compare:

@@ -45,13 +45,13 @@ class Sighting(msgspec.Struct, frozen=True):
         found = self.hello.get("host")
         return found if isinstance(found, str) and _HOST.fullmatch(found) else ""
 
-    def bars(self, node: NodeId) -> bool:
+    def has_barred(self, node: NodeId) -> bool:
         """Return whether the cluster keeps a node out, since a command has removed it."""
         barred = self.hello.get("barred")
         return isinstance(barred, list | tuple) and node in barred
 
 
-class Survey(msgspec.Struct, frozen=True):
+class Lookup(msgspec.Struct, frozen=True):
     """The addresses of the name, and who has answered there."""
 
     number: int

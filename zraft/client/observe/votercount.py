@@ -11,7 +11,7 @@ from zraft.client.transport.sides import main_side
 from zraft.client.transport.status import leading
 from zraft.client.transport.voters import Voters, voters_of
 from zraft.raft.types import NodeId, Role
-from zraft.wire.requests import Hindrance, Status
+from zraft.wire.requests import StallReason, Status
 
 CUT_OFF_S = 1.0
 """A node that has asked for votes for so long does not hear the leader."""
@@ -24,13 +24,13 @@ STAYS_OUT = "stays out"
 OTHER_GENERATION = "belongs to another generation"
 
 
-class Headcount(NamedTuple):
+class VoterCount(NamedTuple):
     """The voters of a cluster, and what they say."""
 
     voters: Voters
     known: Mapping[NodeId, Status]
     """The nodes that answer."""
-    hindered: Mapping[NodeId, str]
+    stalled: Mapping[NodeId, str]
     """The members that answer and are not up, each with the words that follow its name."""
 
     @property
@@ -46,7 +46,7 @@ class Headcount(NamedTuple):
     @property
     def up(self) -> list[NodeId]:
         """The voters that answer and count for a majority."""
-        return [name for name in self.answering if name not in self.hindered]
+        return [name for name in self.answering if name not in self.stalled]
 
     @property
     def spare(self) -> int:
@@ -54,7 +54,7 @@ class Headcount(NamedTuple):
         return self.voters.spare(self.up)
 
 
-def headcount(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId] = ()) -> Headcount:
+def voter_count(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId] = ()) -> VoterCount:
     """Return which voters are up; see `voters_of` for the parameters."""
     known = {name: status for name, status in statuses.items() if status is not None}
     voters = voters_of(statuses, members)
@@ -63,12 +63,12 @@ def headcount(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId
     present = {name: status for name, status in present.items() if name not in outside}
     leader = leading(known)
     if leader is None:
-        return Headcount(voters, known, outside | _blank(present, voters))
+        return VoterCount(voters, known, outside | _blank(present, voters))
     if any(each.term > leader.term and each.leader for each in present.values()):
-        return Headcount(voters, known, outside)  # It is deposed, and does not know it yet.
-    hindered = {name: why for name, status in present.items() if (why := _hindrance(status, leader))}
-    rest = [present[name] for name in voters.names if name in present and name not in hindered]
-    return Headcount(voters, known, outside | hindered | _apart(rest))
+        return VoterCount(voters, known, outside)  # It is deposed, and does not know it yet.
+    stalled = {name: why for name, status in present.items() if (why := _stall_reason(status, leader))}
+    rest = [present[name] for name in voters.names if name in present and name not in stalled]
+    return VoterCount(voters, known, outside | stalled | _partitioned(rest))
 
 
 def _outside(present: Mapping[NodeId, Status], side: list[Status]) -> dict[NodeId, str]:
@@ -88,19 +88,19 @@ def _blank(present: Mapping[NodeId, Status], voters: Voters) -> dict[NodeId, str
     return dict.fromkeys(blank, BLANK) if any(each.last_index for each in present.values()) else {}
 
 
-def _hindrance(status: Status, leader: Status) -> str:
+def _stall_reason(status: Status, leader: Status) -> str:
     """Return why a member does not help the leader to commit; empty if it does."""
     if status.node in leader.lost_data:
-        return Hindrance.LOST_DATA
+        return StallReason.LOST_DATA
     if _are_cut(status, leader):
         return CUT_OFF
     told = leader.hindered.get(status.node, "")
-    if status.role == Role.PRE_CANDIDATE and status.role_s >= CUT_OFF_S and told in ("", Hindrance.UNHEARD):
+    if status.role == Role.PRE_CANDIDATE and status.role_s >= CUT_OFF_S and told in ("", StallReason.UNHEARD):
         return CUT_OFF
-    return ARRIVING if told == Hindrance.UNHEARD and status.role_s < ARRIVING_S else told
+    return ARRIVING if told == StallReason.UNHEARD and status.role_s < ARRIVING_S else told
 
 
-def _apart(voters: list[Status]) -> dict[NodeId, str]:
+def _partitioned(voters: list[Status]) -> dict[NodeId, str]:
     """Return voters without which all others reach each other. They must, to elect the next leader."""
     together: list[Status] = []
     apart = {}

@@ -15,7 +15,7 @@ import zmq
 from zraft.config import Config
 from zraft.config.secret import keyring_of
 from zraft.discovery.answers import RecentAnswers, is_exchange
-from zraft.discovery.survey import Sighting, Survey, is_node_id
+from zraft.discovery.lookup import Lookup, Sighting, is_node_id
 from zraft.errors import KeyRefused
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
@@ -44,14 +44,14 @@ REPEATS, REPEATS_S = 12, 0.2
 NO_ANSWER = "the name server does not answer"
 
 
-class Surveyor:
-    """Makes the surveys of one name. All threads of a process share it; get it from `surveyor_at`."""
+class Resolver:
+    """Makes the surveys of one name. All threads of a process share it; get it from `resolver_at`."""
 
     def __init__(self, name: str, port: int, keyring: Keyring | None) -> None:
         self.name, self.port, self.keyring = name, port, keyring
-        self.newest: Survey | None = None
+        self.newest: Lookup | None = None
         self._made_at = self._wanted_until = -inf
-        self._look_ups = _LookUps(name)
+        self._look_ups = _DnsQueries(name)
         self.places: dict[NodeId, tuple[str, ...]] = {}
         """Where the nodes are. It is replaced when one has moved, and only then."""
         self.unlisted: tuple[NodeId, int] | None = None
@@ -61,10 +61,10 @@ class Surveyor:
         self._listeners: dict[Callable[[], object], int] = {}
         """Each with its process."""
 
-    def __reduce__(self) -> tuple[Callable[..., "Surveyor"], tuple[str, int, Keyring | None]]:
-        return surveyor_at, (self.name, self.port, self.keyring)
+    def __reduce__(self) -> tuple[Callable[..., "Resolver"], tuple[str, int, Keyring | None]]:
+        return resolver_at, (self.name, self.port, self.keyring)
 
-    def look(self) -> Survey | None:
+    def look(self) -> Lookup | None:
         """Return the newest survey at once, and have more made for some seconds."""
         self._wanted_until, process = monotonic() + IDLE_S, this_process()
         if process not in self._threads:
@@ -75,7 +75,7 @@ class Surveyor:
                     self._publish(dict.fromkeys(self._look_ups.addresses), failure)
         return self.newest
 
-    def wait(self, after: Survey | None, timeout_s: float) -> Survey | None:
+    def wait(self, after: Lookup | None, timeout_s: float) -> Lookup | None:
         """Wait for a newer survey than `after`; return the newest one, also if the time is over first."""
         until, made = monotonic() + timeout_s, threading.Event()
         self.add_listener(made.set)
@@ -100,11 +100,11 @@ class Surveyor:
         """Whether the newest survey describes the present."""
         return monotonic() < self._made_at + RECENT_S
 
-    def recent(self) -> Survey:
+    def recent(self) -> Lookup:
         """Return a survey of the present. The first one waits some seconds for a slow name server."""
         before = self.newest
         found = self.look() if self.is_recent else self.wait(before, names.SLOW_ANSWER_S + 2 * FIRST_ANSWER_MAX_S)
-        return found or Survey(0, {}, NO_ANSWER)
+        return found or Lookup(0, {}, NO_ANSWER)
 
     def stop(self) -> None:
         """End the surveys until the next one is wanted, and wait until their sockets are closed."""
@@ -116,7 +116,7 @@ class Surveyor:
         halt_unless(process)
         try:
             with closing(_Questions(self.port + 1, self.keyring)) as questions:
-                self._survey_while_wanted(questions, process)
+                self._resolve_while_wanted(questions, process)
         except zmq.ZMQError as error:  # Such as too many open files.
             self._publish(dict.fromkeys(self._look_ups.addresses), f"its addresses cannot be asked: {error.strerror}")
             time.sleep(EVERY_S)
@@ -124,31 +124,31 @@ class Surveyor:
             halt_unless(process)
             del self._threads[process]
 
-    def _survey_while_wanted(self, questions: "_Questions", process: int) -> None:
+    def _resolve_while_wanted(self, questions: "_Questions", process: int) -> None:
         changed_at = monotonic()
         while (began := monotonic()) < self._wanted_until:
             before = self.newest
             failure = self._look_ups.renew()
             halt_unless(process)
             answers = questions.ask(self._look_ups.addresses, Hello(0, self.unlisted), is_first=not self.is_recent)
-            survey = self._publish(answers, failure, questions.obstacle, questions.refusal)
-            if before is None or _outline(before) != _outline(survey):
+            lookup = self._publish(answers, failure, questions.obstacle, questions.refusal)
+            if before is None or _outline(before) != _outline(lookup):
                 changed_at = began
-            until = began + (EVERY_S if _is_complete(survey) or began > changed_at + HURRY_S else HURRIED_EVERY_S)
+            until = began + (EVERY_S if _is_complete(lookup) or began > changed_at + HURRY_S else HURRIED_EVERY_S)
             while (left_s := min(until, self._wanted_until) - monotonic()) > 0:
                 questions.listen(left_s)
 
     def _publish(
         self, answers: dict[str, Sighting | None], failure: str, obstacle: str = "", refusal: str = ""
-    ) -> Survey:
+    ) -> Lookup:
         self._place(answers)
         number = self.newest.number + 1 if self.newest else 1
-        survey = self.newest = Survey(number, answers, failure, obstacle, refusal, self._look_ups.answers.are_partial)
+        lookup = self.newest = Lookup(number, answers, failure, obstacle, refusal, self._look_ups.answers.are_partial)
         self._made_at = monotonic()
         for listener, process in self._listeners.copy().items():
             if process == this_process():
                 listener()
-        return survey
+        return lookup
 
     def _place(self, answers: dict[str, Sighting | None]) -> None:
         """Tell `names` where the nodes are: where they answer, or else where others say, or else where they were."""
@@ -167,21 +167,21 @@ class Surveyor:
         self.places = self.places if places == self.places else places
 
 
-_surveyors: dict[object, Surveyor] = {}
+_resolvers: dict[object, Resolver] = {}
 
 
-def surveyor_at(name: str, port: int, keyring: Keyring | None) -> Surveyor:
+def resolver_at(name: str, port: int, keyring: Keyring | None) -> Resolver:
     """Return the surveyor of this process for a name, the first of the three ports of its nodes, and keys."""
     keys = None if keyring is None else (keyring.own.public, keyring.servers, keyring.source)
-    found = _surveyors.setdefault((name, port, keys), Surveyor(name, port, keyring))
+    found = _resolvers.setdefault((name, port, keys), Resolver(name, port, keyring))
     names.finders.setdefault(name, found)
     return found
 
 
-def surveyor_of(config: Config) -> Surveyor:
+def resolver_of(config: Config) -> Resolver:
     """Return the surveyor for a configuration with `discovery.dns`; raises like `keyring_of`."""
     assert config.discovery.dns is not None, "the nodes are listed"
-    return surveyor_at(config.discovery.dns, config.discovery.port, keyring_of(config))
+    return resolver_at(config.discovery.dns, config.discovery.port, keyring_of(config))
 
 
 def _hearsay(answers: dict[str, Sighting | None]) -> dict[NodeId, str]:
@@ -195,15 +195,15 @@ def _hearsay(answers: dict[str, Sighting | None]) -> dict[NodeId, str]:
     return told
 
 
-def _outline(survey: Survey) -> object:
-    return survey.failure, {at: each and (each.node, each.cluster_id) for at, each in survey.answers.items()}
+def _outline(lookup: Lookup) -> object:
+    return lookup.failure, {at: each and (each.node, each.cluster_id) for at, each in lookup.answers.items()}
 
 
-def _is_complete(survey: Survey) -> bool:
+def _is_complete(lookup: Lookup) -> bool:
     """Return whether each address has a node of a cluster, and each member has an address."""
-    found = survey.answers.values()
+    found = lookup.answers.values()
     seen = {each.node for each in found if each is not None}
-    return not survey.failure and all(each and each.cluster_id and seen >= each.members.keys() for each in found)
+    return not lookup.failure and all(each and each.cluster_id and seen >= each.members.keys() for each in found)
 
 
 def _start(thread: threading.Thread) -> str:
@@ -219,7 +219,7 @@ _Outcome = list[tuple[str, ...]] | str
 """The answers of a look-up and its repetitions, or why it has failed."""
 
 
-class _LookUps:
+class _DnsQueries:
     """The look-ups of a name, one at a time."""
 
     def __init__(self, name: str) -> None:
@@ -302,12 +302,12 @@ class _Questions:
 
     @property
     def obstacle(self) -> str:
-        """As in `Survey`."""
+        """As in `Lookup`."""
         return max((each.failures.trouble for each in self._contacts.values()), default="")
 
     @property
     def refusal(self) -> str:
-        """As in `Survey`."""
+        """As in `Lookup`."""
         try:
             check_keys(self._contacts.values())
         except KeyRefused as error:

@@ -19,7 +19,7 @@ from zraft.machines.kv.commands import (
     Write,
 )
 from zraft.machines.kv.keyspace import KeySpace, decode_kept, encoded, size_of_entry
-from zraft.machines.kv.ranges import Page, end_of
+from zraft.machines.kv.ranges import RangePage, end_of
 from zraft.machines.kv.views import Draft, Slice, View, view_at
 from zraft.machines.quota import Quota
 from zraft.machines.work import Work
@@ -54,7 +54,7 @@ def kept_by(step: Write, old: bytes | None, deadline_ms: int) -> tuple[bytes, in
     return (value, kept.lease, kept.deadline_ms) if step.keep_lease else (value, step.lease, deadline_ms)
 
 
-class Rehearsal:
+class CostEstimate:
     """Adds up the costs of one transaction. Each method raises an error as soon as a limit is exceeded."""
 
     def __init__(self, space: KeySpace, level: int, deadline_ms: int = 0) -> None:
@@ -64,7 +64,7 @@ class Rehearsal:
         self._bytes_max = RETURNED_BYTES_MAX if self._has_quota else READ_BYTES_MAX
         self._draft = Draft(space)
         """The entries that the operations so far would leave."""
-        self._pages: dict[int, Page] = {}
+        self._pages: dict[int, RangePage] = {}
         """What ranges have read, by their `id`."""
         self._changed = self._read_bytes = self._growth = 0
         self.looked_at = self.kept_bytes = 0
@@ -100,7 +100,7 @@ class Rehearsal:
         """Free the copies of the written entries."""
         self._draft = Draft(self._space)
 
-    def page_of(self, query: Range) -> Page | None:
+    def page_of(self, query: Range) -> RangePage | None:
         """Return what an operation has read, if it would read the same when it is carried out."""
         return self._pages.get(id(query))
 

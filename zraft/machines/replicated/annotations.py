@@ -47,9 +47,9 @@ _STORABLE = (
 )
 
 
-def mistakes_in(hint: Any, where: str, *, is_replicated: bool = True, is_state: bool = False) -> Iterator[str]:
+def mistakes_in(annotation: Any, where: str, *, is_replicated: bool = True, is_state: bool = False) -> Iterator[str]:
     """Yield why values of a type cannot be stored, each with the cure; sets are wrong only in what `is_replicated`."""
-    parts = list(parts_of(type_info(hint), where))
+    parts = list(parts_of(type_info(annotation), where))
     for place, part in parts:
         if not is_state or part is not parts[0][1]:  # The state gets copies of its defaults.
             yield from _shared_defaults(part, place)
@@ -78,11 +78,11 @@ def _shared_defaults(part: types.Type, place: str) -> Iterator[str]:
             yield f"{place}.{field.name}: all objects would share this {name}; write msgspec.field(default_factory=...)"
 
 
-def records_in(hint: Any) -> Records:
+def records_in(annotation: Any) -> Records:
     """Return the fields of all records within a type that has no mistakes."""
     return {
         get_origin(part.cls) or part.cls: part.fields
-        for _, part in parts_of(type_info(hint))
+        for _, part in parts_of(type_info(annotation))
         if isinstance(part, types.DataclassType) or (isinstance(part, types.StructType) and not part.array_like)
     }
 

@@ -14,7 +14,7 @@ from zraft.raft.leader import Leader
 from zraft.raft.messages import CHUNK_BYTES_MAX
 from zraft.raft.progress import SLOW_BYTES_PER_MS, Progress
 from zraft.raft.types import Index, NodeId
-from zraft.wire.requests import Hindrance
+from zraft.wire.requests import StallReason
 
 STUCK_MS = 3_000.0
 """A member that lacks entries and gets no further for so long is stuck, but not before two election timeouts."""
@@ -35,7 +35,7 @@ class _Mark(msgspec.Struct):
     is_stuck: bool = False
 
 
-class Hindrances:
+class StallDetector:
     """Tracks the members while this node leads.
 
     Parameters
@@ -70,7 +70,7 @@ class Hindrances:
             is_behind = progress is None or progress.match_index < self._raft.log.last_index
             self._update(node, mark, passed_ms if is_behind and self._gets_entries(node, leader) else 0.0)
 
-    def of(self, node: NodeId) -> Hindrance | None:
+    def of(self, node: NodeId) -> StallReason | None:
         """Return why a member does not help this leader to commit; None if it does, or if this node does not lead."""
         leader = self._raft.role
         if not isinstance(leader, Leader):
@@ -82,8 +82,8 @@ class Hindrances:
         if mark is None:
             return None
         if mark.is_stuck:
-            return Hindrance.STUCK
-        return Hindrance.REFILLED if mark.is_refilled or mark.progress is not progress else None
+            return StallReason.STUCK
+        return StallReason.REFILLED if mark.is_refilled or mark.progress is not progress else None
 
     def all(self) -> dict[NodeId, str]:
         """Return the hindered members, for the status."""
@@ -91,7 +91,7 @@ class Hindrances:
 
     def warnings(self) -> list[str]:
         """Return a line for each member that is stuck."""
-        return [_stuck_line(node, mark) for node, mark in self._marks.items() if self.of(node) is Hindrance.STUCK]
+        return [_stuck_line(node, mark) for node, mark in self._marks.items() if self.of(node) is StallReason.STUCK]
 
     def _gets_entries(self, node: NodeId, leader: Leader) -> bool:
         progress = leader.progress.get(node)
@@ -117,21 +117,21 @@ class Hindrances:
         piece = 0 if progress is None or progress.snapshot is None else min(CHUNK_BYTES_MAX, progress.snapshot.size)
         return max(STUCK_MS, 2 * self._raft.settings.election_timeout_upper_ms) + piece / SLOW_BYTES_PER_MS
 
-    def _why_absent(self, node: NodeId, leader: Leader) -> Hindrance | None:
+    def _why_absent(self, node: NodeId, leader: Leader) -> StallReason | None:
         """Return why the answers of a follower are missing. A new leader gives all an election timeout for the first."""
         members = leader.reconfiguration
         is_new = self._raft.now < leader.timer_from + leader.timeout_ms
         if node in members.lost:
-            return Hindrance.LOST_DATA
+            return StallReason.LOST_DATA
         if not members.counts(node) and node in members.current.disk_ids:
-            return Hindrance.NOT_COUNTED
-        return None if is_new or members.answers(node) else Hindrance.UNHEARD
+            return StallReason.NOT_COUNTED
+        return None if is_new or members.answers(node) else StallReason.UNHEARD
 
-    def _why_unfit(self, progress: Progress) -> Hindrance | None:
+    def _why_unfit(self, progress: Progress) -> StallReason | None:
         """Return why the leader sends no entries to a follower."""
         if progress.is_too_old(self._raft.required_level):
-            return Hindrance.TOO_OLD
-        return Hindrance.LACKS_MACHINE if self._raft.is_unfit(progress.machines) else None
+            return StallReason.TOO_OLD
+        return StallReason.LACKS_MACHINE if self._raft.is_unfit(progress.machines) else None
 
 
 def _stuck_line(node: NodeId, mark: _Mark) -> str:
