@@ -82,6 +82,19 @@ async def coordinate_awaited(client: zraft.AsyncClient) -> None:
         assert_type((held.slot, await held.wait_lost(), await lock.wait_lost()), tuple[int, bool, bool])
     assert_type(await client.kv.increment("a"), int)
     job.close()  # unused-coroutine
+
+
+async def administer(client: zraft.AsyncClient) -> None:
+    assert_type(await client.leases.numbers(), list[int])
+    assert_type((await client.members.list()).leader, str)
+    assert_type((await client.keys.revoke("a")).name, str)
+    assert_type((await client.history.elections())[0].term, int)
+    assert_type((await client.catalog.topic.delete("a")).name, str)
+    await client.leases.no_such_method(1)  # attr-defined
+    await client.members.remove(1)  # arg-type
+    await client.catalog.broker.change(1, colour="red")  # call-arg
+    await client.escort.move(1)  # call-arg
+    client.members.list()  # unused-coroutine
 """
 
 

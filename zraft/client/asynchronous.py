@@ -1,7 +1,7 @@
 """`AsyncClient`: a `Client` for programs that use asyncio, with the same names.
 
-Each task does the work of the same operations, and awaits their calls. No call needs a thread, except for the rare ones that ask
-the nodes outside the session, such as `status`, and `close`: these use the pool of asyncio.
+Each task runs the same operations as the blocking client, and awaits their calls. Only `close` and the rare calls
+outside the session, such as `status`, need a thread; they use the thread pool of asyncio.
 """
 
 import asyncio
@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, 
 from contextlib import aclosing, nullcontext, suppress
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, cast
+from typing import TYPE_CHECKING, Any, Self, cast
 
 from zraft.client.calls.arguments import checked
 from zraft.client.calls.awaiting import awaited, call, perform, real_timeout
@@ -33,6 +33,16 @@ from zraft.machines.kv.commands import Change, KeyValue
 from zraft.raft.types import NodeId
 from zraft.wire.requests import Header, Status
 
+if TYPE_CHECKING:  # Most programs need none of these, and start faster without them.
+    from zraft.client.asyncparts import (
+        AsyncCatalogClient,
+        AsyncEscortClient,
+        AsyncHistoryClient,
+        AsyncKeysClient,
+        AsyncLeaseClient,
+        AsyncMembersClient,
+    )
+
 
 class AsyncClient:
     """A connection to a cluster for asyncio; the parameters, methods and errors are those of `Client`."""
@@ -49,35 +59,47 @@ class AsyncClient:
         self.kv = AsyncKeyValueClient(self._part)
         """The key-value store."""
 
-    @property
-    def history(self) -> Any:
-        """Elections, leaders and events."""
-        return _Awaited(self._part.history)
+    @functools.cached_property
+    def history(self) -> "AsyncHistoryClient":
+        """The API for past elections, leaders and events."""
+        from zraft.client.asyncparts import AsyncHistoryClient  # noqa: PLC0415
 
-    @property
-    def catalog(self) -> Any:
-        """Brokers, topics, partitions and producers."""
-        return _Awaited(self._part.catalog)
+        return AsyncHistoryClient(self._part.history)
 
-    @property
-    def escort(self) -> Any:
-        """The formation of the nodes, and its marches."""
-        return _Awaited(self._part.escort)
+    @functools.cached_property
+    def catalog(self) -> "AsyncCatalogClient":
+        """The API of the catalog: brokers, topics, partitions and producers."""
+        from zraft.client.asyncparts import AsyncCatalogClient  # noqa: PLC0415
 
-    @property
-    def keys(self) -> Any:
+        return AsyncCatalogClient(self._part.catalog)
+
+    @functools.cached_property
+    def escort(self) -> "AsyncEscortClient":
+        """The API of the escort, a demo that moves the nodes in formation on a plane."""
+        from zraft.client.asyncparts import AsyncEscortClient  # noqa: PLC0415
+
+        return AsyncEscortClient(self._part.escort)
+
+    @functools.cached_property
+    def keys(self) -> "AsyncKeysClient":
         """The keys of the clients of an encrypted cluster."""
-        return _Awaited(self._part.keys)
+        from zraft.client.asyncparts import AsyncKeysClient  # noqa: PLC0415
 
-    @property
-    def members(self) -> Any:
+        return AsyncKeysClient(self._part.keys)
+
+    @functools.cached_property
+    def members(self) -> "AsyncMembersClient":
         """The members of the cluster."""
-        return _Awaited(self._part.members)
+        from zraft.client.asyncparts import AsyncMembersClient  # noqa: PLC0415
 
-    @property
-    def leases(self) -> Any:
+        return AsyncMembersClient(self._part.members)
+
+    @functools.cached_property
+    def leases(self) -> "AsyncLeaseClient":
         """The leases of the key-value store; `lease` is all that most programs need."""
-        return _Awaited(self._part.leases)
+        from zraft.client.asyncparts import AsyncLeaseClient  # noqa: PLC0415
+
+        return AsyncLeaseClient(self._part.leases)
 
     @property
     def limits(self) -> Limits | None:
@@ -123,11 +145,11 @@ class AsyncClient:
         await asyncio.to_thread(self._part.resume_hooks)
 
     def lease(self, ttl_s: float = 10.0) -> "AsyncLease":
-        """Return a lease that is kept alive; use it in an ``async with`` statement, or ``await`` it and revoke it later."""
+        """Return a lease that is kept alive; use it with ``async with``, or ``await`` it and revoke it later."""
         return AsyncLease(self._part, ttl_s)
 
     def lock(self, name: str | bytes, ttl_s: float = 10.0) -> "AsyncLock":
-        """Return a lock that one program holds at a time; use it in an ``async with`` statement, which waits in line."""
+        """Return a lock that one program holds at a time; ``async with`` waits for the lock."""
         return AsyncLock(self._part.lock(name, ttl_s))
 
     def election(self, name: str | bytes, ttl_s: float = 10.0) -> "AsyncElection":
@@ -144,10 +166,11 @@ class AsyncClient:
         ttl_s: float = 10.0,
         grace_s: float = 3.0,
     ) -> AsyncSingleton:
-        """Run `on_start` as a task in one process at a time; use it in an ``async with`` statement. See `Client.singleton`.
+        """Run `on_start` as a task in one process at a time, within ``async with``; see `Client.singleton`.
 
-        The task is cancelled when the work must stop. `on_stop` follows its end. Both may be plain functions too.
-        The task of `run` ends the turn when it returns. A plain function as `run` gets a thread, and `on_stop` must end it.
+        The task is cancelled when the work must stop. `on_stop` follows its end. Both may be plain functions too. When
+        the task of `run` returns, the singleton is released. A plain function as `run` gets a thread, and `on_stop`
+        must end that thread.
         """
         callbacks = Callbacks(on_start, on_stop, run, takes_coroutines=True)
         return AsyncSingleton(self._part._caller, name, ttl_s, self._part._lock_times(ttl_s, grace_s), callbacks)
@@ -163,7 +186,7 @@ class AsyncClient:
         return AsyncSemaphore(self._part.semaphore(name, slots, ttl_s))
 
     async def close(self) -> None:
-        """Close the session, fail all calls under way and release all resources."""
+        """Close the session, fail all calls in flight and release all resources."""
         await asyncio.shield(asyncio.to_thread(self._part.close))
 
     async def __aenter__(self) -> Self:
@@ -221,7 +244,7 @@ class AsyncKeyValueClient:
 
 
 class AsyncWatch:
-    """The changes of some keys, for ``async for``; close it when it is done, or use it in an ``async with`` statement.
+    """An asynchronous iterator over the changes of some keys; call `close` after use, or use ``async with``.
 
     Attributes
     ----------
@@ -233,11 +256,11 @@ class AsyncWatch:
         self._start = start
         self.on_news: Callable[[], object] | None = None
         self._starting: asyncio.Task[Watch] | None = None
-        """Goes on if the task that has begun it is cancelled, so that the next one misses no change."""
+        """The task that opens the watch. It outlives a cancelled reader, so the next reader misses no change."""
         self._watch: Watch | None = None
-        """What it has returned."""
+        """The underlying watch, once it is open."""
         self._mailbox: Mailbox | None = None
-        """That of the loop that has read last."""
+        """The mailbox of the event loop that read from this watch last."""
         self._news = asyncio.Event()
         self._is_closed = False
 
@@ -254,7 +277,7 @@ class AsyncWatch:
         return watch
 
     def tell(self) -> None:
-        """Wake the tasks that wait; called by the thread of the client."""
+        """Wake the tasks that wait for changes; called by the client's watch thread."""
         if self._mailbox is not None:
             self._mailbox.post(self._told)
 
@@ -348,7 +371,7 @@ class _AwaitedMethod(RemoteMethod):
     """A command or query of a proxy of `AsyncClient`."""
 
     async def __call__(self, /, *arguments: Any, **options: Any) -> Any:
-        """Have the cluster carry it out."""
+        """Send the command or query to the cluster, and return its result."""
         return await perform(self._caller, self._call(arguments, options))
 
     def watch(self, /, *arguments: Any, **options: Any) -> Any:
@@ -381,7 +404,7 @@ class AsyncLease:
 
     @property
     def ttl_s(self) -> int:
-        """How long it lasts without this program."""
+        """The lease's TTL: how many seconds it lasts without a renewal."""
         return self._granted.ttl_s
 
     @property
@@ -396,7 +419,7 @@ class AsyncLease:
         return self._lease
 
     async def revoke(self) -> None:
-        """End the lease and remove its keys; the next ``await`` begins another one."""
+        """Revoke the lease and remove its keys; the next ``await`` is granted a new lease."""
         await self._end(is_unwinding=False)
 
     async def _end(self, *, is_unwinding: bool) -> None:
@@ -424,22 +447,22 @@ class _AsyncCandidate:
 
     @property
     def token(self) -> int:
-        """The fencing token: higher than that of everyone who had the turn before."""
+        """The fencing token: higher than the token of every earlier holder."""
         return self._part.token
 
     @property
     def lost(self) -> threading.Event:
-        """Set when the turn may be over: end at once what it protects."""
+        """Set when the lock or the leadership may be lost: stop the protected work at once."""
         return self._part.lost
 
 
 class AsyncLock(_AsyncCandidate):
-    """A lock that one program holds at a time; see `AsyncClient.lock`. A task that is cancelled leaves the line."""
+    """A lock that one program holds at a time; see `AsyncClient.lock`. A task that is cancelled leaves the queue."""
 
     def __init__(self, lock: Lock) -> None:
         super().__init__(lock)
         self._blocks: dict[asyncio.Task[Any] | None, Waiter | None] = {}
-        """By task: the turn of the ``async with`` block that it has begun."""
+        """For each task in an ``async with`` block: the queue entry by which the task holds the lock."""
 
     acquire = awaited(Lock.acquire)
     release = awaited(Lock.release)
@@ -473,7 +496,7 @@ class AsyncElection(_AsyncCandidate):
                 yield None if entry is None else entry.value
 
     async def leaders(self) -> AsyncGenerator[tuple[KeyValue | None, int], None]:
-        """Do the same with what `first` returns: the whole entry, and the revision at which it led."""
+        """Yield the leader's whole entry and the revision at which it led, now and after each change."""
         entry, revision = await call(self._part.first)
         yield entry, revision
         async with AsyncWatch(functools.partial(call, self._part.changes, revision + 1)) as changes:
@@ -482,16 +505,3 @@ class AsyncElection(_AsyncCandidate):
                 before, (entry, revision) = entry, await call(self._part.first, revision)
                 if entry != before:
                     yield entry, revision
-
-
-class _Awaited:
-    """A part of `Client` that is seldom used, with methods that are awaited."""
-
-    def __init__(self, part: object) -> None:
-        self._part = part
-
-    def __getattr__(self, name: str) -> Any:
-        found = getattr(self._part, name)
-        if not callable(found):
-            return _Awaited(found)
-        return functools.partial(call if hasattr(found, "build") else asyncio.to_thread, found)

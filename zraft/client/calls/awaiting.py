@@ -45,7 +45,7 @@ async def _timeout_by_thread(seconds: float) -> AsyncIterator[None]:
 
 
 async def perform(caller: Caller, work: Work[Result] | Wait) -> Any:
-    """Do what `Caller.perform` does, in a task. A call that is cancelled before it is sent is not sent."""
+    """Run a call, a wait or a program in this task, and return its result. Cancelling withdraws an unsent call."""
     if isinstance(work, Call):
         return await _submitted(caller, work)
     if isinstance(work, Wait):
@@ -62,24 +62,36 @@ async def perform(caller: Caller, work: Work[Result] | Wait) -> Any:
             return end.value
         try:
             go_on, outcome = work.send, await perform(caller, step)
-        except BaseException as error:  # noqa: BLE001 - the program cleans up, also if it is cancelled, and raises it again
+        except BaseException as error:  # noqa: BLE001 - the program cleans up, also if cancelled, and raises again
             go_on, outcome = work.throw, error
 
 
 async def call(method: Callable[..., Result], /, *arguments: Any, **options: Any) -> Result:
-    """Return the result of an `operation` of a part of `Client`."""
+    """Await a bound `operation` of the blocking client, such as ``client.kv.get``, and return its result."""
     return cast(Result, await perform(cast(Any, method).__self__._caller, described(method)(*arguments, **options)))
 
 
 def awaited(
     blocking: Callable[Concatenate[Any, Parameters], Result],
 ) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]:
-    """Return the twin of an `operation`, for a class whose `_part` has that."""
+    """Turn an `operation` into a coroutine method, for a class that keeps the blocking object in `_part`."""
     build = vars(blocking)["build"]
 
     @functools.wraps(blocking)
     async def method(self: Any, /, *arguments: Any, **options: Any) -> Any:
         caller, work = self._part._caller, build(self._part, *arguments, **options)
         return await (_submitted(caller, work) if isinstance(work, Call) else perform(caller, work))
+
+    return method
+
+
+def threaded(
+    blocking: Callable[Concatenate[Any, Parameters], Result],
+) -> Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]]:
+    """Turn a blocking method that is no `operation` into a coroutine method, which calls it on `_part` in a thread."""
+
+    @functools.wraps(blocking)
+    async def method(self: Any, /, *arguments: Any, **options: Any) -> Any:
+        return await asyncio.to_thread(getattr(self._part, blocking.__name__), *arguments, **options)
 
     return method
