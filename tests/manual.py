@@ -4,7 +4,8 @@ import os
 import re
 from pathlib import Path
 
-ROOT = Path(__file__).parents[1]
+from tests.sandbox import ROOT, clean_environment
+
 PAGES = [ROOT / "README.md", *sorted((ROOT / "zraft" / "docs").glob("*.md"))]
 TEXT = "\n".join(page.read_text() for page in PAGES)
 
@@ -16,5 +17,4 @@ def blocks(language: str) -> list[str]:
 
 def environment(place: Path) -> dict[str, str]:
     """Return the variables of a terminal there."""
-    own = {name: value for name, value in os.environ.items() if not name.startswith("ZRAFT_")}
-    return own | {"PYTHONPATH": str(ROOT), "PATH": f"{place / 'bin'}:{os.environ['PATH']}"}
+    return clean_environment(place) | {"PATH": f"{place / 'bin'}:{os.environ['PATH']}"}

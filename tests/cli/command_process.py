@@ -8,13 +8,13 @@ import select
 import signal
 import struct
 import subprocess
-import sys
 import termios
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+from tests.sandbox import ZRAFT, clean_environment
+
 WAIT_S = 15.0
 
 
@@ -31,10 +31,9 @@ class Process:
         **variables: str,
     ) -> None:
         # COLUMNS and LINES would override the size of the terminal.
-        kept = {key: value for key, value in os.environ.items() if key not in ("COLUMNS", "LINES")}
-        environment = {key: value for key, value in kept.items() if not key.startswith("ZRAFT_")}
-        environment |= {"TERM": "xterm", "PYTHONPATH": str(ROOT)} | variables
-        words = [sys.executable, "-m", "zraft", command, *arguments]
+        kept = {key: value for key, value in clean_environment().items() if key not in ("COLUMNS", "LINES")}
+        environment = kept | {"TERM": "xterm"} | variables
+        words = [*ZRAFT, command, *arguments]
         if terminal is None:
             self._fd, out = os.pipe()
         else:

@@ -1,7 +1,6 @@
 """``zraft kv``, run as a process against fake nodes."""
 
 import json
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -10,6 +9,7 @@ import msgspec
 import pytest
 
 from tests.client.fake_cluster import FakeCluster
+from tests.sandbox import clean_environment
 from zraft.client.transport.topology import Topology
 from zraft.errors import ConfigError
 
@@ -26,7 +26,7 @@ class Shell:
 
     def kv(self, *arguments: str, stdin: bytes = b"", code: int = 0) -> bytes:
         """Return what the command prints; check its exit code."""
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("ZRAFT_")}
+        environment = clean_environment()
         ended = subprocess.run(
             [sys.executable, "-m", "zraft", "kv", *arguments],
             input=stdin,

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.awaiting import alive, eventually
-from tests.cli.command_process import ROOT, Process
+from tests.cli.command_process import Process
+from tests.sandbox import ROOT, clean_environment
 from zraft.hooks.runner import GRACE_MS
 
 pytestmark = pytest.mark.processes
@@ -58,7 +59,7 @@ def watch(cluster_file) -> Iterator[Callable[..., Watch]]:
 
 
 def leader(file: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    environment = {key: value for key, value in os.environ.items() if not key.startswith("ZRAFT_")}
+    environment = clean_environment()
     words = [sys.executable, "-m", "zraft", "leader", "--config", str(file), *arguments]
     environment |= {"PYTHONPATH": str(ROOT)}
     return subprocess.run(words, env=environment, capture_output=True, text=True, timeout=30, check=False)

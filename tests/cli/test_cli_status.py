@@ -1,7 +1,6 @@
 """``zraft status`` with nodes that answer, do not answer or send malformed answers; how commands find their cluster."""
 
 import json
-import os
 import subprocess
 import sys
 import time
@@ -11,6 +10,7 @@ import msgspec
 import pytest
 
 import zraft
+from tests.sandbox import clean_environment
 from zraft.cli import target as find
 from zraft.cli.status import as_json, block, table
 from zraft.client.transport import status as statuses
@@ -28,8 +28,7 @@ KEYS = [
 
 
 def run(*arguments: str, cwd: Path, **more: str) -> subprocess.CompletedProcess[str]:
-    environment = {key: value for key, value in os.environ.items() if not key.startswith("ZRAFT_")}
-    environment |= {"PYTHONPATH": str(Path(zraft.__file__).parents[1])} | more
+    environment = clean_environment() | more
     command = [sys.executable, "-m", "zraft", "status", *arguments]
     return subprocess.run(command, cwd=cwd, env=environment, capture_output=True, text=True, timeout=30, check=False)
 

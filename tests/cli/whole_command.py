@@ -1,18 +1,16 @@
 """Runs zraft in a process of its own, until it ends."""
 
-import os
 import subprocess
 import sys
 from pathlib import Path
 
-import zraft
+from tests.sandbox import clean_environment
 
 WAIT_S = 30.0
 
 
 def environment(**more: str) -> dict[str, str]:
-    kept = {key: value for key, value in os.environ.items() if not key.startswith("ZRAFT_")}
-    return kept | {"PYTHONPATH": str(Path(zraft.__file__).parents[1])} | more
+    return clean_environment() | more
 
 
 def python(*arguments: str, cwd: Path, stdout: int = subprocess.PIPE, **more: str) -> subprocess.CompletedProcess[str]:

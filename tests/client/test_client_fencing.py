@@ -1,6 +1,5 @@
 """``zraft fence`` runs a command only for the highest token shown so far."""
 
-import os
 import signal
 import subprocess
 import sys
@@ -13,6 +12,7 @@ import msgspec
 import pytest
 
 from tests.client.fake_cluster import MUTE, SERVE, FakeCluster
+from tests.sandbox import clean_environment
 from zraft.cli import fence
 from zraft.client.admin.fencing import Fenced, show_token
 from zraft.client.client import Client
@@ -128,7 +128,7 @@ class Shell:
 
     def fence(self, *words: str, code: int) -> tuple[str, str]:
         """Return stdout and stderr; check the exit code."""
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("ZRAFT_")}
+        environment = clean_environment()
         done = subprocess.run(
             [sys.executable, "-m", "zraft", "fence", *words],
             env=environment | {"ZRAFT_CONFIG": str(self.file), "ZRAFT_TERM": "7"},

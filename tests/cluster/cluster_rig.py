@@ -1,13 +1,9 @@
 """Runs `zraft cluster` commands in a temporary directory, and kills all processes that a failed test leaves behind."""
 
 import json
-import os
 import re
-import shutil
 import signal
 import subprocess
-import sys
-import tempfile
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from tests.awaiting import PATIENCE_S, alive, eventually
+from tests.sandbox import ROOT, ZRAFT, clean_environment, kill_all, sandbox
 from zraft import linux
 
-ROOT = Path(__file__).parents[2]
-ZRAFT = [sys.executable, "-m", "zraft"]
+__all__ = ["ROOT", "ZRAFT", "Clusters", "lent"]
 
 
 class Clusters:
@@ -27,8 +23,7 @@ class Clusters:
     def __init__(self, place: Path) -> None:
         self.place = place
         self.directory = place / ".zraft"
-        self.environment = {key: value for key, value in os.environ.items() if not key.startswith("ZRAFT_")}
-        self.environment |= {"PYTHONPATH": str(ROOT), "XDG_RUNTIME_DIR": str(place)}
+        self.environment = clean_environment(place) | {"XDG_RUNTIME_DIR": str(place)}
         self.zraft = ZRAFT
         """The command."""
         self.pids: set[int] = set()
@@ -144,17 +139,7 @@ class Clusters:
 
     def destroy(self) -> None:
         """Kill all remaining processes."""
-        if self.foreground is not None and self.foreground.poll() is None:
-            self.remember()
-        stopped: set[int] = set()
-        while running := {*self.left()} - stopped:  # All stop first, since each would replace a child that is killed.
-            stopped |= running
-            for pid in running:
-                linux.send(pid, signal.SIGSTOP)
-                self.pids.update(linux.listed_children(pid))
-        for pid in stopped:
-            linux.send(pid, signal.SIGKILL)
-        eventually("all processes have ended", lambda: not self.left())
+        kill_all(self.place, self.pids)
         if self.foreground is not None:
             self.foreground.wait(PATIENCE_S)
 
@@ -162,10 +147,9 @@ class Clusters:
 @contextmanager
 def lent(prefix: str) -> Iterator[Clusters]:
     """Yield a temporary directory with a path short enough for sockets; kill its processes after the block."""
-    place = Path(tempfile.mkdtemp(prefix=prefix, dir="/tmp"))
-    made = Clusters(place)
-    try:
-        yield made
-    finally:
-        made.destroy()
-        shutil.rmtree(place)
+    with sandbox(prefix) as place:
+        made = Clusters(place)
+        try:
+            yield made
+        finally:
+            made.destroy()

@@ -1,7 +1,5 @@
 """Fixtures: clusters of real nodes, supervisors with fake nodes, and data directories of stopped nodes."""
 
-import shutil
-import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -11,6 +9,7 @@ import pytest
 from tests.cluster.cluster_rig import Clusters, lent
 from tests.cluster.stopped_nodes import contents, stopped
 from tests.cluster.supervisor_rig import FakeCluster
+from tests.sandbox import sandbox
 
 __all__ = ["clusters", "contents", "fake", "place", "shared", "stopped"]
 
@@ -35,9 +34,8 @@ def shared() -> Iterator[Clusters]:
 
 @pytest.fixture
 def place() -> Iterator[Path]:
-    path = Path(tempfile.mkdtemp(prefix="zs", dir="/tmp"))
-    yield path
-    shutil.rmtree(path)
+    with sandbox("zs") as path:
+        yield path
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from tests.cluster.cluster_rig import Clusters, lent
 from zraft import Client
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def app() -> Iterator[Clusters]:
     """Start the nodes."""
     with lent("zk") as made:

@@ -15,7 +15,7 @@ import pytest
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.cli.whole_command import environment, run
-from tests.node.node_rig import MARK
+from tests.sandbox import MARK
 from zraft import config
 from zraft.cli.service import unit_text
 from zraft.errors import ConfigError

@@ -5,7 +5,6 @@ The answers for the name are in a file. As a program, this module runs zraft wit
 
 import os
 import random
-import signal
 import socket
 import subprocess
 import sys
@@ -20,6 +19,7 @@ import zmq
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.ports import free_port
+from tests.sandbox import clean_environment, kill_all
 from zraft import config
 from zraft.discovery.members import node_of
 from zraft.wire import names
@@ -28,7 +28,6 @@ from zraft.wire.requests import Hello, Outcome, Reply
 
 NAME = "nodes.test"
 CLUSTER = 0xC1
-ROOT = Path(__file__).parents[2]
 _ANSWERS, _LISTEN = "LC_NAME_SERVER", "LC_LISTEN"
 
 
@@ -103,7 +102,6 @@ class Name:
 
     def start(self, *words: str, output: str, **variables: str) -> subprocess.Popen:
         """Start zraft; both its streams go to the file `output`."""
-        inherited = {key: value for key, value in os.environ.items() if not key.startswith("ZRAFT_")}
         with (self.place / output).open("ab") as file:
             process = subprocess.Popen(
                 [sys.executable, "-m", __name__, *words],
@@ -111,7 +109,7 @@ class Name:
                 stdout=file,
                 stderr=file,
                 cwd=self.place,
-                env=inherited | {"PYTHONPATH": str(ROOT)} | self.variables | variables,
+                env=clean_environment(self.place) | self.variables | variables,
             )
         self._processes.append(process)
         return process
@@ -145,8 +143,9 @@ class Name:
 
     def close(self) -> None:
         self.has()
+        kill_all(self.place)
         for process in self._processes:
-            process.send_signal(signal.SIGKILL)
+            process.kill()
             process.wait()
 
 

@@ -2,7 +2,7 @@
 
 import json
 import subprocess
-from contextlib import closing
+from contextlib import closing, suppress
 
 import grpc
 import pytest
@@ -69,6 +69,9 @@ def test_advertised_name_of_a_certificate_is_listed_as_it_is(three: Served) -> N
 
 def test_hash_is_that_of_verify(three: Served) -> None:
     callers = [Json(address) for address in three.addresses.values()]
+    for lease in callers[0].call("lease/leases").get("leases", ()):  # A lease of an earlier test must not expire below.
+        with suppress(Refused):  # It has expired just now.
+            callers[0].call("lease/revoke", lease)
     before = callers[0].call("maintenance/hash")["hash"]
     revision = callers[0].put("/hashed")
     found = [caller.call("maintenance/hash") for caller in callers]

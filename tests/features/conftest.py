@@ -10,7 +10,7 @@ from tests.replica.virtual_fixtures import cluster, leader, session
 __all__ = ["app", "cluster", "leader", "session"]
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def app() -> Iterator[Clusters]:
     """Start three nodes with a script for both roles and an environment file; tests must leave them running."""
     with lent("zy") as made:

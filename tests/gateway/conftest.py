@@ -8,7 +8,7 @@ from tests.cluster.cluster_rig import Clusters, lent
 from tests.gateway.gateway_rig import Gateway
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def cluster() -> Iterator[Clusters]:
     """Yield a cluster of three nodes for all tests; it stays as it is."""
     with lent("zg") as made:
@@ -18,7 +18,7 @@ def cluster() -> Iterator[Clusters]:
         made.end_whole(3)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def gateway(cluster: Clusters) -> Iterator[Gateway]:
     """Yield a gateway of that cluster, which speaks for the leader."""
     made = Gateway(cluster)

@@ -1,7 +1,5 @@
 """Fixtures for tests with node processes and sockets; every process is ended after its test."""
 
-import shutil
-import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -9,14 +7,14 @@ from typing import Any
 import pytest
 
 from tests.node.node_rig import NodeRig
+from tests.sandbox import sandbox
 from tests.wire.wires import Ends
 
 
 @pytest.fixture
 def place() -> Iterator[Path]:
-    path = Path(tempfile.mkdtemp(prefix="zn", dir="/tmp"))
-    yield path
-    shutil.rmtree(path)
+    with sandbox("zn") as path:
+        yield path
 
 
 @pytest.fixture

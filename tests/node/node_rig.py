@@ -1,11 +1,8 @@
 """Real node processes of one cluster, and a minimal client without retries or failover."""
 
-import contextlib
 import json
-import os
 import signal
 import subprocess
-import sys
 import time
 from itertools import count
 from pathlib import Path
@@ -16,22 +13,12 @@ import zmq
 
 from tests.awaiting import PATIENCE_S, eventually
 from tests.ports import free_port
+from tests.sandbox import ZRAFT, clean_environment, kill_all, processes_of
 from zraft import config
 from zraft.wire.codec import REPLY_KINDS, Codec
 from zraft.wire.requests import OpenSession, Outcome, Reply, StatusRequest
 
-ROOT = Path(__file__).parents[2]
 ENDS = ("peer", "client", "events")
-MARK = "LC_NODE_RIG"
-"""An environment variable that marks every process started here, including guards and scripts."""
-
-
-def children(pid: int) -> list[int]:
-    """Return the child processes of a process."""
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        tasks = Path(f"/proc/{pid}/task").iterdir()
-        return [int(child) for task in tasks for child in (task / "children").read_text().split()]
-    return []
 
 
 class NodeProcess:
@@ -43,11 +30,7 @@ class NodeProcess:
         self.id, self._rig = id, rig
         self.out = rig.place / f"{id}.{next(rig.numbers)}.out"
         self.err = self.out.with_suffix(".err")
-        command = [
-            *(*wrapper, sys.executable, "-m", "zraft", "node", "run"),
-            *("--id", id, "--config", str(rig.file), *options),
-        ]
-        inherited = {name: value for name, value in os.environ.items() if not name.startswith("ZRAFT_")}
+        command = [*wrapper, *ZRAFT, "node", "run", "--id", id, "--config", str(rig.file), *options]
         with self.out.open("wb") as out, self.err.open("wb") as err:
             self.process = subprocess.Popen(
                 command,
@@ -55,7 +38,7 @@ class NodeProcess:
                 stdout=out,
                 stderr=err,
                 cwd=rig.place,
-                env={**inherited, "PYTHONPATH": str(ROOT), MARK: str(rig.place), **environment},
+                env=clean_environment(rig.place) | environment,
                 start_new_session=True,
             )
 
@@ -147,8 +130,7 @@ class NodeRig:
 
     def left(self) -> list[int]:
         """Return all running processes that were started here, directly or indirectly."""
-        mark = f"{MARK}={self.place}".encode()
-        return [pid for pid in map(int, filter(str.isdigit, os.listdir("/proc"))) if mark in _environment(pid)]
+        return processes_of(self.place)
 
     def destroy(self) -> None:
         """Kill the running nodes; all other processes must exit with them."""
@@ -162,9 +144,7 @@ class NodeRig:
         try:
             eventually("nothing is left of the nodes", lambda: not self.left(), within_s=5)
         finally:
-            for pid in self.left():
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+            kill_all(self.place)
 
     # -- its client ----------------------------------------------------------------------------------------------------
 
@@ -203,10 +183,3 @@ class NodeRig:
         path.write_text(f"#!/bin/sh\n{text}\n")
         path.chmod(0o700)
         return str(path)
-
-
-def _environment(pid: int) -> bytes:
-    try:
-        return Path(f"/proc/{pid}/environ").read_bytes()
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
-        return b""

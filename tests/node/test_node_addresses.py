@@ -12,7 +12,8 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from tests.awaiting import eventually
-from tests.node.node_rig import ENDS, ROOT, NodeRig
+from tests.node.node_rig import ENDS, NodeRig
+from tests.sandbox import ROOT
 from zraft import Client, config
 from zraft.errors import Unavailable
 from zraft.monitor.feed import LiveFeed

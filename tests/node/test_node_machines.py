@@ -8,7 +8,8 @@ import msgspec
 import pytest
 
 from tests.awaiting import eventually
-from tests.node.node_rig import ROOT, NodeRig
+from tests.node.node_rig import NodeRig
+from tests.sandbox import ROOT
 from zraft.wire.requests import Answer, Batch, Commands, Queries, Reply
 
 pytestmark = pytest.mark.processes

@@ -11,7 +11,8 @@ import msgspec
 import pytest
 
 from tests.awaiting import alive, eventually
-from tests.node.node_rig import ROOT, NodeProcess, NodeRig, children
+from tests.node.node_rig import NodeProcess, NodeRig
+from tests.sandbox import ROOT, children
 from zraft import linux
 from zraft.machines.kv.commands import Get, Put, decode_entry, encode
 from zraft.wire.requests import Batch, Commands, Outcome, Queries

@@ -1,9 +1,6 @@
 """Fixtures: temporary directories and clusters; a test fails if one of its processes is left running."""
 
-import shutil
-import tempfile
 from collections.abc import Generator, Iterator
-from pathlib import Path
 
 import pytest
 
@@ -11,6 +8,7 @@ from tests.compatibility.released_versions import unpack
 from tests.promises.promises_bridge import Bridge
 from tests.promises.promises_hosts import Host, Network, network_of, this_host
 from tests.promises.promises_rig import Cluster, Place
+from tests.sandbox import sandbox
 
 LINES_SHOWN = 400
 _FAILED = pytest.StashKey[bool]()
@@ -27,19 +25,15 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 @pytest.fixture
 def place(request: pytest.FixtureRequest) -> Iterator[Place]:
     """Yield a temporary directory with a short path; all processes started in it must have ended after the test."""
-    path = Path(tempfile.mkdtemp(prefix="zp", dir="/tmp"))
-    made = Place(path)
-    try:
+    with sandbox("zp") as path:
+        made = Place(path)
         if commit := request.config.getoption("--commit"):
             made.environment["PYTHONPATH"] = str(unpack(commit, path / "code"))
         yield made
         failed = request.node.stash.get(_FAILED, False)
         if failed:
             print("\n".join(made.log_lines()[-LINES_SHOWN:]))
-        left = made.clear()
-    finally:
-        made.clear()
-        shutil.rmtree(path)
+        left = made.remains()
     assert failed or not left, f"left behind: {left}"
 
 

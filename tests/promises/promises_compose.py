@@ -16,7 +16,8 @@ import yaml
 from tests.networktools import needs_root_and
 from tests.promises.promises_bridge import Bridge, Machine
 from tests.promises.promises_hosts import Host
-from tests.promises.promises_rig import PATIENCE_S, ROOT, ZRAFT, Place, wait_for
+from tests.promises.promises_rig import PATIENCE_S, Place, wait_for
+from tests.sandbox import ROOT, ZRAFT
 
 needs_name_server = needs_root_and("dnsmasq", "getent", untested="replicas that are found by a name are")
 SERVICES = yaml.safe_load((ROOT / "config/docker/compose.yaml").read_text())["services"]

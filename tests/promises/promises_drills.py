@@ -9,7 +9,6 @@ The drills are the reference: each ends the present leadership in a known way. E
 
 import argparse
 import json
-import os
 import random
 import subprocess
 import sys
@@ -19,7 +18,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
-ROOT = Path(__file__).parents[2]
+from tests.sandbox import clean_environment
+
 PATIENCE_S = 60.0
 DRILLS = {
     "kill": "killed by command",
@@ -46,8 +46,7 @@ class Cluster:
 
     def __init__(self, place: Path) -> None:
         self._place = place
-        inherited = {name: value for name, value in os.environ.items() if not name.startswith("ZRAFT_")}
-        self._environment = {**inherited, "PYTHONPATH": str(ROOT)}
+        self._environment = clean_environment(place)
 
     def run(self, *words: str) -> str:
         """Run a command; return what it prints."""

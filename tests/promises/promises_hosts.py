@@ -20,7 +20,8 @@ import pytest
 import yaml
 
 from tests.networktools import needs_root_and
-from tests.promises.promises_rig import PATIENCE_S, ZRAFT, Place, Worker, wait_for
+from tests.promises.promises_rig import PATIENCE_S, Place, Worker, wait_for
+from tests.sandbox import ZRAFT
 
 needs_namespaces = needs_root_and("ip", "tc", "unshare", "nsenter", untested="several hosts are")
 needs_strace = needs_root_and("strace", untested="failing system calls are")

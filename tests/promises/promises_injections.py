@@ -25,7 +25,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-ROOT = Path(__file__).parents[2]
+from tests.sandbox import ZRAFT, children, clean_environment, kill_all, processes_of
+
 PLACES = (1, 2, 3, 5, 8, 13, 21, 34, 55, 89, 144, 233, 377)
 LED_S = 4.0
 """How long the first node may take to run its script. With some failures it never does."""
@@ -126,23 +127,20 @@ class Trial:
         hooks = {"leader": str(self.place / "leader.sh"), "follower": str(self.place / "follower.sh"), "grace_ms": 200}
         document = {"cluster": {"id": "00000000000000aa"}, "nodes": [{"id": "n1", **ends}], "hooks": hooks}
         (self.place / "c.yaml").write_text(json.dumps(document))
-        self._mark = f"INJECTIONS={self.place}".encode()
 
     def run(self) -> str:
         """Return what went wrong; empty if nothing did."""
         try:
             return self._run()
         finally:
-            for pid in self._left():
-                with suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+            kill_all(self.place)
 
     def _run(self) -> str:
         call, error, place = self.injection
         inject = ["-e", f"trace={call}", "-e", f"inject={call}:error={error}:when={place}"]
         strace = self._start("strace", "-f", "--seccomp-bpf", "-qq", "-o", "/dev/null", *inject)
         _until(lambda: "leader" in self._told() or strace.poll() is not None, LED_S)
-        for pid in _children(strace.pid):
+        for pid in children(strace.pid):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         before = len(self._told())
@@ -161,24 +159,12 @@ class Trial:
         return "two leader scripts at once" if "overlap" in self._told() else ""
 
     def _start(self, *prefix: str) -> subprocess.Popen[bytes]:
-        command = [
-            *prefix,
-            sys.executable,
-            "-m",
-            "zraft",
-            "node",
-            "run",
-            "--id",
-            "n1",
-            "--config",
-            str(self.place / "c.yaml"),
-        ]
-        inherited = {name: value for name, value in os.environ.items() if not name.startswith("ZRAFT_")}
+        command = [*prefix, *ZRAFT, "node", "run", "--id", "n1", "--config", str(self.place / "c.yaml")]
         with (self.place / "out").open("ab") as out:
             return subprocess.Popen(
                 command,
                 cwd=self.place,
-                env={**inherited, "PYTHONPATH": str(ROOT), "INJECTIONS": str(self.place)},
+                env=clean_environment(self.place),
                 stdin=subprocess.DEVNULL,
                 stdout=out,
                 stderr=out,
@@ -193,7 +179,7 @@ class Trial:
         return (self.place / "out").read_text(errors="replace").strip().rpartition("\n")[2]
 
     def _left(self) -> list[int]:
-        return [pid for pid in map(int, filter(str.isdigit, os.listdir("/proc"))) if self._mark in _environment(pid)]
+        return processes_of(self.place)
 
 
 def _until(condition: Callable[[], bool], within_s: float) -> bool:
@@ -203,18 +189,6 @@ def _until(condition: Callable[[], bool], within_s: float) -> bool:
             return False
         time.sleep(0.01)
     return True
-
-
-def _children(pid: int) -> list[int]:
-    with suppress(FileNotFoundError, ProcessLookupError):
-        return [int(each) for each in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-    return []
-
-
-def _environment(pid: int) -> bytes:
-    with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
-        return Path(f"/proc/{pid}/environ").read_bytes()
-    return b""
 
 
 def campaign(injections: list[Injection], seconds: float, jobs: int) -> Iterator[tuple[Injection, str, Path]]:

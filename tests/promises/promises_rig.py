@@ -5,7 +5,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -14,6 +13,7 @@ from typing import Any, NamedTuple, Self, TypeVar
 
 import msgspec
 
+from tests.sandbox import ZRAFT, clean_environment, kill_all, proc_file, processes_of
 from zraft import Client, config
 from zraft.client.transport.status import ask, ask_nodes
 from zraft.config import Config
@@ -26,8 +26,6 @@ LIMIT_S = 1_200 if SOAK else 120
 """Time limit of one test."""
 PATIENCE_S = 20.0
 NODES = ("n1", "n2", "n3", "n4", "n5")
-ROOT = Path(__file__).parents[2]
-ZRAFT = [sys.executable, "-m", "zraft"]
 
 Size = TypeVar("Size")
 Found = TypeVar("Found")
@@ -76,11 +74,8 @@ class Place:
         self.path = path
         temporary = path / "tmp"
         temporary.mkdir()
-        self.environment = {key: value for key, value in os.environ.items() if not key.startswith("ZRAFT_")}
-        # All descendants inherit TMPDIR, also scripts from their guards; `remains` finds them by it.
-        self.environment |= {"PYTHONPATH": str(ROOT), "TMPDIR": str(temporary)}
+        self.environment = clean_environment(path) | {"TMPDIR": str(temporary)}
         self.environment.pop("PYTHONUNBUFFERED", None)  # It would hide a missing flush.
-        self._mark = f"TMPDIR={temporary}".encode()
 
     def script(self, name: str, text: str) -> Path:
         """Write a hook script."""
@@ -130,7 +125,7 @@ class Place:
 
     def remains(self) -> dict[int, str]:
         """Return the running processes that were started here, directly or not, with their command lines."""
-        return {pid: _command(pid) for pid in _pids() if self._mark in _environment(pid)}
+        return {pid: _command(pid) for pid in processes_of(self.path)}
 
     def gone(self, within_s: float) -> float:
         """Wait until no process is left; return how many seconds it took."""
@@ -148,12 +143,8 @@ class Place:
 
     def clear(self) -> dict[int, str]:
         """Kill all remaining processes, and those that they start in the meantime; return them."""
-        found: dict[int, str] = {}
-        while remains := self.remains():
-            found |= remains
-            for pid in remains:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+        found = self.remains()
+        kill_all(self.path)
         return found
 
 
@@ -280,20 +271,5 @@ class Worker(threading.Thread):
             raise self._failure
 
 
-def _pids() -> Iterator[int]:
-    return (int(name) for name in os.listdir("/proc") if name.isdigit())
-
-
-def _environment(pid: int) -> list[bytes]:
-    """Return the initial environment of a process; empty if it has ended or belongs to another user."""
-    try:
-        return Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
-        return []
-
-
 def _command(pid: int) -> str:
-    try:
-        return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
-        return "(ended)"
+    return proc_file(pid, "cmdline").replace(b"\0", b" ").decode(errors="replace") or "(ended)"

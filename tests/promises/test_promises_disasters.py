@@ -14,7 +14,8 @@ from tests.compatibility.released_versions import SEVENTH, unpack
 from tests.ports import free_ports_in_a_row
 from tests.promises.promises_hosts import Host, configure, local_nodes
 from tests.promises.promises_joined import listen
-from tests.promises.promises_rig import LIMIT_S, ROOT, ZRAFT, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, size, wait_for
+from tests.sandbox import ROOT, ZRAFT
 from zraft import Client, config
 from zraft.client.transport.status import ask_statuses
 from zraft.errors import Unavailable

@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from tests.ports import free_port
-from tests.promises.promises_rig import LIMIT_S, NODES, PATIENCE_S, ROOT, Cluster, Place, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, NODES, PATIENCE_S, Cluster, Place, figures, size, wait_for
+from tests.sandbox import ROOT
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]
 

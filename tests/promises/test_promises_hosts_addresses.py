@@ -6,7 +6,8 @@ import sys
 import pytest
 
 from tests.promises.promises_hosts import Host, Network, configure, entry, needs_namespaces, needs_strace
-from tests.promises.promises_rig import LIMIT_S, ZRAFT, Place, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place, wait_for
+from tests.sandbox import ZRAFT
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_namespaces]
 

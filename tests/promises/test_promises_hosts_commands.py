@@ -9,7 +9,8 @@ import signal
 import pytest
 
 from tests.promises.promises_hosts import Host, configure, local_nodes
-from tests.promises.promises_rig import LIMIT_S, PATIENCE_S, ZRAFT, Place, wait_for
+from tests.promises.promises_rig import LIMIT_S, PATIENCE_S, Place, wait_for
+from tests.sandbox import ZRAFT
 from zraft.linux import is_readable
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]

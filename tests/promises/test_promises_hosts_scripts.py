@@ -14,7 +14,8 @@ import pytest
 
 from tests.awaiting import alive
 from tests.promises.promises_hosts import Host, configure, local_nodes, needs_namespaces, needs_strace
-from tests.promises.promises_rig import LIMIT_S, ZRAFT, Place, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place, size, wait_for
+from tests.sandbox import ZRAFT
 from zraft import linux
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S)]

@@ -5,7 +5,8 @@ import time
 import pytest
 
 from tests.promises.promises_hosts import Host, Network, configure, entry, needs_namespaces
-from tests.promises.promises_rig import LIMIT_S, ZRAFT, Place, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place, figures, size, wait_for
+from tests.sandbox import ZRAFT
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(LIMIT_S), needs_namespaces]
 

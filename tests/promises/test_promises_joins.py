@@ -16,7 +16,8 @@ import yaml
 from tests.ports import free_port, free_ports_in_a_row
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_joined import init, listen, members, on
-from tests.promises.promises_rig import LIMIT_S, ZRAFT, Place, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place, wait_for
+from tests.sandbox import ZRAFT
 from zraft import Client, config
 from zraft.client.admin.tokens import ask_to_join, read_token
 from zraft.config.members import read_members

@@ -11,7 +11,8 @@ from random import Random
 import msgspec
 import pytest
 
-from tests.promises.promises_rig import LIMIT_S, ZRAFT, Cluster, Worker, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, Cluster, Worker, figures, size, wait_for
+from tests.sandbox import ZRAFT
 from zraft import Client
 from zraft.client.transactions import Compare, Delete, Get, Nested, Put, encoded
 from zraft.client.transport.status import ask_nodes

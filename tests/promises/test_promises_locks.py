@@ -10,8 +10,9 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.promises.promises_rig import LIMIT_S, ZRAFT, Cluster, Led, Place, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, Cluster, Led, Place, figures, size, wait_for
 from tests.relay import Relay
+from tests.sandbox import ZRAFT
 
 pytestmark = [
     pytest.mark.processes,

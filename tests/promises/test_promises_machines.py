@@ -17,7 +17,8 @@ import pytest
 
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_ledger import Ledger
-from tests.promises.promises_rig import LIMIT_S, ROOT, Place, figures, size, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place, figures, size, wait_for
+from tests.sandbox import ROOT
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.simulation.checkers.linearizability import NEVER, Call, Verdict, judge

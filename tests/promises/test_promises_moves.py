@@ -14,7 +14,8 @@ from tests.ports import free_ports_in_a_row
 from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
 from tests.promises.promises_hosts import Host
 from tests.promises.promises_joined import init, listen, members, on
-from tests.promises.promises_rig import LIMIT_S, ROOT, Place, figures, wait_for
+from tests.promises.promises_rig import LIMIT_S, Place, figures, wait_for
+from tests.sandbox import ROOT
 from zraft import Client
 from zraft.errors import OutcomeUnknown, Unavailable
 
