@@ -18,7 +18,7 @@ _CONFIGURATION = "configuration"
 PARTS = {
     "Start": "tutorial concepts",
     "Guides": "clusters machines containers security backup upgrading leader-scripts coordination recipes"
-    " state-machines python etcd watching",
+    " state-machines python etcd watching troubleshooting",
     "Reference": f"commands {_CONFIGURATION} python-api gateway catalog limits speed systems versions",
     "Internals": "architecture",
 }
