@@ -1,1 +1,1 @@
-"""Nodes that are found by a name: who answers at its addresses, and how empty nodes found a cluster."""
+"""DNS discovery: finds the nodes at the addresses of a name, and bootstraps a cluster from empty nodes."""

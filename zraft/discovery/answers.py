@@ -1,25 +1,29 @@
-"""The addresses of a name whose name server may give a different part of them each time, as that of Consul does. No I/O.
+"""Merges the DNS answers of a name server that returns a different subset each time, as Consul's does. No I/O.
 
-Such a server gives answers of one size. So its sign is a *return*: an answer lacks an address of the one before, and has an
-earlier one again. After several returns the answers are *partial*, and recent ones count together. A name that only grows,
-shrinks or gets new addresses has no returns, so its newest answer counts alone, at once.
+Such a server gives answers of one size. So its sign is a *return*: an answer lacks an address of the one before, and
+has an earlier one again. After several returns the answers are *partial*, and recent ones are merged. A name that only
+grows, shrinks or gets new addresses has no returns, so its newest answer counts alone, at once.
 
-Counting together is safe, since it only adds addresses, and each is asked afresh who answers there:
+Merging is safe, since it only adds addresses, and each is asked afresh who answers there:
 
-- A founding never relies on a whole answer. It needs `expect` pledges, and holds for any addresses (`bootstrap`). More addresses
-  make a list longer or delay it; two lists that share a node still do.
-- A member is gone only if its address is missing (`replica.autopilot`). More addresses delay a removal, and never cause one.
+* A bootstrap never relies on a complete answer. It needs `expect` pledges, and is safe for any addresses (`bootstrap`).
+  More addresses make a list longer or delay it; two lists that share a node still do.
+* A member is gone only if its address is missing (`replica.autopilot`). More addresses delay a removal, and never cause
+  one.
 """
 
 from collections.abc import Collection
 from math import inf
 
 RETURNS = 3
-"""After so many returns the answers are partial. Fewer happen when replicas take each other's addresses."""
+"""How often dropped addresses must reappear before DNS answers count as partial.
+
+Fewer returns happen when replicas take each other's addresses.
+"""
 STEADY_S = 15.0
-"""An answer that has not changed for so long is whole."""
+"""A DNS answer that has not changed for this long counts as complete."""
 MISSES = 20
-"""An address is forgotten once chance should have shown it so often. It is missed so long once in 500 million times."""
+"""An address is forgotten once random DNS answers should have had it this often: wrongly, once in 500 million."""
 
 
 def is_exchange(before: Collection[str], answer: Collection[str]) -> bool:
@@ -44,11 +48,11 @@ class RecentAnswers:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """Those of the name."""
+        """The name's addresses: the newest DNS answer, or the union of recent answers if they are partial."""
         return tuple(self._shown_at) if self.are_partial else self.newest
 
     def add(self, answer: tuple[str, ...], now_s: float) -> None:
-        """Take the answer of a look-up that has succeeded."""
+        """Record the answer to a successful DNS query."""
         before, self.newest = self.newest, answer
         if now_s >= self._changed_at + STEADY_S:
             self._returns, self._shown_at = 0, dict.fromkeys(before, self._changes)

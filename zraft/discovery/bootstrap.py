@@ -1,22 +1,22 @@
-"""How empty nodes that know only a name found one cluster, or join the one that exists. No I/O.
+"""How empty nodes that know only a DNS name bootstrap one cluster, or join the one that exists. No I/O.
 
 There are no requests for this. A node that waits shows its `Standing` in its answer to `Hello`, and reads those of the
 others in each `Lookup`. It shows only what it has stored.
 
-1. A node that hears of a cluster records its id, and never founds one. It is a founder if it has pledged itself to just
-   that cluster; otherwise it joins.
-2. Otherwise it needs a *list*: a look-up that includes itself, in which every address answers and is empty, with at least
-   `expect` ids, one process for each, and the same `expect` everywhere.
+1. A node that hears of a cluster records its id, and never bootstraps one. It is an initial voter if it has pledged
+   itself to just that cluster; otherwise it joins.
+2. Otherwise it needs a *list*: a lookup that includes itself, in which every address answers and is empty, with at
+   least `expect` ids, one process for each, and the same `expect` everywhere.
 3. The lowest id of its list proposes that list, with a random cluster id. Its proposal is its own pledge.
 4. A node without a pledge pledges itself to a proposal of the very list that it sees.
-5. With the pledges of the whole list, the proposer records the cluster. If it sees another list, has waited too long or was
-   restarted, it *gives up* instead.
-6. Only that frees a pledge: never a timeout, since the proposer may have founded the cluster.
+5. With the pledges of the whole list, the proposer records the cluster. If it sees another list, has waited too long or
+   was restarted, it *gives up* instead.
+6. Only that frees a pledge: never a timeout, since the proposer may have bootstrapped the cluster.
 
-So a pledge counts for at most one founding. Among fewer than twice `expect` nodes any two lists share a node, so there is
-at most one cluster. An answer may be late by any time: a pledge that the proposer sees stands until the proposer itself
-gives up, and a proposal that was given up stays so. None of this needs all addresses of the name, or addresses from one
-look-up; so recent look-ups may count together (`answers`).
+So a pledge counts for at most one bootstrap. Among fewer than twice `expect` nodes any two lists share a node, so there
+is at most one cluster. An answer may be late by any time: a pledge that the proposer sees stands until the proposer
+itself gives up, and a proposal that was given up stays so. None of this needs all addresses of the name, or addresses
+from one lookup; so recent DNS answers may be merged (`answers`).
 """
 
 from collections.abc import Callable, Iterable
@@ -30,48 +30,48 @@ from zraft.discovery.lookup import Lookup, Sighting
 from zraft.raft.types import NodeId
 
 PATIENCE_MS = 10_000.0
-"""How long a proposer waits for the pledges."""
+"""How long a node that proposes a new cluster waits for the others to accept."""
 _NAMED_MAX = 5
 ClusterId = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{16}\Z")]
-"""As `cluster.id` of a configuration."""
+"""A cluster's id: 16 hex digits, as in the option `cluster.id`."""
 RandomId = Annotated[NodeId, msgspec.Meta(pattern=r"^[0-9a-f]{8}\Z")]
 
 
 class Proposal(msgspec.Struct, frozen=True):
-    """A cluster that a node wants to found."""
+    """A cluster that a node proposes to bootstrap."""
 
     initial_voters: Annotated[tuple[RandomId, ...], msgspec.Meta(min_length=1)] = msgspec.field(name="founders")
-    """Sorted; the first one is the proposer."""
+    """The ids of the new cluster's voters, sorted; the first is the proposer."""
     number: int
-    """Counts the proposals of the proposer, from 1."""
+    """The sequence number among the proposer's proposals, from 1."""
     cluster: ClusterId
 
     @property
     def proposer(self) -> NodeId:
-        """The node that decides whether the cluster is founded."""
+        """The node that decides whether the cluster is bootstrapped."""
         return self.initial_voters[0]
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """What a node stores about itself."""
+    """What a node stores about itself: its id, its cluster, and its bootstrap state."""
 
     node: RandomId
     cluster: ClusterId | None = None
-    """The cluster that it belongs to. Once it is set, it never changes."""
+    """The id of the node's cluster. Once set, it never changes."""
     pledge: Proposal | None = None
     given_up: int = 0
-    """The number of the last proposal of its own that it has given up."""
+    """The number of the node's last own bootstrap proposal that it has abandoned."""
     has_log: bool = False
-    """Its directory has had a log, so one that is missing is lost."""
+    """Whether the node's directory has ever had a log, so that a missing log means data loss."""
 
     @property
     def initial_voters(self) -> tuple[NodeId, ...]:
-        """The first voters of its cluster, if it is one of them."""
+        """The initial voters of the node's cluster; empty unless the node is one of them."""
         return self.pledge.initial_voters if self.pledge is not None and self.pledge.cluster == self.cluster else ()
 
 
 class Standing(msgspec.Struct, frozen=True):
-    """What a node without a cluster shows to the others."""
+    """The bootstrap state that a node without a cluster publishes in its answer to `Hello`."""
 
     expect: int
     pledge: Proposal | None
@@ -79,48 +79,39 @@ class Standing(msgspec.Struct, frozen=True):
 
 
 class Terms(msgspec.Struct, frozen=True):
-    """What the configuration says of the cluster."""
+    """The configuration options that decide which cluster a node bootstraps or joins."""
 
     dns: str
     expect: int
     name: str
-    """Nodes with another `cluster.name` are strangers."""
+    """The configured `cluster.name`. Nodes with another name belong to another cluster."""
     cluster: ClusterId | None = None
-    """With `cluster.id`, a node joins that cluster or none."""
+    """The configured `cluster.id`. If set, the node joins that cluster or none."""
     join: bool = False
-    """The node never founds a cluster."""
+    """Whether the node only joins an existing cluster, and never bootstraps one."""
 
 
 class Bootstrap:
-    """One node without a cluster, from the start of its process until `identity.cluster` is set.
+    """Runs the bootstrap protocol for a node without a cluster, from its start until `identity.cluster` is set.
 
     After each `step`, the caller must store `identity` durably before it shows `hello` to anybody.
-
-    Parameters
-    ----------
-    identity
-        As it was stored.
-    terms
-        From the configuration.
-    random_bits
-        Returns so many random bits.
     """
 
     def __init__(self, identity: Identity, terms: Terms, random_bits: Callable[[int], int]) -> None:
         self.identity = identity
         self.waiting = f"waiting for the first look-up of {terms.dns}"
-        """For what, as a sentence."""
+        """A status message that says what the node is waiting for."""
         self._terms = terms
         self._random_bits = random_bits
         self._pledged: set[NodeId] = set()
-        """The nodes that were seen with a pledge to this node's proposal."""
+        """The nodes that are known to have accepted this node's proposal."""
         self._give_up_at = -inf
-        """So a proposal of an earlier process is given up at once."""
+        """The deadline of this node's proposal. It starts in the past, so a restart gives a proposal up at once."""
         self._missed_since = inf
         """Since when the proposer has not answered."""
 
     def hello(self) -> dict[str, Any]:
-        """Return the answer to a `Hello`."""
+        """Return this node's answer to a `Hello` request, with its id and its bootstrap state."""
         me, terms = self.identity, self._terms
         standing = msgspec.to_builtins(Standing(terms.expect, me.pledge, me.given_up))
         return {
@@ -135,7 +126,7 @@ class Bootstrap:
         }
 
     def step(self, lookup: Lookup, now_ms: float) -> None:
-        """Decide what follows from a survey."""
+        """Advance the protocol with a new lookup: join a cluster, or propose, accept or complete a bootstrap."""
         seen = [each for each in lookup.answers.values() if each is not None and not self._is_stranger(each)]
         if clusters := {f"{each.cluster_id:016x}" for each in seen if each.cluster_id}:
             self._enter(clusters)
@@ -153,7 +144,7 @@ class Bootstrap:
     # -- the rules -----------------------------------------------------------------------------------------------------
 
     def _enter(self, clusters: set[str]) -> None:
-        """Record the cluster that was heard of, unless it is unclear which one is meant."""
+        """Adopt the id of the existing cluster that other nodes report, unless it is ambiguous."""
         pledge = self.identity.pledge
         if pledge is not None and pledge.cluster in clusters:
             clusters = {pledge.cluster}
@@ -166,7 +157,7 @@ class Bootstrap:
             )
 
     def _obstacle(self, lookup: Lookup, standings: dict[NodeId, Standing]) -> str:
-        """Return what a survey lacks to be a list; empty if it is one."""
+        """Return why the nodes of a lookup cannot bootstrap a cluster yet; empty if they can."""
         dns = self._terms.dns
         if lookup.failure:
             return f"for a look-up of {dns} that succeeds: {lookup.failure}"
@@ -176,7 +167,10 @@ class Bootstrap:
         if twins := _twins_in(lookup):
             return f"until one process runs as {twins}; stop the copy, and delete its directory"
         if self._terms.cluster is not None or self._terms.join:
-            return f"for a node of the cluster at {dns}; with {'--join' if self._terms.join else 'cluster.id'}, none is bootstrapped"
+            return (
+                f"for a node of the cluster at {dns};"
+                f" with {'--join' if self._terms.join else 'cluster.id'}, none is bootstrapped"
+            )
         if silent := [address for address, each in lookup.answers.items() if each is None]:
             why = f"a node there {lookup.obstacle}" if lookup.obstacle else f"every address of {dns} must run a node"
             return f"for an answer from {_some(silent)}: {why}"
@@ -194,7 +188,7 @@ class Bootstrap:
         return ""
 
     def _follow_pledge(self, listed: tuple[NodeId, ...], standings: dict[NodeId, Standing], now_ms: float) -> None:
-        """Give up this node's own proposal if it is hopeless, or free a pledge that its proposer has given up."""
+        """Abandon this node's proposal if it is expired or outdated, or drop a pledge to an abandoned proposal."""
         pledge = self.identity.pledge
         if pledge is None:
             return
@@ -205,7 +199,7 @@ class Bootstrap:
             self.identity = replace(self.identity, pledge=None)
 
     def _pledge(self, listed: tuple[NodeId, ...], proposal: Proposal | None, now_ms: float) -> None:
-        """Propose the list, or pledge this node to the `proposal` that the lowest id shows."""
+        """Propose a cluster of `listed` if this node has the lowest id; otherwise accept a matching `proposal`."""
         me = self.identity
         if listed[0] == me.node:
             cluster = f"{self._random_bits(64) or 1:016x}"  # On the wire, 0 means any cluster.
@@ -215,7 +209,7 @@ class Bootstrap:
             self.identity = replace(me, pledge=proposal)
 
     def _count(self, standings: dict[NodeId, Standing]) -> None:
-        """Found the cluster once its whole list is pledged to it."""
+        """Bootstrap the proposed cluster once all its initial voters have accepted the proposal."""
         proposal = self.identity.pledge
         assert proposal is not None
         self._pledged |= {node for node, each in standings.items() if each.pledge == proposal}
@@ -226,7 +220,7 @@ class Bootstrap:
         return self.identity.pledge is not None and self.identity.pledge.proposer == self.identity.node
 
     def _is_stranger(self, seen: Sighting) -> bool:
-        """Return whether a node has another name or id of its cluster, or is in one whose nodes are listed."""
+        """Return whether a node has another cluster name or id, or belongs to a cluster without DNS discovery."""
         if seen.hello.get("cluster") != self._terms.name:
             return True
         is_wanted = self._terms.cluster in (None, f"{seen.cluster_id:016x}")
@@ -246,13 +240,13 @@ class Bootstrap:
         if now_ms < self._missed_since + PATIENCE_MS:
             return f"for {pledge.proposer} to bootstrap the cluster of {_some(pledge.initial_voters)}"
         return (
-            f"for an answer from {pledge.proposer}, which may have bootstrapped a cluster with this node; if it is gone for"
-            " good, stop all nodes and empty their storage.directory"
+            f"for an answer from {pledge.proposer}, which may have bootstrapped a cluster with this node;"
+            " if it is gone for good, stop all nodes and empty their storage.directory"
         )
 
 
 def _standing_of(seen: Sighting) -> Standing | None:
-    """Return None for an answer that no node of this kind gives."""
+    """Parse the bootstrap state in a node's answer; None if it is missing or invalid."""
     try:
         msgspec.convert(seen.node, RandomId)
         return msgspec.convert(seen.hello.get("founding"), Standing)
@@ -261,7 +255,7 @@ def _standing_of(seen: Sighting) -> Standing | None:
 
 
 def _twins_in(lookup: Lookup) -> str:
-    """Return an id under which several processes answer, and their addresses; empty if there is none. Each could pledge."""
+    """Return a node id that several processes use, and their addresses; empty if there is none. Each could pledge."""
     processes: dict[NodeId, dict[int, str]] = {}
     for address, each in sorted(lookup.answers.items()):
         if each is not None:

@@ -1,4 +1,4 @@
-"""What a survey tells a client: which cluster has the name and who its members are, or why there is none."""
+"""Interprets a lookup for a client: which cluster is at the DNS name and who its members are, or why there is none."""
 
 import socket
 from collections import Counter
@@ -44,7 +44,7 @@ class _Hello(msgspec.Struct, frozen=True):
 
 
 def cluster_in(lookup: Lookup, resolver: Resolver, cluster_id: int = 0) -> Found:
-    """Return the cluster with this id; for 0, the only one, or else that of the replica on this host.
+    """Find the cluster with this id in a lookup; for 0, the only cluster, or else the one with a replica on this host.
 
     Raises
     ------
@@ -70,19 +70,19 @@ def cluster_in(lookup: Lookup, resolver: Resolver, cluster_id: int = 0) -> Found
     listed = " and ".join(f"{id:016x} ({_some(nodes)})" for id, nodes in sorted(clusters.items()))
     if not cluster_id:
         raise Unavailable(
-            f"the name {resolver.name} leads to {len(clusters)} different clusters: {listed}; stop the nodes of the wrong one,"
-            " or choose one with ZRAFT_CLUSTER_ID or cluster.id"
+            f"the name {resolver.name} leads to {len(clusters)} different clusters: {listed};"
+            " stop the nodes of the wrong one, or choose one with ZRAFT_CLUSTER_ID or cluster.id"
         )
     if lookup.failure or None in lookup.answers.values():
         raise Unavailable(f"no node of cluster {cluster_id:016x} answers at the name {resolver.name}; only {listed}")
     raise ClusterReplaced(
-        f"the name {resolver.name} leads to cluster {listed}, not to {cluster_id:016x}: that one was replaced; open a new"
-        " client, or start the command again, with the configuration of the new cluster"
+        f"the name {resolver.name} leads to cluster {listed}, not to {cluster_id:016x}: that one was replaced;"
+        " open a new client, or start the command again, with the configuration of the new cluster"
     )
 
 
 def _local_cluster(lookup: Lookup) -> int:
-    """Return the id of the cluster that has a replica in this container or on this host; 0 unless there is exactly one."""
+    """Return the id of the cluster with a replica in this container or on this host; 0 unless there is exactly one."""
     local = {
         each.cluster_id
         for address, each in lookup.answers.items()
@@ -92,7 +92,10 @@ def _local_cluster(lookup: Lookup) -> int:
 
 
 def _described(sightings: Collection[Sighting]) -> Found:
-    """Return what the leader says. Without one, the others outvote a node that joins, or has missed its removal."""
+    """Return the cluster as its leader describes it, or else as most nodes do.
+
+    So the others outvote a node that is joining, or has missed its removal.
+    """
     counts = Counter(frozenset(each.members) for each in sightings)
     best = max(sightings, key=lambda each: (each.leads, counts[frozenset(each.members)], len(each.members)))
     try:
@@ -108,14 +111,17 @@ def _described(sightings: Collection[Sighting]) -> Found:
 def _absence(lookup: Lookup, resolver: Resolver) -> str:
     name, empty = resolver.name, [each for each in lookup.answers.values() if each is not None]
     if empty:
-        return f"the nodes at the name {name} have no cluster yet{waiting_for(min(empty, key=lambda each: each.node).hello)}"
+        return (
+            f"the nodes at the name {name} have no cluster yet"
+            f"{waiting_for(min(empty, key=lambda each: each.node).hello)}"
+        )
     if lookup.obstacle:
         return f"a node at the name {name} {lookup.obstacle}; see zraft status on a node"
     if lookup.failure:
         return f"the name {name} cannot be looked up: {lookup.failure}; start the nodes, or correct the name"
     return (
-        f"no node answers at the name {name} ({_some(lookup.answers)}; port {resolver.port + 1}); start the nodes, or correct"
-        " discovery.dns and discovery.port"
+        f"no node answers at the name {name} ({_some(lookup.answers)}; port {resolver.port + 1});"
+        " start the nodes, or correct discovery.dns and discovery.port"
     )
 
 
@@ -131,14 +137,14 @@ def _some(names: Collection[str]) -> str:
 
 
 def chosen_id(config: Config) -> int:
-    """Return the id of the cluster that a configuration means; 0 for whichever has the name."""
+    """Return the configured cluster id; 0 if any cluster at the DNS name will do."""
     return config.cluster_id if config.cluster.id else 0
 
 
 def located(config: Config) -> Config:
-    """Return a configuration with `discovery.dns` as that of the cluster which has the name now: its id, name, members and limits.
+    """Return the configuration with the id, name, members and limits of the cluster now found at `discovery.dns`.
 
-    It waits for a survey, unless there is a recent one. Raises like `cluster_in`.
+    Waits for a lookup, unless there is a recent one. Raises like `cluster_in`.
     """
     resolver = resolver_of(config)
     found = cluster_in(resolver.recent(), resolver, chosen_id(config))
@@ -156,7 +162,7 @@ def is_located(config: Config) -> bool:
 
 
 def relocated(config: Config) -> Config:
-    """Do the same as `located`, but keep the members that are known while none answers."""
+    """Refresh a configuration's members by DNS, like `located`, but keep the known members while none answers."""
     try:
         return located(config)
     except Unavailable as error:
@@ -166,21 +172,21 @@ def relocated(config: Config) -> Config:
 
 
 class LookupReader:
-    """Reads the surveys for one user that must not wait; `cluster_id` is as for `cluster_in`."""
+    """Polls a resolver's lookups for a cluster without blocking; `cluster_id` is as for `cluster_in`."""
 
     def __init__(self, resolver: Resolver, cluster_id: int) -> None:
         self.resolver, self.cluster_id = resolver, cluster_id
         self.trouble: Unavailable | KeyRefused | None = None
-        """Why the last survey that was read has not shown the cluster."""
+        """Why the cluster was not found in the last lookup that was read."""
         self._read: Lookup | None = None
 
     @property
     def has_news(self) -> bool:
-        """Whether there is a survey of the present that has not been read."""
+        """Whether there is a recent lookup that has not been read."""
         return self.resolver.newest is not self._read and self.resolver.is_recent
 
     def read(self) -> Found | None:
-        """Return the cluster in the newest survey; None if there is no new one, or `trouble`."""
+        """Return the cluster in the newest lookup; None if no lookup is new, or on an error, kept in `trouble`."""
         if not self.has_news or (lookup := self.resolver.newest) is None:
             return None
         self._read, self.trouble = lookup, None
@@ -192,5 +198,5 @@ class LookupReader:
 
 
 def lookups_for(config: Config) -> LookupReader:
-    """Return a reader for a configuration with `discovery.dns`."""
+    """Return a non-blocking reader of the lookups of a configuration's `discovery.dns`."""
     return LookupReader(resolver_of(config), chosen_id(config))

@@ -1,4 +1,4 @@
-"""The host names of replicas. Their ids are random, while `docker pause` and `kubectl delete pod` take a host name."""
+"""Shows replicas by host name. Their ids are random, while `docker pause` and `kubectl delete pod` take a host name."""
 
 import re
 from collections import Counter
@@ -13,14 +13,14 @@ _COMMAND = r"\bzraft [a-z][^;:]*"
 
 
 def hosts_of(statuses: Iterable[Status | None]) -> dict[NodeId, str]:
-    """Return the host of each replica, also of a silent one; empty for listed nodes. A replica's own word counts most."""
+    """Return the host name of each replica, even if unreachable; empty without DNS discovery. Its own report wins."""
     known = [each for each in statuses if each is not None and each.hosts]
     heard = {node: host for each in known for node, host in each.hosts.items()}
     return heard | {each.node: each.host for each in known}
 
 
 def telling(hosts: Hosts) -> dict[NodeId, str]:
-    """Return those that have their host to themselves."""
+    """Return the entries whose host name identifies a single node."""
     counts = Counter(hosts.values())
     return {node: host for node, host in hosts.items() if counts[host] == 1}
 

@@ -1,4 +1,4 @@
-"""What one look-up of the name has shown, and who has answered at its addresses."""
+"""The result of a lookup: the addresses of the cluster's DNS name, and which node has answered at each."""
 
 import re
 from typing import Any
@@ -12,20 +12,20 @@ _HOST = re.compile(r"[A-Za-z0-9._-]{1,253}")
 
 
 def is_node_id(value: object) -> bool:
-    """Return whether a node can have this id. Anything may answer at an address."""
+    """Return whether a value is a valid node id. Any program may answer at an address."""
     return isinstance(value, str) and _NODE_ID.fullmatch(value) is not None
 
 
 class Sighting(msgspec.Struct, frozen=True):
-    """The answer to a `Hello` at one address."""
+    """A node's answer to the discovery request `Hello`, at one address."""
 
     node: NodeId
     cluster_id: int
-    """0 for a node that belongs to no cluster yet."""
+    """The id of the node's cluster; 0 if it belongs to none yet."""
     hello: dict[str, Any] = {}
-    """The whole answer."""
+    """The node's complete answer to `Hello`."""
     boot_id: int = 0
-    """Stands for the process that has answered."""
+    """Identifies the process that has answered; it changes at each restart."""
 
     @property
     def leads(self) -> bool:
@@ -41,7 +41,7 @@ class Sighting(msgspec.Struct, frozen=True):
 
     @property
     def host(self) -> str:
-        """The name of its container or pod; empty if it does not say."""
+        """The name of the node's container or pod; empty if the answer has none."""
         found = self.hello.get("host")
         return found if isinstance(found, str) and _HOST.fullmatch(found) else ""
 
@@ -52,32 +52,32 @@ class Sighting(msgspec.Struct, frozen=True):
 
 
 class Lookup(msgspec.Struct, frozen=True):
-    """The addresses of the name, and who has answered there."""
+    """One round of discovery: the addresses of the DNS name, and which node has answered at each."""
 
     number: int
-    """Rises with each survey of a process."""
+    """The sequence number of this lookup within the process."""
     answers: dict[str, Sighting | None]
-    """By address; None where nothing has answered, or the handshake has failed."""
+    """The answer at each address; None where nothing has answered, or the handshake has failed."""
     failure: str = ""
-    """Why the look-up has failed; then the addresses are those of the last one that succeeded."""
+    """Why the DNS query has failed; then the addresses are those of the last query that succeeded."""
     obstacle: str = ""
     """Why handshakes fail at some address, in words that follow the name of a node."""
     refusal: str = ""
     """The message of `KeyRefused`, if no address lets this process in, and waiting will not help."""
     is_partial: bool = False
-    """Whether the name server gives a part of the addresses each time; then these are those of its recent answers."""
+    """Whether the name server returns only a subset each time, so that its recent answers were merged."""
 
     def leader_of(self, cluster_id: int) -> Sighting | None:
-        """Return the answer of a node that leads that cluster, if there is one."""
+        """Return the answer of a node that claims to lead the cluster `cluster_id`, if any."""
         found = filter(None, self.answers.values())
         return next((each for each in found if each.cluster_id == cluster_id and each.leads), None)
 
     def warning_for(self, cluster_id: int) -> str:
-        """Return what a node of that cluster should say if the name also leads to another one; otherwise an empty text."""
+        """Return a warning if the DNS name also leads to a cluster other than `cluster_id`; otherwise ""."""
         for address, each in sorted(self.answers.items()):
             if each is not None and each.cluster_id not in (0, cluster_id):
                 return (
-                    f"{each.node} at {address} belongs to another cluster, {each.cluster_id:016x}; stop the nodes of the"
-                    " wrong one, or give each cluster its own discovery.dns"
+                    f"{each.node} at {address} belongs to another cluster, {each.cluster_id:016x};"
+                    " stop the nodes of the wrong one, or give each cluster its own discovery.dns"
                 )
         return ""

@@ -1,4 +1,4 @@
-"""The endpoints of nodes that are found by a name. They never change: `wire.names` knows where each node is at present."""
+"""The endpoints of nodes that are discovered by DNS. They never change: `wire.names` has the current addresses."""
 
 from zraft.config import Config, Node
 from zraft.raft.types import Endpoints, NodeId
@@ -13,6 +13,6 @@ def endpoints_of(config: Config, node: NodeId) -> Endpoints:
 
 
 def node_of(config: Config, node: NodeId, *, join: bool = False) -> Node:
-    """Return the same as an entry of the configuration."""
+    """Return the configuration entry, with its endpoints, for a node that is discovered by DNS."""
     at = endpoints_of(config, node)
     return Node(node, at.peer, at.client, at.events, join=join)

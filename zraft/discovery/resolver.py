@@ -1,7 +1,8 @@
-"""Looks the name of a cluster up, and asks each address who answers there.
+"""Resolves the DNS name of a cluster, and asks each address which node answers there.
 
-That takes time, so a thread does it: about once a second, as long as somebody wants to know. It tells `wire.names` where each node
-is, and the sockets of the process follow. The look-up has a thread of its own, so a silent name server does not stop the questions.
+Such a *lookup* takes time, so a thread does it: about once a second, as long as somebody wants to know. It tells
+`wire.names` where each node is, and the sockets of the process follow. The DNS query has a thread of its own, so a
+silent name server does not stop the polling of known addresses.
 """
 
 import threading
@@ -28,55 +29,57 @@ from zraft.wire.requests import Hello, Outcome
 from zraft.wire.waiting import IN, OUT, Source, wait
 
 EVERY_S = 1.0
-"""Time between the beginnings of two surveys."""
+"""The interval between the starts of two lookups."""
 HURRIED_EVERY_S, HURRY_S = 0.2, 10.0
-"""The same while something is missing, and for how long after the last change."""
+"""The shorter lookup interval while a node or answer is missing, and how long it applies after the last change."""
 IDLE_S = 3.0
-"""How long the surveys go on when nobody asks for them."""
+"""How long the lookups go on when nobody asks for them."""
 RECENT_S = 2.0
-"""Up to this age a survey describes the present."""
+"""The age up to which a lookup counts as current."""
 LAST_ANSWERS_S = 0.1
-"""How long the first survey waits for the rest, once most members of a cluster have answered. A command waits for it."""
+"""How long the first lookup waits for more answers once a majority has answered. This delays a CLI command."""
 ADDRESSES_MAX = 64
-"""Each takes a connection."""
+"""The most addresses that the DNS name may have; each takes a connection."""
 REPEATS, REPEATS_S = 12, 0.2
-"""How often a look-up is repeated at once if addresses were exchanged, and for how long. That shows whether answers are partial."""
+"""How often and how long a DNS query is repeated at once after addresses were replaced, to detect partial answers."""
 NO_ANSWER = "the name server does not answer"
 
 
 class Resolver:
-    """Makes the surveys of one name. All threads of a process share it; get it from `resolver_at`."""
+    """Polls a DNS name and its nodes in the background. All threads share it; get it from `resolver_at`."""
 
     def __init__(self, name: str, port: int, keyring: Keyring | None) -> None:
         self.name, self.port, self.keyring = name, port, keyring
         self.newest: Lookup | None = None
         self._made_at = self._wanted_until = -inf
-        self._look_ups = _DnsQueries(name)
+        self._dns = _DnsQueries(name)
         self.places: dict[NodeId, tuple[str, ...]] = {}
-        """Where the nodes are. It is replaced when one has moved, and only then."""
+        """The addresses of each node. The dict is replaced when an address changes, and only then."""
         self.unlisted: tuple[NodeId, int] | None = None
-        """As in `Hello`; the node of this process sets it."""
+        """The value to send as `Hello.unlisted`; the node of this process sets it."""
         self._threads: dict[int, threading.Thread] = {}
-        """By process. No lock guards this: a fork would copy it locked."""
+        """The lookup thread of each process. No lock guards this: a fork would copy it locked."""
         self._listeners: dict[Callable[[], object], int] = {}
-        """Each with its process."""
+        """The callbacks to run after each lookup, each with the process that has registered it."""
 
     def __reduce__(self) -> tuple[Callable[..., "Resolver"], tuple[str, int, Keyring | None]]:
         return resolver_at, (self.name, self.port, self.keyring)
 
     def look(self) -> Lookup | None:
-        """Return the newest survey at once, and have more made for some seconds."""
+        """Return the newest lookup without blocking, and keep the background lookups running for some seconds."""
         self._wanted_until, process = monotonic() + IDLE_S, this_process()
         if process not in self._threads:
-            thread = threading.Thread(target=self._run, args=(process,), name=f"zraft-survey-{self.name}", daemon=True)
+            thread = threading.Thread(
+                target=self._run, args=(process,), name=f"zraft-resolver-{self.name}", daemon=True
+            )
             if self._threads.setdefault(process, thread) is thread and (failure := _start(thread)):
                 del self._threads[process]
                 if not self.is_recent:  # A listener may look again at once.
-                    self._publish(dict.fromkeys(self._look_ups.addresses), failure)
+                    self._publish(dict.fromkeys(self._dns.addresses), failure)
         return self.newest
 
     def wait(self, after: Lookup | None, timeout_s: float) -> Lookup | None:
-        """Wait for a newer survey than `after`; return the newest one, also if the time is over first."""
+        """Wait for a newer lookup than `after`; return the newest lookup, also after a timeout."""
         until, made = monotonic() + timeout_s, threading.Event()
         self.add_listener(made.set)
         try:
@@ -88,26 +91,26 @@ class Resolver:
         return self.newest
 
     def add_listener(self, listener: Callable[[], object]) -> None:
-        """Have a short function called after each survey, by the thread that makes them."""
+        """Register a quick callback, which the resolver's thread calls after each lookup."""
         self._listeners[listener] = this_process()
 
     def remove_listener(self, listener: Callable[[], object]) -> None:
-        """Undo `add_listener`."""
+        """Unregister a callback of `add_listener`."""
         self._listeners.pop(listener, None)
 
     @property
     def is_recent(self) -> bool:
-        """Whether the newest survey describes the present."""
+        """Whether the newest lookup is younger than `RECENT_S`."""
         return monotonic() < self._made_at + RECENT_S
 
     def recent(self) -> Lookup:
-        """Return a survey of the present. The first one waits some seconds for a slow name server."""
+        """Return a recent lookup, waiting for one if needed. A slow name server can delay the first by seconds."""
         before = self.newest
         found = self.look() if self.is_recent else self.wait(before, names.SLOW_ANSWER_S + 2 * FIRST_ANSWER_MAX_S)
         return found or Lookup(0, {}, NO_ANSWER)
 
     def stop(self) -> None:
-        """End the surveys until the next one is wanted, and wait until their sockets are closed."""
+        """Stop the background lookups until the next one is wanted, and wait until their sockets are closed."""
         self._wanted_until = -inf
         if (thread := self._threads.get(this_process())) is not None:
             thread.join()
@@ -118,7 +121,7 @@ class Resolver:
             with closing(_Questions(self.port + 1, self.keyring)) as questions:
                 self._resolve_while_wanted(questions, process)
         except zmq.ZMQError as error:  # Such as too many open files.
-            self._publish(dict.fromkeys(self._look_ups.addresses), f"its addresses cannot be asked: {error.strerror}")
+            self._publish(dict.fromkeys(self._dns.addresses), f"its addresses cannot be asked: {error.strerror}")
             time.sleep(EVERY_S)
         finally:
             halt_unless(process)
@@ -128,9 +131,9 @@ class Resolver:
         changed_at = monotonic()
         while (began := monotonic()) < self._wanted_until:
             before = self.newest
-            failure = self._look_ups.renew()
+            failure = self._dns.renew()
             halt_unless(process)
-            answers = questions.ask(self._look_ups.addresses, Hello(0, self.unlisted), is_first=not self.is_recent)
+            answers = questions.ask(self._dns.addresses, Hello(0, self.unlisted), is_first=not self.is_recent)
             lookup = self._publish(answers, failure, questions.obstacle, questions.refusal)
             if before is None or _outline(before) != _outline(lookup):
                 changed_at = began
@@ -143,7 +146,7 @@ class Resolver:
     ) -> Lookup:
         self._place(answers)
         number = self.newest.number + 1 if self.newest else 1
-        lookup = self.newest = Lookup(number, answers, failure, obstacle, refusal, self._look_ups.answers.are_partial)
+        lookup = self.newest = Lookup(number, answers, failure, obstacle, refusal, self._dns.answers.are_partial)
         self._made_at = monotonic()
         for listener, process in self._listeners.copy().items():
             if process == this_process():
@@ -151,7 +154,7 @@ class Resolver:
         return lookup
 
     def _place(self, answers: dict[str, Sighting | None]) -> None:
-        """Tell `names` where the nodes are: where they answer, or else where others say, or else where they were."""
+        """Update each node's addresses in `names`: where it answers, or else where others say, or else where it was."""
         places = {node: tuple(each for each in at if not answers.get(each)) for node, at in self.places.items()}
         for node, address in _hearsay(answers).items():
             if not any(each in answers for each in places.get(node, ())):
@@ -171,7 +174,7 @@ _resolvers: dict[object, Resolver] = {}
 
 
 def resolver_at(name: str, port: int, keyring: Keyring | None) -> Resolver:
-    """Return the surveyor of this process for a name, the first of the three ports of its nodes, and keys."""
+    """Return this process's shared resolver for a DNS name, the first of its nodes' three ports, and keys."""
     keys = None if keyring is None else (keyring.own.public, keyring.servers, keyring.source)
     found = _resolvers.setdefault((name, port, keys), Resolver(name, port, keyring))
     names.finders.setdefault(name, found)
@@ -179,13 +182,13 @@ def resolver_at(name: str, port: int, keyring: Keyring | None) -> Resolver:
 
 
 def resolver_of(config: Config) -> Resolver:
-    """Return the surveyor for a configuration with `discovery.dns`; raises like `keyring_of`."""
+    """Return the resolver for a configuration with `discovery.dns`; raises like `keyring_of`."""
     assert config.discovery.dns is not None, "the nodes are listed"
     return resolver_at(config.discovery.dns, config.discovery.port, keyring_of(config))
 
 
 def _hearsay(answers: dict[str, Sighting | None]) -> dict[NodeId, str]:
-    """Return the addresses of members according to the nodes that answer, the leader above all. Their name server may know more."""
+    """Return the members' addresses that other nodes report; the leader's win. Their name server may know more."""
     told: dict[NodeId, str] = {}
     for sighting in sorted(filter(None, answers.values()), key=lambda each: (each.leads, each.node)):
         for node, endpoint in sighting.members.items():
@@ -207,7 +210,7 @@ def _is_complete(lookup: Lookup) -> bool:
 
 
 def _start(thread: threading.Thread) -> str:
-    """Start a thread; return why that has failed."""
+    """Start a thread; return an error message, or "" on success."""
     try:
         thread.start()
     except RuntimeError:
@@ -216,23 +219,23 @@ def _start(thread: threading.Thread) -> str:
 
 
 _Outcome = list[tuple[str, ...]] | str
-"""The answers of a look-up and its repetitions, or why it has failed."""
+"""The answers to a DNS query and its repetitions, or an error message."""
 
 
 class _DnsQueries:
-    """The look-ups of a name, one at a time."""
+    """Runs the DNS queries for a name in a thread, one at a time."""
 
     def __init__(self, name: str) -> None:
         self._name = name
         self.addresses: tuple[str, ...] = ()
-        """Those of the name after the last look-up that has succeeded."""
+        """The name's addresses after the last successful query."""
         self.answers = RecentAnswers()
         self._running: tuple[int, threading.Thread, list[_Outcome]] | None = None
-        """Process, thread, and the place for its outcome."""
+        """The query in flight: its process, its thread, and the list that receives its outcome."""
         self._asked_at = -inf
 
     def renew(self) -> str:
-        """Look the name up, and return why that has failed. A late answer serves the next call, if that comes soon."""
+        """Resolve the name again; return an error message, or "". A late answer serves the next call, if it is soon."""
         is_outdated = monotonic() > self._asked_at + IDLE_S
         if self._running is None or self._running[0] != this_process() or (self._running[2] and is_outdated):
             outcome: list[_Outcome] = []
@@ -268,18 +271,18 @@ class _DnsQueries:
 
 
 class _Contact(Channel):
-    """The connection to one address."""
+    """The connection over which one address is asked which node runs there."""
 
     question = Hello(0)
     is_due = False
-    """Whether it is to be sent."""
+    """Whether the `Hello` request still has to be sent."""
     silent_since: float | None = None
-    """When the first question without an answer was due."""
+    """When the oldest unanswered request was due; None if all are answered."""
     answer: Sighting | None = None
-    """The newest one that no survey has yet."""
+    """The newest answer from this address that no lookup has used yet."""
 
     def advance(self) -> None:
-        """Send the question if there is a connection, and read the answers."""
+        """Send a pending `Hello` if there is a connection, and read the answers."""
         self.is_due |= self.take_reports() and self.silent_since is not None
         if self.is_due and self.send(self.question):
             self.is_due = False
@@ -290,7 +293,7 @@ class _Contact(Channel):
 
 
 class _Questions:
-    """The connections to the client ports at the addresses of a name. They are kept, since a handshake takes milliseconds."""
+    """Sends `Hello` to the client port at each address. Connections are kept, since a handshake takes milliseconds."""
 
     def __init__(self, port: int, keyring: Keyring | None) -> None:
         self._port = port
@@ -302,12 +305,12 @@ class _Questions:
 
     @property
     def obstacle(self) -> str:
-        """As in `Lookup`."""
+        """Why handshakes fail at some address; empty if none does."""
         return max((each.failures.trouble for each in self._contacts.values()), default="")
 
     @property
     def refusal(self) -> str:
-        """As in `Lookup`."""
+        """The message of `KeyRefused` if no address accepts this process's key; otherwise empty."""
         try:
             check_keys(self._contacts.values())
         except KeyRefused as error:
@@ -315,7 +318,7 @@ class _Questions:
         return ""
 
     def ask(self, addresses: Collection[str], question: Hello, *, is_first: bool) -> dict[str, Sighting | None]:
-        """Return who answers at each address. An answer that was too late for the last call counts, if no newer one comes."""
+        """Return which node answers at each address. A late answer to the last call counts, if no newer one comes."""
         began = monotonic()
         self._connect(addresses, began)
         contacts = self._contacts.values()
@@ -334,7 +337,7 @@ class _Questions:
         return answers
 
     def _patience_s(self) -> float:
-        """Return how much longer to wait for the first answers: the network may be slow, or a refusal may be about to count."""
+        """Return how much longer to wait for first answers: the network may be slow, or a key refusal unconfirmed."""
         contacts = self._contacts.values()
         if self.refusal:
             return 0.0
@@ -356,7 +359,7 @@ class _Questions:
             each.advance()
 
     def _connect(self, addresses: Collection[str], now: float) -> None:
-        """Have one connection for each address. A silent one is replaced: the machine at its end may have lost that address."""
+        """Keep one connection for each address. A silent one is replaced: its host may have lost that address."""
         for address, contact in list(self._contacts.items()):
             is_silent = now > (contact.silent_since or now) + FIRST_ANSWER_MAX_S and not contact.failures.is_failing
             if address not in addresses or is_silent:

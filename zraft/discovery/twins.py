@@ -1,7 +1,7 @@
-"""Tells when two processes run under one id, as after the directory of a replica was copied. No I/O.
+"""Detects two processes that run under one node id, as after the directory of a replica was copied. No I/O.
 
-A process is known by its boot id, not by its address: one process may have several addresses. Two processes are *twins* if each
-was seen after the other. That never holds for a restart, at whatever address.
+A process is known by its boot id, not by its address: one process may have several addresses. Two processes are *twins*
+if each was seen after the other. That never holds for a restart, at whatever address.
 """
 
 from collections.abc import Iterable
@@ -11,13 +11,16 @@ from typing import NamedTuple
 from zraft.raft.types import NodeId
 
 OVERLAP_MS = 500.0
-"""For how long both must have been seen. One survey may have the last answer of a process and the first of its successor."""
+"""How long two processes with one node id must overlap to count as duplicates.
+
+One lookup may have the last answer of a process and the first of its successor.
+"""
 GONE_MS = 5_000.0
 """A process that was not seen for so long is gone. One answer that is late must not end a conflict."""
 
 
 class Process(NamedTuple):
-    """One run of a node."""
+    """Identifies one process of a node, from its start to its exit."""
 
     node: NodeId
     boot_id: int
@@ -30,15 +33,15 @@ class _Seen(NamedTuple):
 
 
 class Twins:
-    """The processes of one cluster that were seen lately."""
+    """Tracks the recently seen processes of one cluster, to detect duplicate node ids."""
 
     def __init__(self) -> None:
         self._seen: dict[Process, _Seen] = {}
         self.places: dict[NodeId, list[str]] = {}
-        """For each id that has twins, where they are."""
+        """For each node id that several processes use, where they run."""
 
     def see(self, processes: dict[Process, str], now_ms: float) -> None:
-        """Take the processes that run now, each with its place."""
+        """Record the processes that run now, each with its location, and update the duplicates in `places`."""
         for process, place in processes.items():
             first_at = self._seen[process].first_at if process in self._seen else now_ms
             self._seen[process] = _Seen(first_at, now_ms, place)

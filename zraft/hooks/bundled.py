@@ -1,4 +1,4 @@
-"""The scripts that come with zraft. They lie beside the code that is running, so they are as trustworthy as that code."""
+"""The scripts that come with zraft. They are installed beside the running code, so they are as trustworthy as it."""
 
 import os
 import zlib
@@ -7,7 +7,7 @@ from pathlib import Path
 
 _PACKAGE = Path(__file__).resolve().parents[1]
 DIRECTORY = _PACKAGE / "scripts" if (_PACKAGE / "scripts").is_dir() else _PACKAGE.parent / "scripts"
-"""Inside an installed package, or next to the package in a checkout."""
+"""The directory of the bundled scripts: inside an installed package, or next to the package in a checkout."""
 SHELL = "/bin/sh"
 _CHECKSUMS = {"leader.sh": 0x0B46D781, "follower.sh": 0x1E513760}
 """CRC-32 of the commands in the default scripts. In a clone, users edit the originals themselves."""
@@ -27,12 +27,12 @@ def is_default(run: Sequence[str]) -> bool:
 
 
 def is_bundled(path: str) -> bool:
-    """Return whether a path leads straight to one of them, through no link that another user could change."""
+    """Return whether a path leads straight to a bundled script, through no link that another user could change."""
     return os.path.realpath(path) == path and Path(path).is_relative_to(DIRECTORY)
 
 
 def original_of(path: str) -> str | None:
-    """Return the bundled script that has the same name and text as this one; None if there is none.
+    """Return the bundled script with the same name and text as the file at `path`; None if there is none.
 
     The configuration of a checkout names such copies if zraft was installed from there.
     """
@@ -45,5 +45,5 @@ def original_of(path: str) -> str | None:
 
 
 def command_of(script: str) -> tuple[str, ...]:
-    """Return what runs a bundled script. Some archives and file systems take away the right to execute it."""
+    """Return the command line for a bundled script. Some archives and file systems drop its execute permission."""
     return (script,) if os.access(script, os.X_OK) or not script.endswith(".sh") else (SHELL, script)

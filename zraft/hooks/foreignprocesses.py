@@ -1,4 +1,4 @@
-"""Processes of scripts that have changed their user, as with sudo, so that their guard may not end them."""
+"""Detects processes of scripts that have changed their user, as with sudo, so that the guard cannot kill them."""
 
 from collections.abc import Callable
 
@@ -7,20 +7,15 @@ from zraft.text import one_line
 
 PROCESSES_MAX = 32
 THREADS_MAX = 4
-"""How many processes of the scripts, and threads of each, one search looks at. The event loop of the node waits for it."""
+"""The most processes, and threads of each, that one scan inspects. The scan blocks the node's event loop."""
 EVERY_MS = 2_500
-"""How often to search while nothing is found."""
+"""How often to scan for unkillable processes while none is found."""
 
 
 class ForeignProcessWatch:
-    """Warns while a process runs that the guard may not end, before the guard has to end it.
+    """Warns in advance of a script's process that the guard has no permission to kill.
 
-    Parameters
-    ----------
-    guard
-        Process id of the guard. Its descendants are the scripts.
-    log
-        Called once for each such process.
+    `guard` is the guard's process id; its descendants are the scripts. `log` is called once for each such process.
     """
 
     def __init__(self, guard: int, log: Callable[[str], None]) -> None:
@@ -33,20 +28,21 @@ class ForeignProcessWatch:
         self._looks_at = 0.0
 
     def look_if_due(self, now_ms: float) -> None:
-        """Search if the last search has found a process, or was `EVERY_MS` ago. Called about once a second."""
+        """Scan for unkillable processes every `EVERY_MS`, or each time while one exists. Call about once a second."""
         if self._found is not None or now_ms >= self._looks_at:
             self._looks_at = now_ms + EVERY_MS
             self.look()
 
     def look(self) -> None:
-        """Search once. A process counts when two searches find it, since a short ``sudo`` command does no harm."""
+        """Scan for an unkillable process; warn if two scans in a row find it. A short ``sudo`` does no harm."""
         before, self._found = self._found, self._search()
         if self._found is None or self._found != before:
             self.warning = ""
         elif not self.warning:
             self.warning = (
-                f"this node may not end {describe_process(self._found)}, which a hook script has started: a second leader"
-                " script can start while it runs; run zraft as root, and give the hook its user with the option user"
+                f"this node may not end {describe_process(self._found)}, which a hook script has started: a second"
+                " leader script can start while it runs; run zraft as root, and give the hook its user"
+                " with the option user"
             )
             self._log(self.warning)
 
@@ -60,7 +56,7 @@ class ForeignProcessWatch:
 
 
 def describe_process(pid: int) -> str:
-    """Return a process for messages, with its program and its user unless ``/proc`` hides them."""
+    """Describe a process for messages, with its program and its user unless ``/proc`` hides them."""
     fields = procfs.status_fields(pid)
     if not fields:
         return f"process {pid}"

@@ -18,15 +18,15 @@ from zraft.system.clock import boot_ms
 
 GUARD = Path(__file__).parent / "guard" / "guard.py"
 READ_BYTES = 1 << 14
-"""Some hundred lines of output. The loop of the node has other work to do between two reads."""
+"""How much to read from the guard at once: some hundred lines. The node's event loop has other work between reads."""
 BACKLOG_BYTES_MAX = 1 << 20
 """If this many bytes of orders are unread, the guard has hung and is killed."""
 EXIT_MARGIN_S = 1.0
 """How much longer than the grace period a guard may take to exit."""
 HANGING_S = 10.0
-"""A guard that does not answer for so long will not stop by itself."""
+"""How long a stopping guard may leave a ping unanswered before it counts as hung, and is killed."""
 NEW_GUARD_S, NEW_GUARD_AGAIN_S = 10.0, 0.25
-"""For how long, and how often, a node that exits tries to start a guard for the cleanup of a dead one."""
+"""For how long, and how often, an exiting node tries to start a new guard to run a dead guard's cleanup script."""
 
 
 class HurrySignal(Protocol):
@@ -40,14 +40,10 @@ class HurrySignal(Protocol):
 
 
 class GuardProcess:
-    """The guard as a child process; implements `zraft.replica.environment.Guard`.
+    """The guard, the child process that runs the hook scripts; implements `zraft.replica.environment.Guard`.
 
-    Parameters
-    ----------
-    grace_ms
-        Longest time between SIGTERM and SIGKILL of any script; `close` waits accordingly.
-    lock
-        The lock file that keeps the scripts of two guards apart. Its directory must exist.
+    `grace_ms` is the longest time between SIGTERM and SIGKILL of any script; `close` waits accordingly. The file `lock`
+    keeps the scripts of two guards from running at once; its directory must exist.
     """
 
     def __init__(self, grace_ms: int, lock: Path) -> None:
@@ -67,7 +63,7 @@ class GuardProcess:
         self._pinged_ms: float | None = None
         """When the last ping was sent; None once it is answered."""
         self._renewals = 0
-        """Number of the last renewal."""
+        """Sequence number of the last renewal of the script lease."""
         self._unanswered: deque[tuple[int, float]] = deque()
         """Renewals without an answer: their numbers, and when they were sent."""
         self._stuck: list[int] = []
@@ -78,8 +74,7 @@ class GuardProcess:
         self.ready = False
         """The guard has reported that it works."""
         self.obeys = False
-        """The guard has carried out an order.
-        Before that it is still starting, and runs no script that would have to be ended."""
+        """Whether the guard has carried out an order. Until then it is starting, and runs no script to be ended."""
         self.locked = False
         """The memory of the guard is locked, so that it never waits for a disk."""
         self.nice = 0
@@ -108,7 +103,7 @@ class GuardProcess:
         self._kill(why)
 
     def leave_alone(self) -> None:
-        """Let the guard continue without its node: it does what it does when the node is killed."""
+        """Detach from the guard by closing its pipes. It ends the scripts and cleans up, as if the node had died."""
         if self.closed is None:
             self.closed = "the guard finishes without its node"
             self._orders.close()
@@ -120,7 +115,7 @@ class GuardProcess:
             self._writer.flush()
 
     def receive(self) -> list[dict[str, Any]]:
-        """Return new reports for the node; handles the others here. Reads a limited amount per call."""
+        """Read a limited amount from the guard; handle its acknowledgements here, and return the other reports."""
         if self.closed is not None:
             return []
         try:
@@ -144,16 +139,10 @@ class GuardProcess:
             self.tell({"kind": "ping", "n": self._pings})
 
     def renew(self, seq: int, deadline_ms: int | None, order: Iterable[str], now_ms: float) -> None:
-        """Extend the script lease of the `leader` run `seq` to `deadline_ms`; None means no deadline.
+        """Extend the script lease of the `leader` run `seq` to `deadline_ms`, by `boot_ms`; None means no deadline.
 
-        Parameters
-        ----------
-        seq, deadline_ms
-            Number of the run, and a time of `boot_ms`.
-        order
-            The nodes that should campaign if this node dies, the preferred one first.
-        now_ms
-            Current time, by the clock that is also used for `misses` and `silent_ms`.
+        `order` lists the nodes that should campaign if this node dies, the preferred one first. `now_ms` is by the same
+        clock as for `misses` and `silent_ms`.
         """
         if self.closed is None:
             self._renewals += 1
@@ -166,7 +155,7 @@ class GuardProcess:
         self.tell({"kind": "secret", "keys": keys})
 
     def peers(self, node: str, boot_id: int, cluster_id: int, endpoints: Mapping[str, str]) -> None:
-        """Tell the guard which peers get its notices, and which node it belongs to.
+        """Tell the guard its node's identity, and the peers to notify when a script lease ends.
 
         Call this before the first run, and after a change.
         """
@@ -191,17 +180,11 @@ class GuardProcess:
     ) -> None:
         """Stop the guard: a cleanup script may finish within `timeout_s`, then everything that still runs is ended.
 
-        Returns when the guard has exited. Further calls have no effect.
+        Returns when the guard has exited, and calls `deliver` with each report that arrives meanwhile. Further calls
+        have no effect.
 
-        Parameters
-        ----------
-        timeout_s
-            How long to wait before scripts are ended.
-        deliver
-            Called with each report that arrives meanwhile.
-        hurry
-            Asks to stop waiting. Then this returns at once; the guard ends the scripts and exits without its node. The same
-            happens when the guard may not end a process, because that has changed its user, or cannot start a cleanup yet.
+        If `hurry` asks for it, this returns at once; the guard ends the scripts and exits without its node. The same
+        happens when the guard cannot kill a process that has changed its user, or cannot start a cleanup yet.
         """
         if self._reports.closed:
             return
@@ -211,8 +194,7 @@ class GuardProcess:
         if self._owed.is_put_off and not (hurry is not None and hurry.wanted()):
             self.leave_alone()
         if self.closed is None:
-            # The second `stop` ends all scripts: SIGTERM, grace period, SIGKILL, exit. The guard does this without the
-            # node.
+            # The second `stop` ends all scripts: SIGTERM, grace period, SIGKILL, exit. That needs no node.
             self.tell({"kind": "stop"})
             self._orders.close()
             self._receive_until_closed(self._grace_s + EXIT_MARGIN_S, deliver, hurry)
@@ -228,7 +210,7 @@ class GuardProcess:
     ) -> None:
         until = time.monotonic() + timeout_s
         silent_s = 0.0
-        """How long this process has waited for the answer to a ping. Time in which it was stopped itself does not count."""
+        """How long the current ping has been unanswered, without the time in which this process was stopped."""
         poll = select.poll()
         poll.register(self.fileno(), select.POLLIN)
         if hurry is not None:
@@ -248,10 +230,10 @@ class GuardProcess:
             for report in self.receive():
                 deliver(report)
             if not all(map(family.may_signal, self._stuck)):
-                self.leave_alone()  # It goes on trying, which may have no end.
+                self.leave_alone()  # The guard keeps trying to kill them, possibly for ever.
 
     def _begin_to_obey(self) -> None:
-        """Note that the guard has loaded. It answers the renewals of that time next, so they count as sent just now."""
+        """Mark the guard as started. Renewals sent during its start are answered next, so they count as just sent."""
         self.obeys = True
         newest = max((sent_ms for _, sent_ms in self._unanswered), default=0.0)
         self._unanswered = deque((number, newest) for number, _ in self._unanswered)
@@ -274,7 +256,7 @@ class GuardProcess:
         return kind not in ("pong", "renewed", "ready")
 
     def _kill(self, why: str, *, cleans: bool = True) -> None:
-        """Kill the guard and remember why. Its keeper then kills the script; with `cleans`, another guard cleans up after that."""
+        """Kill the guard, whose keeper then kills the script. With `cleans`, a new guard runs the cleanup script."""
         if self.closed is not None:
             return
         self.closed = why
@@ -287,18 +269,18 @@ class GuardProcess:
 
 
 class _OwedCleanup:
-    """The cleanup after the newest ``leader`` script, until it has run. It must not be lost with the guard."""
+    """Tracks the cleanup script due after the newest ``leader`` script, so that it runs even if the guard dies."""
 
     def __init__(self, lock: Path) -> None:
         self.boot_id = 0
         self._lock = lock
         self._order: dict[str, Any] | None = None
         self._settling: set[int] = set()
-        """The runs whose end makes it needless."""
+        """The numbers of the cleanup runs; once any of them ends, no cleanup is owed."""
         self.is_put_off = False
-        """The guard could not start it, and goes on trying."""
+        """Whether the guard could not start the cleanup script, and keeps retrying."""
         self._lacks_guard = False
-        """`pass_on` has failed."""
+        """Whether starting a replacement guard for the cleanup has failed."""
 
     def ordered(self, order: dict[str, Any]) -> None:
         if order.get("afterwards") is not None:
@@ -313,7 +295,7 @@ class _OwedCleanup:
             self.is_put_off = report["kind"] == "waiting" and self._order is not None
 
     def pass_on(self) -> None:
-        """Start a guard that runs it, if it is still owed. That guard outlives the node."""
+        """Start a new guard to run the cleanup script, if that is still owed. This guard outlives the node."""
         if self._order is None:
             return
         self._lacks_guard = True
@@ -326,7 +308,7 @@ class _OwedCleanup:
         self._lacks_guard = False
 
     def try_again(self) -> None:
-        """Repeat a `pass_on` that has failed, until it works or `NEW_GUARD_S` are over."""
+        """Retry a failed start of the replacement guard, until it works or `NEW_GUARD_S` have passed."""
         until = time.monotonic() + NEW_GUARD_S
         while self._lacks_guard and self._order is not None and time.monotonic() < until:
             time.sleep(NEW_GUARD_AGAIN_S)  # Nothing tells when a shortage is over.
@@ -335,7 +317,7 @@ class _OwedCleanup:
 
 
 def _start(lock: Path, *more: str, stdout: int = subprocess.PIPE) -> subprocess.Popen[bytes]:
-    # The guard gets its own session, so that Ctrl-C in a terminal reaches only the node, which then decides what happens.
+    # The guard gets its own session, so that Ctrl-C in a terminal reaches only the node, which decides what happens.
     # -S -E -s: without site-packages and PYTHON* variables the guard starts at once, and no .pth file runs in it.
     process = subprocess.Popen(  # noqa: S603 - a fixed program, run by this interpreter
         [sys.executable, "-S", "-E", "-s", str(GUARD), str(lock.absolute()), *more],

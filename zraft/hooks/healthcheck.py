@@ -37,20 +37,14 @@ class CheckSettings(msgspec.Struct, frozen=True):
     """Number of failures in a row that make a fit node unfit."""
     user: Mapping[str, Any] | None = None
     env: Mapping[str, str] = {}
-    """These two come from `ScriptEnvironment`."""
+    """The configured environment variables. Like `user`, they come from `ScriptEnvironment`."""
 
 
 class HealthCheck:
     """Runs the health check. Only `close` blocks.
 
-    If its guard ends, this counts as a failure, and the next run gets a new guard.
-
-    Parameters
-    ----------
-    settings
-        Settings of the check.
-    lock
-        The lock file shared by all guards of this check; it prevents two of their scripts from running at once.
+    If its guard ends, this counts as a failure, and the next run gets a new guard. All these guards share the file
+    `lock`, which prevents two of their scripts from running at once.
     """
 
     def __init__(self, settings: CheckSettings, lock: Path) -> None:
@@ -67,11 +61,11 @@ class HealthCheck:
 
     @property
     def deadline(self) -> float:
-        """When to call `turn` next."""
+        """When the next health check is due, so that `turn` must be called."""
         return self._state.deadline
 
     def turn(self, now_ms: float) -> bool:
-        """Handle the reports of the check, and start the next run if it is due; return whether the fitness has changed.
+        """Handle the check's reports, and start the next run if due; return whether the node's health has changed.
 
         Must be called in each turn of the event loop, hence at least once per heartbeat.
         """
@@ -110,20 +104,14 @@ class HealthCheck:
 
 
 class CheckState:
-    """Decides when the next run is due, and whether the node is fit. No I/O.
-
-    Parameters
-    ----------
-    settings
-        Settings of the check.
-    """
+    """Decides when the next health check is due, and whether the node is fit to lead. No I/O."""
 
     def __init__(self, settings: CheckSettings) -> None:
         self._settings = settings
         self.fit = True
         """Whether the node may lead; true until the check has failed often enough."""
         self.deadline = 0.0
-        """When to call `tick` next."""
+        """When the next health check is due, so that `tick` must be called."""
         self._seq = 0
         """Number of the newest run."""
         self._running = False

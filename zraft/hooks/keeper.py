@@ -1,6 +1,7 @@
 """Runs `hooks/guard/keeper.py` for guards of version 0.1.0, which start their keepers from this path.
 
-Such a guard may still be running when a newer version is installed over it. Without this file, none of its scripts could start.
+Such a guard may still be running when a newer version is installed over it. Without this file, none of its scripts
+could start.
 """
 
 import os
@@ -8,4 +9,4 @@ import sys
 
 if __name__ == "__main__":
     PROGRAM = os.path.join(os.path.dirname(os.path.abspath(__file__)), "guard", "keeper.py")
-    os.execv(sys.executable, [sys.executable, "-S", "-E", "-s", PROGRAM, *sys.argv[1:]])  # noqa: S606 - our own program, and no shell
+    os.execv(sys.executable, [sys.executable, "-S", "-E", "-s", PROGRAM, *sys.argv[1:]])  # noqa: S606 - no shell

@@ -12,15 +12,15 @@ OUTPUT_MAX = 200
 
 
 class LastRun:
-    """Follows the reports of the guard about runs of scripts."""
+    """Tracks the state and the last output of the newest `leader` script, from the guard's reports."""
 
     def __init__(self) -> None:
         self._lines: dict[int, str] = {}
-        """By run: its last line of output that is not empty."""
+        """The last non-empty line of output, by run number."""
         self._leader: ScriptRun | None = None
         """The newest run of the `leader` script."""
         self._changed_at = 0.0
-        """When that run got its present state."""
+        """When the newest `leader` run last changed its state."""
 
     def reported(self, seq: int, event: str, term: Term, report: Mapping[str, Any], now_ms: float) -> str:
         """Handle a report; return the last line of output if the run has ended without success."""

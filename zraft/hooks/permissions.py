@@ -1,7 +1,7 @@
-"""Finds out whether other users could replace a script, and says in one line how to mend that.
+"""Finds out whether other users could replace a script, and says in one line how to fix that.
 
-A user who can write a script, or replace it through one of the directories and links on its path, can run any command as
-the user of the node. So the whole path is checked, not only the file.
+A user who can write a script, or replace it through one of the directories and links on its path, can run any command
+as the user of the node. So the whole path is checked, not only the file.
 """
 
 import os
@@ -12,14 +12,14 @@ from typing import NamedTuple
 
 WITHOUT_MODES = "on a file system without modes, set hooks.check_permissions to false"
 ON_READ_ONLY_MOUNT = (
-    "that cannot be changed on a read-only mount; if you trust all who can change its source, set hooks.check_permissions to"
-    " false (ZRAFT_HOOKS_CHECK_PERMISSIONS=false)"
+    "that cannot be changed on a read-only mount; if you trust all who can change its source,"
+    " set hooks.check_permissions to false (ZRAFT_HOOKS_CHECK_PERMISSIONS=false)"
 )
 MAKE_EXECUTABLE = "chmod +x"
 _LINKS_MAX = 40
 """Limit of links on one path, as in the kernel."""
 _NAMED_MAX = 3
-"""So many flaws are described; the command mends all."""
+"""How many permission problems a message lists; the suggested command fixes all."""
 
 
 class Flaw(NamedTuple):
@@ -28,12 +28,12 @@ class Flaw(NamedTuple):
     text: str
     path: str
     fix: str
-    """The command that mends it, without the path."""
+    """The shell command that fixes the flaw, without the path."""
     is_error: bool = True
 
 
 def flaws_of(script: str, trusted: Collection[int]) -> Iterator[Flaw]:
-    """Yield the flaws on the way to a script that exists; `trusted` has the user ids that may own its parts."""
+    """Yield the unsafe owners and modes along an existing script's path; `trusted` has the permitted owners' ids."""
     for step in steps_to(script):
         info, user = os.lstat(step), os.geteuid()
         name = f"directory {step}" if stat.S_ISDIR(info.st_mode) else step
@@ -51,7 +51,7 @@ def flaws_of(script: str, trusted: Collection[int]) -> Iterator[Flaw]:
 
 
 def describe(flaws: Iterable[Flaw]) -> str:
-    """Return what is wrong, errors first, and one command that mends all of it."""
+    """Return what is wrong, errors first, and one command that fixes all of it."""
     found = sorted(dict.fromkeys(flaws), key=lambda flaw: not flaw.is_error)
     texts = [flaw.text for flaw in found[:_NAMED_MAX]]
     if len(found) > _NAMED_MAX:

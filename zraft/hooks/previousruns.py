@@ -19,9 +19,9 @@ from zraft.wire.events import Event
 from zraft.wire.scriptlease import Notice
 
 ORPHAN = "hooks.orphan"
-"""Reports that a guard has written after its node had died: one JSON object per line, with all facts about the run."""
+"""The file for a guard's reports after its node has died: one JSON object per line, with all facts about the run."""
 LOCK = "hooks.lock"
-"""Locked while any process of a script may be left."""
+"""The file that is locked while any process of a script may be left."""
 OVER = ("ended", "killed", "failed")
 """States of a run that has ended, successfully or not."""
 _NEVER_RAN = ("skipped", "failed")
@@ -30,26 +30,23 @@ _RESULT_FIELDS = ("exit_code", "signal", "reason", "duration_ms")
 
 
 class PreviousRuns(NamedTuple):
-    """What earlier processes of this node have left."""
+    """The interrupted scripts and ended script leases that earlier processes of this node have left."""
 
     interrupted: bool
     """A `leader` script has run, and no cleanup script has ended after it."""
     alone: list[dict[str, Any]]
-    """Data of the `hook` events that only the guard saw."""
+    """Data of the `hook` events that the guard recorded after its node had died."""
     released: Notice | None
-    """Proof that nothing is left of the last lease of this node; None if its cleanup was cut short."""
+    """Proof that this node's last script lease has ended; None if its cleanup was cut short."""
     unbounded: Notice | None
-    """Proof for the last lease without a deadline. It becomes valid once a cleanup script has ended in this process."""
+    """Proof of release for the last lease without a deadline; valid once a cleanup has ended in this process."""
 
 
 def read_previous_runs(recorded: Iterable[Event], directory: Path, *, cleans: bool = True) -> PreviousRuns:
-    """Return what earlier processes have left, and delete the reports that the guard wrote alone.
+    """Read what became of the scripts of earlier node processes, and delete the reports of an orphaned guard.
 
-    Parameters
-    ----------
-    cleans
-        Whether a cleanup script runs when the node starts. If not, a lease has ended as soon as no process of its
-        script is left.
+    `cleans` says whether a cleanup script runs when the node starts. If not, a lease has ended as soon as no process of
+    its script is left.
 
     Raises
     ------

@@ -68,7 +68,7 @@ REASONS = (
 PASSED_THROUGH = ("PATH", "HOME", "USER", "LOGNAME", "LANG", "TZ", "TMPDIR")
 """Variables of the node's environment that a script gets, together with ``LC_*``."""
 FINDING = ("ZRAFT_DISCOVERY_DNS", "ZRAFT_DISCOVERY_PORT", "ZRAFT_SECURITY_SECRET_FILE")
-"""If the first is set, a script gets these too: its commands find the cluster by them."""
+"""The DNS discovery variables, passed on if the first is set, so that a script's zraft commands find the cluster."""
 _CALLS_ZRAFT = re.compile(rb"^[^#\n]*\bzraft}?\"? +[a-z](?!.*--config)", re.MULTILINE)
 _SEARCHED_BYTES = 1 << 14
 _FIRST_LINE_BYTES = 256
@@ -79,11 +79,11 @@ class Mode(StrEnum):
     """How long a `leader` script runs compared with the script lease."""
 
     ANY = "any"
-    """It may exit by itself, or run until the lease ends."""
+    """The script may exit by itself, or run until the lease ends."""
     ONESHOT = "oneshot"
-    """It exits by itself within its timeout. Its effects last until the `follower` script has undone them."""
+    """The script exits by itself within its timeout. Its effects last until the `follower` script has undone them."""
     SERVICE = "service"
-    """It runs until the lease ends. An earlier exit is a failure."""
+    """The script runs until the lease ends. An earlier exit is a failure."""
 
 
 class OnFailure(StrEnum):
@@ -94,7 +94,7 @@ class OnFailure(StrEnum):
     RETRY = "retry"
     """The script runs again on this node, after a delay."""
     IGNORE = "ignore"
-    """Nothing."""
+    """The node stays leader, and does not run the script again."""
 
 
 class Program(msgspec.Struct, frozen=True):
@@ -116,7 +116,7 @@ class Program(msgspec.Struct, frozen=True):
     """Whether the script is an unchanged default script of zraft."""
     is_mode_given: bool = True
     path_env: Mapping[str, str] = {}
-    """As in `ScriptEnvironment`."""
+    """The environment variables that put ``zraft`` on the script's PATH."""
 
 
 class HookSettings(msgspec.Struct, frozen=True):
@@ -126,7 +126,7 @@ class HookSettings(msgspec.Struct, frozen=True):
     cluster: str
     """Name of the cluster."""
     programs: Mapping[str, Program]
-    """By event. An event without an entry runs nothing."""
+    """The script for each event. An event without an entry runs nothing."""
     grace_ms: int
     """Time between SIGTERM and SIGKILL."""
     base_env: Mapping[str, str]
@@ -139,7 +139,7 @@ class HookSettings(msgspec.Struct, frozen=True):
     yield_after_ms: int = 1_000
     """How long a `leader` script may run after the last heartbeat round that a quorum answered was sent."""
     kill_margin_ms: int = 500
-    """Largest permitted delay of the guard."""
+    """How late the guard may be in killing a script."""
     clock_drift_max: float = 0.1
     """Largest permitted deviation of a clock rate."""
     interrupted: bool = False
@@ -165,7 +165,7 @@ class HookSettings(msgspec.Struct, frozen=True):
 
     @property
     def cleaner(self) -> str | None:
-        """The event whose script the lease has time for, to undo a ``oneshot``; None in other modes, or without such a script.
+        """The event of the cleanup script that `handover_ms` allows time for; None unless one undoes a ``oneshot``.
 
         `follower` and `stop` never both run, so this is the one with the longer timeout.
         """
@@ -177,7 +177,7 @@ class HookSettings(msgspec.Struct, frozen=True):
 
 
 def hook_settings(config: Config, node_id: NodeId, endpoints: Mapping[NodeId, str]) -> HookSettings:
-    """Return the settings of `node_id`. `endpoints` holds the client endpoint of each node, and may change later.
+    """Return the hook settings of `node_id`. `endpoints` has each node's client endpoint, and may change later.
 
     Raises
     ------
@@ -242,12 +242,9 @@ class RunContext(msgspec.Struct, frozen=True):
 def run_order(
     settings: HookSettings, event: str, seq: int, now: RunContext, *, follows: int | None = None
 ) -> dict[str, Any]:
-    """Return the order to run the script of `event` as run number `seq`.
+    """Return the message that tells the guard to run the script of `event` as run number `seq`.
 
-    Parameters
-    ----------
-    follows
-        Number of the `leader` run that this run cleans up after.
+    `follows` is the number of the `leader` run that this run cleans up after.
     """
     assert now.reason in REASONS, f"unknown reason: {now.reason}"
     program = settings.programs[event]
@@ -300,7 +297,7 @@ def _is_passed_on(name: str) -> bool:
 
 
 def with_bundled(config: Config) -> Config:
-    """Return the configuration with the bundled scripts in place of those copies of them that `check_hooks` would refuse."""
+    """Return the configuration with bundled scripts in place of any copies of them that `check_hooks` refuses."""
     changed: dict[str, HookProgram] = {}
     for event in HOOK_EVENTS:
         program = config.hooks.program(event)
@@ -343,7 +340,7 @@ def _origin(config: Config, option: str) -> tuple[str, str]:
 def _check_environment(
     program: HookProgram | HookCheck, config_path: str, script: _Script, errors: list[str], warnings: list[str]
 ) -> _Script:
-    """Add the errors and warnings for the user, directory and variables of a script; return it with that user trusted."""
+    """Check a script's user, directory and variables; return the script with that user as a trusted owner."""
     option, where = script.option, f" (in {script.config_path})" if script.config_path else ""
     account, cwd = None, program.cwd if isinstance(program, HookProgram) else None
     try:
@@ -381,18 +378,11 @@ def _calls_zraft(script: _Script) -> bool:
 def check_script(
     path: str, option: str, config_path: str = "", trusted: tuple[int, ...] = ()
 ) -> tuple[list[str], list[str]]:
-    """Return the errors that forbid running `path`, and the warnings; each is one line.
+    """Return the errors that forbid running the script at the absolute `path`, and the warnings; each is one line.
 
-    Parameters
-    ----------
-    path
-        Absolute path of the script.
-    option
-        The option, variable or flag that names the script, such as ``hooks.leader``.
-    config_path
-        The file that contains the option.
-    trusted
-        User ids that may own the script and the directories of its path; by default root and the user of this process.
+    `option` is the option, variable or flag that names the script, such as ``hooks.leader``, and `config_path` is its
+    file. `trusted` has the user ids that may own the script and the directories of its path; by default root and the
+    user of this process.
     """
     return _check_scripts([_Script(path, option, config_path, trusted)], checks_permissions=True)
 
@@ -424,7 +414,7 @@ def _flaws(script: _Script) -> list[Flaw]:
 
 
 def _named(scripts: list[_Script]) -> str:
-    """Return scripts for a message, with their options and their file."""
+    """Format scripts for a message, with their options and their configuration file."""
     file = max(script.config_path for script in scripts)
     return ", ".join(f"{script.option}: {script.path}" for script in scripts) + (f" (in {file})" if file else "")
 
@@ -440,8 +430,8 @@ def _command_line_error(script: _Script) -> str | None:
         return None
     line = json.dumps(" ".join([written, *map(shlex.quote, script.arguments)]), ensure_ascii=False)
     return (
-        "there is no such file; zraft uses no shell or PATH, and adds arguments, so correct the path, or write a command"
-        f" as run: [/bin/sh, -c, {line}]"
+        "there is no such file; zraft uses no shell or PATH, and adds arguments, so correct the path,"
+        f" or write a command as run: [/bin/sh, -c, {line}]"
     )
 
 

@@ -1,4 +1,4 @@
-"""Runs the ``-- CMD`` of ``zraft lock``, ``zraft leader --watch`` and ``zraft kv watch`` under a guard: `guard/command.py`."""
+"""Runs the ``-- CMD`` of ``zraft lock``, ``zraft leader --watch`` and ``zraft kv watch`` under `guard/command.py`."""
 
 import os
 import selectors
@@ -25,7 +25,7 @@ Leftovers = Literal["end", "spare", "wait"]
 """What the guard does with the processes that a command leaves behind."""
 _STOPPING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 _LOOK_MS = 100
-"""How often to look for `WAITING` after one of those signals."""
+"""How often to check, after a stop signal, whether the guard only waits for background processes."""
 _EXIT_S = 1.0
 """How long `Runner.close` waits after SIGKILL. The guard goes on alone with a process that it may not kill."""
 
@@ -34,7 +34,7 @@ class Result(NamedTuple):
     """How a run has ended."""
 
     how: str
-    """The first word of the guard's report; empty if the guard was killed."""
+    """How the command ended: ``exit``, ``signal``, ``lost`` or ``failed``; empty if the guard was killed."""
     number: int = 0
     """The exit code, or the signal."""
     reason: str = ""
@@ -52,18 +52,11 @@ class Result(NamedTuple):
 
 
 class Runner:
-    """Runs a command. The guard starts at once, and the command at `begin`. `close` ends both.
+    """Runs a command under a guard process. The guard starts at once, and the command at `begin`. `close` ends both.
 
-    The command gets the descriptors, environment, signal mask and ignored signals that this process has inherited.
-
-    Parameters
-    ----------
-    command
-        The program, found on PATH, and its arguments.
-    has_input
-        False gives it an empty standard input, unless `begin` has one.
-    has_terminal
-        False runs it in another session, which Ctrl-C does not reach.
+    The command is found on PATH. It gets the descriptors, environment, signal mask and ignored signals that this
+    process has inherited. Without `has_input` its standard input is empty, unless `begin` gives one. Without
+    `has_terminal` it runs in another session, which Ctrl-C does not reach.
     """
 
     def __init__(
@@ -76,9 +69,8 @@ class Runner:
         its_orders, orders = os.pipe()
         reports, its_reports = os.pipe()
         self._orders, self._reports = os.fdopen(orders, "wb", 0), os.fdopen(reports, "rb", 0)
-        self._blocked = signal.pthread_sigmask(
-            signal.SIG_BLOCK, signal.valid_signals()
-        )  # Until the guard handles them.
+        # Signals stay blocked in the guard until it handles them.
+        self._blocked = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         try:
             self._guard = subprocess.Popen(  # noqa: S603 - the user's own command, and no shell
                 [sys.executable, "-S", "-E", "-s", GUARD, *map(str, (its_orders, its_reports, grace_ms)), *command],
@@ -94,16 +86,16 @@ class Runner:
 
     @property
     def is_ready(self) -> bool:
-        """Whether the guard waits for `begin`. After a run without a lock it mostly does, which saves its start."""
+        """Whether the guard is alive and idle. After a run without a lock it mostly is, which saves a new start."""
         return not self._is_running and self._guard.poll() is None
 
     def begin(self, variables: Mapping[str, str | bytes], data: bytes | None = None) -> None:
-        """Start the command without a lock, with these variables, and `data` as its input. What it leaves behind stays."""
+        """Start the command without a lock, with `data` as its input. Its background processes may outlive it."""
         orders = [f"variable {(name.encode() + b'=' + os.fsencode(text)).hex()}" for name, text in variables.items()]
         self._begin(*orders, *([] if data is None else [f"input {data.hex()}"]), "begin - inf spare again")
 
     def begin_locked(self, token: int, until_ms: float, *, has_own_group: bool, leftovers: Leftovers) -> None:
-        """Start it with a deadline, a time of `boot_ms`. Nothing of it is left by then."""
+        """Start the command under a lock, with its fencing token. It is killed by `until_ms`, a time of `boot_ms`."""
         self._has_own_group, self._until_ms = has_own_group, until_ms
         self._begin(f"begin {token} {until_ms}{' group' * has_own_group} {leftovers}")
         os.set_blocking(self._orders.fileno(), False)  # The guard reads at once; if not, the lock must not wait for it.
@@ -113,7 +105,7 @@ class Runner:
         self._order("\n".join([f"blocked {' '.join(f'{number:d}' for number in self._blocked)}", *orders]))
 
     def extend(self, until_ms: float) -> None:
-        """Move the deadline; any thread may."""
+        """Extend the deadline by which the command is killed. Thread-safe."""
         self._until_ms = max(self._until_ms, until_ms)
         self._order(f"until {until_ms}")
 
@@ -138,9 +130,10 @@ class Runner:
         return not data or self._report.endswith(READY.encode())
 
     def supervise(self, signals: SignalQueue, margin_ms: float, on_long_wait: Callable[[], None]) -> Result:
-        """Pass signals on until the run has ended. Kill a guard that is late by half of the margin: it is stopped, or hangs.
+        """Forward signals to the command until it has ended, and return its result.
 
-        A signal to stop also ends the wait for background processes. If that wait lasts, `on_long_wait` is called once.
+        A guard that misses the deadline by half of the margin is killed: it is stopped, or hangs. A stop signal also
+        ends the wait for background processes. If that wait lasts, `on_long_wait` is called once.
         """
         stop, has_told = 0, False
         while self._guard.poll() is None:
@@ -186,7 +179,7 @@ class Runner:
         return Result(how, int(number or 0), reason, WAITING in report)
 
     def close(self) -> None:
-        """End what still runs, and wait for that. An exception, as from a second Ctrl-C, cuts the grace period short."""
+        """End the command and its guard, and wait. An exception, as from a second Ctrl-C, ends the grace period."""
         try:
             if not self._is_running:
                 self._guard.kill()

@@ -45,7 +45,7 @@ CANNOT_RUN = (126, 127)
 """Exit codes of a script that cannot be run at all."""
 RETRY_DELAY_LOWER_MS = 1_000.0
 RETRY_DELAY_UPPER_MS = 300_000.0
-"""Delay after a failure of the `leader` script; doubles from the lower to the upper value."""
+"""The backoff after a failure of the `leader` script; doubles from the lower to the upper value."""
 _STATES = {"started": "started", "output": "output", "exited": "output", "dropped": "output", "stuck": "output"}
 _NOT_FAILURES = ("end", "replaced", "stop", "deadline", "node_died")
 """Reasons for ending a script that are not failures of the script."""
@@ -94,7 +94,7 @@ class HookScheduler:
         self._leader: NodeId | None = None
         """The last known leader."""
         self._leader_before: NodeId | None = None
-        """The leader before that."""
+        """The leader before the last known one."""
         self._seq = 0
         """Number of the last ordered run."""
         self._active: dict[int, _OrderedRun] = {}
@@ -102,26 +102,28 @@ class HookScheduler:
         self._automatic_cleanup: dict[int, _OrderedRun] = {}
         """The cleanup run that the guard may start by itself after the newest `leader` run."""
         self._notifications: dict[str, RunContext] = {}
-        """By event: the newest `candidate` and `leader_changed` run not ordered yet.
-        They have the lowest priority, and wait until no run is active."""
+        """The newest pending run of the `candidate` and `leader_changed` scripts, by event.
+
+        They have the lowest priority, and wait until no run is active.
+        """
         self._campaigned: Term = 0
         """The newest term in which `candidate` was due."""
         self.is_stopping = False
-        """The node gives up leadership in order to stop. The end of its leadership is then the time for `stop`."""
+        """Whether the node is stepping down to shut down. The `stop` script then runs when its leadership ends."""
         self._stopped = False
         """`stop` was called; later changes of role have no effect."""
         self._retry_delay_ms = RETRY_DELAY_LOWER_MS
-        """Delay after the next failure."""
+        """The backoff after the next failure of the `leader` script."""
         self._retry_at: float | None = None
         """When the failed `leader` script may run again; infinite if it cannot be run at all."""
         self._retries_here = False
         """The failed script is to run again on this node, not on another one."""
         self._retry_is_due = False
-        """The delay has passed, and the script has not run since."""
+        """Whether the backoff has passed, and the failed `leader` script has not run since."""
         self._wants_transfer = False
         """The script has failed, and leadership should be transferred."""
         self._failed_term: Term = 0
-        """The term in which it failed so; 0 if the script was run again since."""
+        """The term in which a failed `leader` script asked for a transfer; 0 if the script has run again since."""
         self.failure = ""
         """How the `leader` script failed last, such as ``exit code 1``."""
         self.cleanup_failure = ""
@@ -185,11 +187,11 @@ class HookScheduler:
 
     @property
     def deadline(self) -> float:
-        """When to call `observe` next, if nothing changes before."""
+        """When the failed `leader` script's backoff ends, so that `observe` must be called; otherwise infinite."""
         return float("inf") if self._retry_at is None or self._stopped else self._retry_at
 
     def observe(self, now: NodeRole, now_ms: float) -> list[dict[str, Any]]:
-        """Return the orders that are due for this role: none after `stop`, and hardly any while scripts are paused."""
+        """Return the guard's orders to run or end scripts for this role: none after `stop`, hardly any in a pause."""
         if self._stopped:
             return []
         self._observe_leader(now)
@@ -343,7 +345,7 @@ class HookScheduler:
             self._notifications[event] = self._context(self._role, now)
 
     def _next_notification(self) -> list[dict[str, Any]]:
-        """Return the order of one notification if no run is active, so that it never replaces another run."""
+        """Return the order for a `candidate` or `leader_changed` script, but only if it would replace no run."""
         event = next(iter(self._notifications), None)
         if event is None or self._active:
             return []
@@ -369,22 +371,14 @@ def _report_text(report: Mapping[str, Any]) -> str:
 
 
 def free_from(held: HeldLease | None, since_ms: float, shown: bool, others: Collection[NodeId], drift: float) -> float:
-    """Return the time from which a leader may acquire the script lease.
+    """Return the time from which a leader may acquire the script lease, given the last lease in the log, `held`.
 
-    Parameters
-    ----------
-    held
-        The last lease in the log.
-    since_ms
-        When the last lease ended at the latest, by this leader's clock: when this leader won, or later, when it noticed
-        that the holder was removed.
-    shown
-        A notice proves that nothing is left of the script of that lease.
-    others
-        The other members. An old lease of this node itself never causes an endless wait, because the lock of its guards
-        keeps its scripts apart.
-    drift
-        The largest deviation of a clock rate (`clock_drift_max`).
+    `since_ms` is when that lease ended at the latest, by this leader's clock: when this leader won, or later, when it
+    noticed that the holder was removed. `shown` says that a notice proves that nothing is left of the lease's script.
+    `drift` is `clock_drift_max`.
+
+    `others` are the other members. An old lease of this node itself never causes an endless wait, because the lock of
+    its guards keeps its scripts apart.
     """
     if held is None or shown:
         return since_ms
@@ -395,7 +389,7 @@ def free_from(held: HeldLease | None, since_ms: float, shown: bool, others: Coll
 
 
 class Part(NamedTuple):
-    """One part of the time that the next leader waits at most."""
+    """One named part of the longest time that the next leader waits before it runs its script."""
 
     what: str
     ms: int
@@ -412,13 +406,13 @@ def parts(settings: HookSettings) -> list[Part]:
 
 
 def waits_ms(settings: HookSettings) -> int:
-    """Return the longest wait of the next leader in ms, measured by a clock whose rate may differ."""
+    """Return how long the next leader waits at most before it runs its script, allowing for clock drift."""
     drift = settings.clock_drift_max
     return math.ceil(settings.handover_ms * (1 + drift) / (1 - drift))
 
 
 def sentence(settings: HookSettings) -> str:
-    """Return a sentence that explains how long the next leader waits."""
+    """Return a sentence that explains how long the next leader waits before it runs its script."""
     total = " + ".join(f"{part.what} {part.ms:,} ms" for part in parts(settings))
     handover, drift = settings.handover_ms, settings.clock_drift_max
     unless = "unless a notice proves earlier that nothing is left"

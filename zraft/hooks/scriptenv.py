@@ -12,9 +12,9 @@ from zraft.hooks.permissions import steps_to
 from zraft.system.disk import has_acl
 
 ENV_FILE_BYTES_MAX = 1 << 16
-"""Of the variables in an `env_file`. Each order to the guard carries them."""
+"""The size limit for the variables in an `env_file`. Each order to the guard carries them."""
 _SHIM_DIRECTORY = os.path.join(os.path.dirname(os.path.abspath(__file__)), "bin")
-"""Has only ``zraft``. The directory of a virtual environment would also bring its ``python`` and ``pip``."""
+"""A directory for PATH with only ``zraft``. That of a virtual environment would also bring ``python`` and ``pip``."""
 _SHELL_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where a shell searches without a PATH."""
 
@@ -34,7 +34,7 @@ class Account(NamedTuple):
         return {"HOME": self.home, "USER": self.name, "LOGNAME": self.name}
 
     def obstacles(self, path: str, right: int = os.X_OK) -> list[str]:
-        """Return what keeps the user from a path: the directories on the way, and the path itself without that right.
+        """Return the directories on the way to `path` that the user cannot enter, and the file if `right` is denied.
 
         Checks only modes; access control lists may permit more.
         """
@@ -71,14 +71,14 @@ def account_of(name: str | None) -> Account | None:
 
 
 class ScriptEnvironment(NamedTuple):
-    """What a script is started with."""
+    """The user, working directory and environment variables of a script."""
 
     account: Account | None
     cwd: str | None
-    """None for the directory of the configuration."""
+    """The script's working directory; None for the directory of the configuration."""
     env: dict[str, str]
     path_env: dict[str, str]
-    """The variables with which it finds ``zraft``; they beat `env`."""
+    """The variables that put ``zraft`` on the script's PATH; they override `env`."""
 
     @classmethod
     def of(cls, program: HookProgram | HookCheck, config_path: str) -> "ScriptEnvironment":

@@ -1,7 +1,7 @@
 """Tells the user how long the next leader waits for a stop script, if the leader script has no mode. No I/O.
 
-Such a script counts as a start script once it has exited by itself. The guard then withholds its proof until the cleanup has
-ended. But the script lease has no time for a cleanup, so a slow one overlaps with the next leader's script.
+Such a script counts as a start script once it has exited by itself. The guard then withholds its proof until the
+cleanup has ended. But the script lease has no time for a cleanup, so a slow one overlaps with the next leader's script.
 """
 
 from collections.abc import Iterable, Mapping
@@ -15,8 +15,8 @@ from zraft.hooks.scheduler import waits_ms
 
 _FIX = "set mode: oneshot in hooks.leader (--leader-mode oneshot)"
 _INTERRUPTED = (
-    "the leader script was ended before it could exit as in its last run, so the next leader has not waited for the cleanup;"
-    f" if it starts a job, {_FIX}"
+    "the leader script was ended before it could exit as in its last run,"
+    f" so the next leader has not waited for the cleanup; if it starts a job, {_FIX}"
 )
 
 
@@ -25,40 +25,40 @@ def describe_bound(settings: HookSettings) -> str:
     if settings.lasting is not None:
         return ""
     return (
-        "after the leader script has exited by itself, the next leader waits for the follower or stop script, but at most"
-        f" {waits_ms(settings):,} ms ({waits_ms(settings) / 1_000:.1f} s); if that script can take longer, or a handover"
-        f" can interrupt the leader script, {_FIX}"
+        "after the leader script has exited by itself, the next leader waits for the follower or stop script,"
+        f" but at most {waits_ms(settings):,} ms ({waits_ms(settings) / 1_000:.1f} s);"
+        f" if that script can take longer, or a handover can interrupt the leader script, {_FIX}"
     )
 
 
 class StartStopWatch:
-    """Follows the `hook` events of one node."""
+    """Watches a node's `hook` events, to warn if a leader script without a mode needs ``mode: oneshot``."""
 
     def __init__(self, settings: HookSettings) -> None:
         self._settings = settings
         self._applies = settings.lasting is None
         self.advice = ""
-        """`describe_bound`, once the leader script has exited by itself."""
+        """Advice on how long the next leader waits for a cleanup; set once the leader script has exited by itself."""
         self._is_logged = False
         self._has_succeeded = False
         """Whether the last leader run has exited with code 0, as a start script does."""
         self._was_interrupted = False
-        """Whether the run after such a run was ended by the guard."""
+        """Whether the guard has killed a leader script whose previous run had exited with code 0."""
         self._needs_cleanup = False
         self._cleanup = "", inf
-        """The event of the cleanup that runs, and its start."""
+        """The event name and the start time of the running cleanup script."""
         self._slow = ""
-        """The event of a cleanup that has outlasted the bound."""
+        """The event name of a cleanup script that took longer than the next leader waits."""
 
     def take_over(self, past: Iterable[Mapping[str, Any]]) -> None:
-        """Take in the events of earlier processes, since a `stop` script ends with its node. Their last cleanup counts."""
+        """Replay earlier processes' `hook` events, as a `stop` script ends with its node. The last cleanup counts."""
         for event in past:
             self._slow = "" if self._needs_cleanup else self._slow
             self.observe(event, inf, leads=False)
         self._is_logged = self._was_interrupted = False
 
     def observe(self, event: Mapping[str, Any], now_ms: float, *, leads: bool) -> str:
-        """Take in the data of an event; return a warning for the log, or an empty text."""
+        """Handle the data of a `hook` event; return a warning for the log, or an empty text."""
         name, state = event.get("event", ""), event.get("state")
         program = self._settings.programs.get(name)
         if not self._applies or program is None or event.get("hook") != program.argv[0]:
@@ -83,12 +83,12 @@ class StartStopWatch:
         return ""
 
     def warning(self, now_ms: float) -> str:
-        """Return a warning if a cleanup outlasts the bound, or a start script was interrupted; otherwise an empty text."""
+        """Return a warning if a cleanup outlasts the next leader's wait or a start script was killed; else ""."""
         name, began_ms = self._cleanup
         slow = self._slow or (name if name and now_ms - began_ms > waits_ms(self._settings) else "")
         if not slow:
             return _INTERRUPTED if self._was_interrupted else ""
         return (
-            f"the {slow} script has taken longer than the {waits_ms(self._settings):,} ms that the next leader waits, so"
-            f" the job may have run on two nodes at once; {_FIX}"
+            f"the {slow} script has taken longer than the {waits_ms(self._settings):,} ms that the next leader"
+            f" waits, so the job may have run on two nodes at once; {_FIX}"
         )

@@ -5,16 +5,16 @@ import re
 from zraft.raft.types import Schema, Schemas
 
 EXACT = "the codec of zraft 0.11"
-"""Is in the edition of each class from feature level 6 on. Until it is in force, the `legacy` codec is used."""
+"""The exact codec's name in each schema from feature level 6 on. Until it is enabled, the `legacy` codec is used."""
 GRAPHS = "the codec of zraft 0.12"
-"""The same from feature level 7 on; see `Rules.is_current`."""
+"""The name for graphs and the newer types in each schema from feature level 7 on; see `Rules.is_current`."""
 AS = " as "
-"""In an `Schema`, joins the name of a field or argument and a kind of value that it takes."""
+"""In a `Schema`, joins the name of a field or argument and a kind of value that it takes."""
 AS_ANYTHING = f"{AS}anything"
-"""Follows the name of one that has `Any` in its hint."""
+"""In a `Schema`, follows the name of a field or argument that has `Any` in its annotation."""
 AS_DEFAULT = f"{AS}optional with"
 AS_FIELDS = f"{AS_DEFAULT} the fields "
-"""Precedes a default with records, without their fields that have a default. So the records may gain fields."""
+"""In a `Schema`, precedes a default with records. Fields at their default are omitted, so records may gain fields."""
 AS_VARYING = f"{AS}optional, with another default each time"
 
 _WIDER = {"['\"].*": "str", r"-?\d+": "int", "True|False": "bool", "a tuple of .*": "list", r"\(.*": "dict"}
@@ -22,12 +22,12 @@ _WIDER = {"['\"].*": "str", r"-?\d+": "int", "True|False": "bool", "a tuple of .
 
 
 def wider_kind(kind: str) -> str:
-    """Return the kind of value in an `Schema` that includes another; empty if there is none."""
+    """Return the wider kind of value that includes `kind`, such as ``int`` for ``3``; empty if there is none."""
     return next((name for pattern, name in _WIDER.items() if re.fullmatch(pattern, kind)), "")
 
 
 def missing_from(own: Schema, other: Schema) -> list[str]:
-    """Return, in words, what `other` has and `own` lacks. A class within it may have gone as a whole."""
+    """Return, in words, what `other` has and `own` lacks. A record class that was removed as a whole does not count."""
     if own == other:
         return []
     names = own.all_names
@@ -50,7 +50,7 @@ def missing_from(own: Schema, other: Schema) -> list[str]:
 
 
 def _may_cover(own: Schema, owner: str, kind: str, other: Schema) -> bool:
-    """Return whether a field or argument takes a kind of value that includes a kind of another edition."""
+    """Return whether the field or argument `owner` has a wider type in `own` that may include `kind` of `other`."""
     has_new_row = any(
         each.startswith((f"{owner}{AS}(", f"{owner}{AS}a tuple of")) for each in own.all_names - other.all_names
     )

@@ -71,7 +71,7 @@ class KillRounds:
         self.due_ms: float | None = None
         """When the next round is due."""
         self.began = False
-        """The first round has been carried out."""
+        """Whether the first round of SIGKILL has been sent."""
         self._pause_ms = 0.0
         """Pause before the next round; 0 before the first."""
         self._seen: set[int] = set()
@@ -80,12 +80,12 @@ class KillRounds:
         """When to report the remaining processes."""
 
     def begin(self, at_ms: float) -> None:
-        """Start the rounds at that time, or at an earlier one that was set before."""
+        """Schedule the first SIGKILL for `at_ms`, unless an earlier time is set."""
         if not self.began:
             self.due_ms = at_ms if self.due_ms is None else min(self.due_ms, at_ms)
 
     def act(self, now_ms: float, spared: Container[int] = ()) -> list[int]:
-        """Carry out a round if one is due. Return the remaining processes once, when it is time to report them."""
+        """Send a round of SIGKILL if one is due. Return the surviving processes once, after `STUCK_AFTER_MS`."""
         if self.due_ms is None or now_ms < self.due_ms:
             return []
         self.began = True

@@ -1,8 +1,8 @@
-"""The guard of a ``-- CMD``: it ends the command when the program that wants it has gone, or before its lock passes on.
+"""The guard of a ``-- CMD``: it ends the command when the calling program has gone, or before its lock expires.
 
-`hooks/runner.py` starts it with ``python -S -E -s command.py ORDERS REPORTS GRACE_MS COMMAND ARGUMENTS...``. The first two are
-descriptors of pipes. The command stays in the session and process group in which the guard has started, so it keeps the
-terminal. The guard of a lock leaves them, so that no signal of the terminal stops it.
+`hooks/runner.py` starts it with ``python -S -E -s command.py ORDERS REPORTS GRACE_MS COMMAND ARGUMENTS...``. The first
+two are descriptors of pipes. The command stays in the session and process group in which the guard has started, so it
+keeps the terminal. The guard of a lock leaves them, so that no signal of the terminal stops it.
 
 Where descendants cannot be found, or the runner cannot tell which signals come from the terminal, the command leads a
 process group instead, and takes the terminal. It then reports ``group PID`` in a line before it begins.
@@ -19,13 +19,15 @@ Orders, a line each. The first three may come before ``begin``, and the last thr
 ``end``           end the command now
 ================  ============================================================================
 
-When the pipe closes, the runner has gone, and the guard ends the command. To end it means SIGTERM, the grace period, and
-SIGKILL until no descendant is left. What the command leaves behind when it exits is ended in the same way, unless ``spare`` was
-given. With the deadline ``inf`` there is no lock that keeps the next command waiting, so a closed pipe means SIGKILL at once.
-With ``wait``, what a command leaves behind at exit code 0 runs on under the lock; the guard reports `WAITING` then.
+When the pipe closes, the runner has gone, and the guard ends the command. To end it means SIGTERM, the grace period,
+and SIGKILL until no descendant is left. What the command leaves behind when it exits is ended in the same way, unless
+``spare`` was given. With the deadline ``inf`` there is no lock that keeps the next command waiting, so a closed pipe
+means SIGKILL at once. With ``wait``, what a command leaves behind at exit code 0 runs on under the lock; the guard
+reports `WAITING` then.
 
-Then the guard reports ``exit CODE``, ``signal NUMBER``, ``lost``, or ``failed CODE REASON``, and exits. With ``again`` it adds
-`READY` and waits for another ``begin`` instead, unless processes are left, which it would take for those of the next run.
+Then the guard reports ``exit CODE``, ``signal NUMBER``, ``lost``, or ``failed CODE REASON``, and exits. With ``again``
+it adds `READY` and waits for another ``begin`` instead, unless processes are left, which it would take for those of the
+next run.
 """
 
 import os
@@ -64,16 +66,9 @@ _ALL_SIGNALS = signal.valid_signals()
 
 
 class CommandGuard:
-    """Runs the command, and ends it in time.
+    """Runs a command as a child process, and kills it before its lock expires or when the runner has gone.
 
-    Parameters
-    ----------
-    command
-        The program and its arguments.
-    orders, reports
-        The pipes.
-    grace_ms
-        Time between SIGTERM and SIGKILL.
+    `orders` and `reports` are the pipes from and to the runner. `grace_ms` is the time between SIGTERM and SIGKILL.
     """
 
     def __init__(self, command: list[str], orders: int, reports: int, grace_ms: float) -> None:
@@ -81,10 +76,10 @@ class CommandGuard:
         self._orders, self._reports = orders, reports
         self._grace_ms = grace_ms
         self._ignored = [number for number in _ALL_SIGNALS if signal.getsignal(number) is signal.SIG_IGN]
-        """The command ignores them too, as SIGHUP under nohup."""
+        """The signals that were ignored at the start. The command ignores them too, as SIGHUP under nohup."""
         self._timer, self._wakeup = BootTimer(), children.wakeup()
         self._rest = bytearray()
-        """The beginning of the next order."""
+        """The bytes read from the runner that are not parsed as orders yet."""
         self._forget_run()
 
     def _forget_run(self) -> None:
@@ -93,18 +88,18 @@ class CommandGuard:
         """What is still to be written to the command; None if it has the standard input of the guard."""
         self._blocked: list[int] = []
         self._words: list[str] = []
-        """Those at the end of ``begin``."""
+        """The flags of the ``begin`` order: ``group``, ``spare``, ``wait`` or ``again``."""
         self._until_ms = 0.0
-        """When nothing may be left of the command."""
+        """The deadline by which all processes of the command must be gone."""
         self._failure = self._feed = self._pid = -1
-        """The pipe that says why the command could not be started, that to its input, and its process id."""
+        """The pipe for the command's exec error, the pipe to its standard input, and its process id."""
         self._has_own_group = family.knows_only_groups()
         self._result = ""
         """How the command itself has ended."""
         self._is_waiting = False
         """Whether the command has succeeded, and its background processes go on."""
         self._why = ""
-        """Why it was ended."""
+        """Why the guard has ended the command; empty if it has not."""
         self._asked_ms = inf
         """When SIGTERM was sent."""
         self._kills = children.KillRounds()
@@ -129,7 +124,7 @@ class CommandGuard:
             self._forget_run()
 
     def _await_begin(self) -> bool:
-        """Take the orders up to ``begin``; return False if the runner has given up."""
+        """Read the runner's orders up to ``begin``; return False if the runner has exited or cancelled."""
         while True:
             data = self._rest
             while b"\n" not in data:
@@ -151,7 +146,7 @@ class CommandGuard:
             else:
                 assert kind == "begin", f"unknown order {line!r}"
                 token, until_ms, *self._words = value.split(" ")
-                self._environment |= {} if token == "-" else {b"ZRAFT_FENCING_TOKEN": token.encode()}  # noqa: S105 - no secret
+                self._environment |= {} if token == "-" else {b"ZRAFT_FENCING_TOKEN": token.encode()}  # noqa: S105
                 self._has_own_group |= "group" in self._words
                 self._until_ms = float(until_ms)
                 return True
@@ -187,9 +182,8 @@ class CommandGuard:
             stdin, self._feed = os.pipe()
             os.set_blocking(self._feed, False)
         guard = os.getpid()
-        signal.pthread_sigmask(
-            signal.SIG_BLOCK, _ALL_SIGNALS
-        )  # The handlers of the guard would swallow one for the child.
+        # The guard's handlers would swallow a signal that is meant for the child.
+        signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS)
         self._pid = os.fork()
         if not self._pid:
             try:
@@ -204,7 +198,7 @@ class CommandGuard:
             os.close(stdin)
 
     def _become_command(self, guard: int, stdin: int | None) -> tuple[int, str]:
-        """Replace the forked child by the command; if that fails, return what `become` does."""
+        """Exec the command in the forked child; if that fails, return an exit code and the reason."""
         die_with_parent(guard, execs=True)
         if stdin is not None:
             os.dup2(stdin, 0)
@@ -219,7 +213,7 @@ class CommandGuard:
         return become(self._command, self._environment)
 
     def _write_input(self) -> bool:
-        """Write what fits into the pipe; return whether there is more."""
+        """Write to the command's standard input without blocking; return whether data is left."""
         assert self._input is not None, "only then there is a pipe"
         with suppress(BrokenPipeError):  # The command need not read it.
             self._input = self._input[os.write(self._feed, self._input) :]
@@ -239,7 +233,7 @@ class CommandGuard:
             os.write(self._reports, line.encode("utf-8", "replace"))
 
     def _due_ms(self) -> float:
-        """Return when to act next, if nothing happens before."""
+        """Return when SIGTERM or SIGKILL is due next."""
         if self._kills.due_ms is not None:
             return self._kills.due_ms
         return self._until_ms - self._grace_ms if self._asked_ms == inf else self._kill_ms()
@@ -255,7 +249,7 @@ class CommandGuard:
         self._kills.act(now_ms)
 
     def _end(self, why: str) -> None:
-        """Ask the command and all its descendants to end."""
+        """Send SIGTERM to the command and all its descendants, once."""
         if self._asked_ms == inf:
             self._why = "" if self._result and not self._is_waiting else why
             self._asked_ms = boot_ms()

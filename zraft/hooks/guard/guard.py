@@ -17,12 +17,12 @@ advance.
   (`notices`).
 - When the node exits or its pipe closes, the guard ends a ``leader`` script and then runs the cleanup that is due. A
   cleanup script that runs already may finish. No other waiting run is started. Then the guard exits.
-- When the guard dies first, its node starts another one for that cleanup alone: ``guard.py LOCKFILE BOOT_ID``. Its standard
-  input then has only that order.
+- When the guard dies first, its node starts another one for that cleanup alone: ``guard.py LOCKFILE BOOT_ID``. Its
+  standard input then has only that order.
 - When the guard fails after its node has died, it kills all scripts, and starts again for that cleanup alone.
 
-The loop never blocks. Pipes are non-blocking, a fork does not wait for exec, and a timer that counts a suspend gives the
-time. While there is a lease, the guard reads no files but those of ``/proc``, which are in memory.
+The loop never blocks. Pipes are non-blocking, a fork does not wait for exec, and a timer that counts a suspend gives
+the time. While there is a lease, the guard reads no files but those of ``/proc``, which are in memory.
 """
 
 import errno
@@ -67,7 +67,7 @@ REPORT_BACKLOG_BYTES_MAX = 1 << 18
 NODE_END_MS = 100.0
 """How long the node process may take to exit after its pipe has closed. It closes its files first."""
 NODE_LOOK_MS = 5.0
-"""How often to look whether it has exited meanwhile, on a system that does not tell."""
+"""How often to poll whether the node has exited, on a system without a parent-death signal."""
 NICE = -10
 POLL_AGAIN_S = 0.01
 RESTARTS_MAX, RESTART_PAUSE_S = 40, 0.25
@@ -77,16 +77,10 @@ JOURNAL = "hooks.orphan"
 
 
 class Guard:
-    """The event loop of the guard.
+    """The event loop of the guard, the process that runs and kills a node's hook scripts.
 
-    Parameters
-    ----------
-    orders, reports
-        Descriptors of the pipes from and to the node, both non-blocking.
-    lock
-        Taken before the first script.
-    node
-        Process id of the node, which is the parent. None if it has exited already.
+    `orders` and `reports` are the non-blocking pipes from and to the node. `lock` is taken before the first script.
+    `node` is the process id of the node, which is the parent; None if it has exited already.
     """
 
     def __init__(self, orders: int, reports: int, lock: HookLock, node: int | None) -> None:
@@ -100,11 +94,11 @@ class Guard:
         self._reporter = Reporter(self._writer, os.path.join(os.path.dirname(lock.path), JOURNAL))
         self._timer = BootTimer()
         self._wakeup = children.wakeup()
-        """Readable when a child has exited, or the node."""
+        """A descriptor that becomes readable when a child process or the node has exited."""
         self._poll = children.poll(orders, self._wakeup)
         self._queue = RunQueue(lock, self._reporter, self._poll)
         self._notices: Notices | None = None
-        """Sends notices to the peers; None until the node has named them."""
+        """Tells the peers when a script lease has ended; None until the node has named them."""
         self._secret: list[str] = []
         self._orphaned = False
         """The node has exited or closed its pipe. The guard finishes its work and exits."""
@@ -115,7 +109,7 @@ class Guard:
         self._idle_since: float | None = None
         """Since when nothing is left to run."""
         self._exit_at: float | None = None
-        """How long to wait for the peers or for the exit of the node, although nothing is left to run."""
+        """Until when an idle guard delays its exit, to reach the peers or to see the node exit."""
         self._poll.register(reports, 0)
 
     def serve(self) -> None:
@@ -131,13 +125,13 @@ class Guard:
             self._notices.close()
 
     def inherit(self, order: dict[str, Any], boot_id: str) -> None:
-        """Do nothing but the cleanup that a dead guard has owed. The node is about to exit."""
+        """Set this guard up to run only the cleanup script that a dead guard has left. The node is about to exit."""
         self._reporter.life = boot_id
         self._orphan()
         self._queue.inherit(order)
 
     def clean_up_after_error(self) -> None:
-        """Run the cleanup that is owed, unless the node lives and sees to it. No process of a script may be left."""
+        """After a crash, run the pending cleanup script, unless the node lives to do so. Kill all scripts first."""
         is_alone = self._orphaned or os.getppid() != self._node
         order = self._queue.abandon() if is_alone else None
         if order is None:
@@ -175,7 +169,7 @@ class Guard:
             self._handle_node_exit()
 
     def _ready(self) -> list[tuple[int, int]]:
-        """Wait for descriptors. While memory or the limit of files does not allow that, return none soon: deadlines still apply."""
+        """Poll the descriptors. On a lack of memory or descriptors, return none soon: deadlines still apply."""
         try:
             return self._timer.wait(self._poll)
         except OSError as error:
@@ -305,7 +299,7 @@ class Guard:
         self._orphan()
 
     def _orphan(self) -> None:
-        """Continue without the node."""
+        """Switch to working without the node: stop reading orders, end the script, and clean up."""
         if self._orphaned:
             return
         self._orphaned = True

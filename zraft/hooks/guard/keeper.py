@@ -45,12 +45,9 @@ REPORT_BACKLOG_BYTES_MAX = 1 << 18
 
 
 class Keeper:
-    """The event loop of a keeper.
+    """The event loop of a keeper, the process that supervises one script.
 
-    Parameters
-    ----------
-    orders, reports
-        Descriptors of the pipes from and to the guard, both non-blocking.
+    `orders` and `reports` are the non-blocking pipes from and to the guard.
     """
 
     def __init__(self, orders: int, reports: int) -> None:

@@ -21,17 +21,9 @@ _FIELDS = ("seq", "argv", "env", "cwd", "user", "timeout_ms", "grace_ms")
 
 
 class KeeperProcess:
-    """A keeper that waits for its run.
+    """A keeper, the child process that will supervise one script, started in advance.
 
-    Parameters
-    ----------
-    lock
-        Descriptor of the locked file that the keeper shares.
-
-    Raises
-    ------
-    OSError
-        The process cannot be started.
+    `lock` is the descriptor of the locked file that the keeper shares. Raises OSError if the process cannot be started.
     """
 
     def __init__(self, lock: int) -> None:
@@ -50,20 +42,9 @@ class KeeperProcess:
 
 
 class ActiveRun:
-    """A run that a keeper carries out, until no process of it is left.
+    """The guard's view of a script that runs under a keeper, until no process of the script is left.
 
-    Parameters
-    ----------
-    order
-        The `run` order of the node.
-    keeper
-        The keeper for this run.
-    nice
-        Nice value of the script.
-    reporter
-        Sends the reports.
-    poll
-        The poll object of the guard.
+    `order` is the node's `run` order, and `nice` the script's nice value.
     """
 
     def __init__(
@@ -78,7 +59,7 @@ class ActiveRun:
         self.failed = False
         """The script could not be started."""
         self.has_escaped = False
-        """A process of the script may be left that this system cannot end. Then nothing proves the end of its lease."""
+        """Whether the script may have left a process that cannot be killed. Then nothing proves its lease's end."""
         self.has_exited = False
         """The script has exited by itself, even if processes of it were left."""
         self._keeper = keeper
@@ -98,7 +79,7 @@ class ActiveRun:
         """Why the script is being ended."""
         self._late_ms = 0
         self._keeper_deadline_ms: int | None = None
-        """The deadline that the keeper knows."""
+        """The lease deadline that was last sent to the keeper."""
         self._dropped = 0
         """Number of dropped lines that are not reported yet."""
         self._listening = True
@@ -109,7 +90,7 @@ class ActiveRun:
         self._kill_due_at: float | None = None
         """When the keeper must have reported SIGKILL."""
         self._rounds = KillRounds()
-        """SIGKILL by the guard itself."""
+        """The rounds of SIGKILL that the guard sends itself if the keeper is late or dead."""
         poll.register(keeper.reports, select.POLLIN)
         self._writer.put({"kind": "run", **{name: order[name] for name in _FIELDS}, "nice": nice})
 
@@ -147,8 +128,8 @@ class ActiveRun:
     def end(self, reason: str, grace_ms_max: int | None = None, late_ms: int = 0) -> None:
         """End the script: SIGTERM, the grace period, SIGKILL.
 
-        If called again, the first reason and the shortest grace period apply. What comes late shortens the period, since the
-        next leader does not wait longer.
+        If called again, the first reason and the shortest grace period apply. What comes late shortens the period,
+        since the next leader does not wait longer.
         """
         grace_ms = max(0, (self._grace_ms if grace_ms_max is None else min(self._grace_ms, grace_ms_max)) - late_ms)
         if self._reason is None:
@@ -202,7 +183,7 @@ class ActiveRun:
 
     @property
     def was_interrupted(self) -> bool:
-        """Whether the keeper ended before its script, or the script got a SIGKILL that zraft did not send, as for lack of memory."""
+        """Whether the keeper died before its script, or a foreign SIGKILL, as of the OOM killer, hit the script."""
         if self._reason is not None:
             return False
         final = self._final or {"reason": "keeper_died"}
@@ -217,7 +198,8 @@ class ActiveRun:
             reason = self._reason or "keeper_died"
             self._final = {"kind": "ended", "seq": self.seq, **self._result, "reason": reason, "late_ms": 0}
         if self._final["kind"] == "ended" and self._final["reason"] == "deadline":
-            self._final["late_ms"] = self._final["late_ms"] or self._late_ms  # Of the process that ended it.
+            # The delay of whichever process ended the script.
+            self._final["late_ms"] = self._final["late_ms"] or self._late_ms
         self._reporter.put(self._final)
 
     def _read(self) -> bool:

@@ -8,18 +8,7 @@ import os
 
 
 class HookLock:
-    """An exclusive lock on a file.
-
-    Parameters
-    ----------
-    path
-        Absolute path of the file, which is created if it does not exist.
-
-    Raises
-    ------
-    OSError
-        The file cannot be opened or created.
-    """
+    """An exclusive `flock` on the file at an absolute path. Raises OSError if it cannot be opened or created."""
 
     def __init__(self, path: str) -> None:
         self.path = path

@@ -21,23 +21,23 @@ REPEATS_MS = (0.0, 20.0, 50.0, 100.0, 200.0, 400.0, 800.0, 1_600.0)
 """When a notice is sent, counted from the end of the lease."""
 RENEW_MS = 200.0
 UNREACHED_MS = 810.0
-"""Longest delay of the guard's exit for peers that have not accepted a notice: until it was sent for the last time but one."""
+"""Longest delay of the guard's exit for peers that have not accepted a notice: until its last repetition but one."""
 PATIENCE_MS = 1_000.0
 """Longest delay of the guard's exit for notices that have been accepted, and have not left yet."""
 
 
 class _Announcement:
-    """A notice that is being sent."""
+    """A notice of an ended script lease that is being sent to the peers repeatedly."""
 
     def __init__(self, notice: Notice, peers: Iterable[str], now_ms: float) -> None:
         self.notice = notice
         self.unreached = set(peers)
-        """Peers whose socket has not accepted it yet."""
+        """The peers whose socket has not accepted the notice yet."""
         self.began_ms = now_ms
         self.sent_count = 0
 
     def due_ms(self) -> float | None:
-        """Return when to send it next; None after the last time."""
+        """Return when to resend the notice; None after the last repetition."""
         return self.began_ms + REPEATS_MS[self.sent_count] if self.sent_count < len(REPEATS_MS) else None
 
 
@@ -54,7 +54,7 @@ class _Peer(NamedTuple):
 
 
 class Notices:
-    """Sends notices over one socket per peer; encrypted if there are `secret` keys."""
+    """Tells the peers that a script lease has ended, over one socket each; encrypted if there are `secret` keys."""
 
     def __init__(self, secret: Sequence[str] = ()) -> None:
         keyring = Keyring.of_secret(tuple(map(pair_of, secret)), "the node") if secret else None
@@ -94,13 +94,13 @@ class Notices:
             self.act(now_ms)
 
     def due_ms(self) -> float | None:
-        """Return when to call `act` next."""
+        """Return when the next notice must be resent with `act`; None if none is pending."""
         return min(
             (due for announcement in self._announcements if (due := announcement.due_ms()) is not None), default=None
         )
 
     def act(self, now_ms: float) -> None:
-        """Send the notices that are due, without blocking. The pings of the node see to it that this is called once a second."""
+        """Send the notices that are due, without blocking. The node's pings ensure a call once a second."""
         if now_ms >= self._renew_ms:
             self._renew_ms = now_ms + RENEW_MS
             for peer in self._peers.values():
@@ -115,7 +115,7 @@ class Notices:
         ]
 
     def wait_until(self, now_ms: float) -> float | None:
-        """Return how long to delay the exit for peers that have not accepted a notice; None if there are none."""
+        """Return until when to delay the exit for peers that have not accepted a notice; None if there are none."""
         ends = [
             announcement.began_ms + UNREACHED_MS
             for announcement in self._announcements

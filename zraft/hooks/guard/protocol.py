@@ -233,19 +233,26 @@ KEEPER_ORDERS: Kinds = {
     "until": {"deadline_ms": _is_integer_or_null},
     "end": {"reason": _is_text, "grace_ms": _is_integer},
 }
-"""From the guard to a keeper: `run`, its only run, with the nice value of the script; `until`, when its lease ends, in
-case that the guard is stopped then; and `end`."""
+"""The fields of each order from the guard to a keeper.
+
+`run` is its only run, with the script's nice value. `until` says when the lease ends, in case the guard is stopped.
+"""
 KEEPER_WAIT_MS = 100
-"""So long after the deadline that it knows, a keeper ends the script by itself.
-A renewal by less needs no order, so there are only a few a second."""
+"""How long after the last known lease deadline a keeper ends the script by itself.
+
+A renewal by less needs no order, so there are only a few a second.
+"""
 
 KEEPER_REPORTS: Kinds = {
     **{kind: fields for kind, fields in _OF_A_RUN.items() if kind != "skipped"},
     "killing": {},
     "escaped": {},
 }
-"""From a keeper to the guard: the reports about its run; `killing`, which says that SIGKILL was sent; and `escaped`
-before `ended`, if a process of the script may be left that this system cannot end."""
+"""The fields of each report from a keeper to the guard.
+
+`killing` says that SIGKILL was sent. `escaped` comes before `ended` if a process of the script may be left that this
+system cannot end.
+"""
 
 
 def flaw(message: object, kinds: Kinds) -> str | None:
@@ -277,12 +284,7 @@ def encode(message: Mapping[str, object]) -> bytes:
 class Writer:
     """Writes messages into a non-blocking pipe. Messages that do not fit wait here, in order.
 
-    Parameters
-    ----------
-    fd
-        Writing end of the pipe, non-blocking.
-    backlog_bytes_max
-        Backlog above which `offer` refuses messages. `put` never refuses, so its callers must limit what they send.
+    From `backlog_bytes_max` on, `offer` refuses messages. `put` never does, so its callers must limit what they send.
     """
 
     def __init__(self, fd: int, backlog_bytes_max: int) -> None:
@@ -313,7 +315,7 @@ class Writer:
         self.flush()
 
     def put_first(self, message: Mapping[str, object]) -> None:
-        """Send `message` before all others that wait. The reader counts on a quick answer, however much output there is."""
+        """Send `message` ahead of the backlog. The reader counts on a quick answer, however much output there is."""
         start = self._backlog.index(b"\n") + 1 if self._starts_within else 0
         self._backlog[start:start] = encode(message)
         self.flush()
@@ -337,10 +339,7 @@ class Writer:
 class Decoder:
     """Turns bytes, in pieces of any size, into messages, and into an error text for each invalid line.
 
-    Parameters
-    ----------
-    kinds
-        The messages that this end of the pipe accepts, such as `ORDERS` or `REPORTS`.
+    `kinds` has the messages that this end of the pipe accepts, such as `ORDERS` or `REPORTS`.
     """
 
     def __init__(self, kinds: Kinds) -> None:

@@ -24,15 +24,7 @@ _CLEANED = "cleaned"
 
 
 class Reporter:
-    """Sends reports to the node; after `continue_alone` also writes them to the journal, for the next node process.
-
-    Parameters
-    ----------
-    writer
-        The pipe to the node.
-    journal
-        Path of the file that gets the reports once the node has died.
-    """
+    """Sends the guard's reports to the node. Once that has died, writes them to the file `journal` for its restart."""
 
     def __init__(self, writer: Writer, journal: str) -> None:
         self.life = ""
@@ -85,7 +77,7 @@ class Reporter:
         return self._say(report) or self._writer.offer(report)
 
     def _say(self, report: dict[str, Any]) -> bool:
-        """Log a report in place of the dead node, if its log goes to the journal of systemd; return whether that was done."""
+        """Log a report to systemd's journal if the node is dead and logged there; return whether it was logged."""
         if not (self._alone and self._has_systemd and self._run):
             return False
         who = f"hook {self._run['event']} #{report['seq']}"

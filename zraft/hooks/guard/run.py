@@ -8,9 +8,9 @@ with the same time limits.
 Where the keeper cannot be a subreaper, the process group stands for the descendants. A process that has left the group
 cannot be ended. The keeper reports that one is left if it still holds the tether, a pipe that the script has inherited.
 
-Output is split into lines. A script must not wait for the reader of its output, and must not take the processor from the node by
-printing, nor push everything else out of the log. So long lines are cut at `LINE_BYTES_MAX`, and lines beyond `LINES_PER_S_MAX`
-(after a first burst) are dropped and counted. After each read, there is a pause.
+Output is split into lines. A script must not wait for the reader of its output, and must not take the processor from
+the node by printing, nor push everything else out of the log. So long lines are cut at `LINE_BYTES_MAX`, and lines
+beyond `LINES_PER_S_MAX` (after a first burst) are dropped and counted. After each read, there is a pause.
 """
 
 import os
@@ -32,10 +32,10 @@ LEFT_AFTER_MS = 100.0
 The processes of a pipeline exit one after the other."""
 LINE_BYTES_MAX = 8_192
 LINES_PER_S_MAX = 200
-"""Each line takes time in the loop of the node, which must answer heartbeats."""
+"""The rate limit for a script's output. Each line takes time in the node's loop, which must answer heartbeats."""
 BURST_LINES_MAX = 1_000
 COUNTED_LENGTH = 256
-"""A line counts once more for each so many characters that it has in the log."""
+"""For the output rate limit, a line counts once more for each this many characters that it has in the log."""
 TELL_DROPPED_MS = 1_000.0
 """How often the number of dropped lines is reported."""
 PAUSE_MS = 10.0
@@ -45,19 +45,8 @@ PAUSE_MS = 10.0
 class Run:
     """A script that runs, or that is being ended.
 
-    Parameters
-    ----------
-    order
-        A `run` order as in `protocol.KEEPER_ORDERS`.
-    writer
-        Sends the reports.
-    poll
-        The poll object of the keeper. The run registers its pipes there, and removes them.
-
-    Raises
-    ------
-    OSError
-        The process or its pipes cannot be created.
+    `order` is a `run` order as in `protocol.KEEPER_ORDERS`. The run registers its pipes with `poll`, and removes them.
+    Raises OSError if the process or its pipes cannot be created.
     """
 
     def __init__(self, order: dict[str, Any], writer: Writer, poll: select.poll) -> None:
@@ -76,7 +65,7 @@ class Run:
         self._started_ms = boot_ms()
         self._timeout_at = None if order["timeout_ms"] is None else self._started_ms + order["timeout_ms"]
         self._start_pipe: int | None = spawned.failure
-        """Open until it is known whether the script could be started."""
+        """The pipe for an exec error; open until it is known whether the script could be started."""
         self._failure = b""
         """Why the script could not be started."""
         self._streams = {spawned.stdout: ("stdout", Lines()), spawned.stderr: ("stderr", Lines())}
@@ -85,7 +74,7 @@ class Run:
         self._dropped = 0
         """Number of dropped lines that are not reported yet."""
         self._tell_dropped_at = 0.0
-        """When that may be reported next."""
+        """When the number of dropped lines may be reported next."""
         self._paused: dict[int, float] = {}
         """Output pipes that are not read now, and when they will be read again."""
         self._status: int | None = None
@@ -140,7 +129,7 @@ class Run:
         self.reason = self.reason or reason
 
     def act(self, now_ms: float) -> None:
-        """Do what is due: apply timeout and deadline, repeat SIGKILL, report what is left, read output after a pause."""
+        """Enforce timeout and deadline, repeat SIGKILL, report leftover processes, and resume reading output."""
         if self.reason is None and self._timeout_at is not None and now_ms >= self._timeout_at:
             self.end("timeout", self._grace_ms)
         if self.reason is None and self.deadline_ms is not None and now_ms >= self.deadline_ms + KEEPER_WAIT_MS:
@@ -255,8 +244,7 @@ class Run:
         while taken < DRAIN_BYTES_MAX and (count := self._read_stream(descriptor)):
             taken += count
         if descriptor in self._streams:
-            # No process of the script is left, but another process holds the pipe open. The keeper does not wait for
-            # it.
+            # No process of the script is left, but another one holds the pipe open. The keeper does not wait for it.
             self._close(descriptor)
             del self._streams[descriptor]
 
@@ -330,13 +318,13 @@ class Lines:
 
 
 def _cost(text: str) -> int:
-    """Return for how many lines a line counts. The log shows a character that cannot be printed by its number."""
+    """Return a line's cost against the output rate limit. Unprintable characters count as the log escapes them."""
     length = len(text) if text.isprintable() else len(text.encode("unicode_escape"))
     return 1 + length // COUNTED_LENGTH
 
 
 class Budget:
-    """Limits the lines of a script, over both streams: `BURST_LINES_MAX` at once, then `LINES_PER_S_MAX`."""
+    """A token bucket for a script's output on both streams: `BURST_LINES_MAX` at once, then `LINES_PER_S_MAX`."""
 
     def __init__(self, now_ms: float) -> None:
         self._left = float(BURST_LINES_MAX)

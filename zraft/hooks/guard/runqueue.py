@@ -18,7 +18,7 @@ _ROLE_EVENTS = ("leader", *CLEANERS)
 """Events for a role of the node: a run for one of them ends an earlier lease.
 The others, `candidate` and `leader_changed`, only notify."""
 NOTIFICATION_MS = 500.0
-"""How long a notification script may continue while a run for a role waits. Most finish earlier."""
+"""How long a `candidate` or `leader_changed` script may go on while a role's script waits. Most finish earlier."""
 ORPHAN_GRACE_MS_MAX = 4_000
 """Longest grace period of a ``leader`` script after the node has died, since no other process controls it then."""
 KEEPER_DELAY_MS = 200.0
@@ -27,25 +27,15 @@ Most runs start while leadership changes, and clients wait for that; other work 
 KEEPER_RETRY_MS = 1_000.0
 """Delay after a keeper could not be started."""
 CLEANUP_RETRY_MS = 250.0
-"""Delay before another attempt to start a cleanup for which there was no process."""
+"""Delay before retrying a cleanup script for which no process could be created."""
 INTERRUPTIONS_MAX = 10
-"""How often a cleanup may be interrupted; then the cause is one that stays. The delay grows each time, to 11 s in all."""
+"""How often an interrupted cleanup script is tried before the cause counts as permanent. The backoff totals 11 s."""
 LOCK_RETRY_MS = 20.0
 """How often to try to take a lock that another guard holds."""
 
 
 class RunQueue:
-    """Carries out `run` orders, one after the other.
-
-    Parameters
-    ----------
-    lock
-        Taken before the first script.
-    reporter
-        Sends the reports.
-    poll
-        The poll object of the guard.
-    """
+    """Runs the scripts that the node orders, one after the other. Takes `lock` before the first script."""
 
     def __init__(self, lock: HookLock, reporter: Reporter, poll: select.poll) -> None:
         self.leases = GuardLeases()
@@ -60,7 +50,7 @@ class RunQueue:
         self._next_keeper: KeeperProcess | None = None
         """The keeper for the next run, started in advance."""
         self._next_keeper_at = 0.0
-        """When to start that keeper, if there is none."""
+        """When to start the keeper process for the next run, if there is none yet."""
         self._run: ActiveRun | None = None
         """The run whose script runs, or has left processes."""
         self._notification_until: float | None = None
@@ -68,9 +58,9 @@ class RunQueue:
         self._waiting: dict[str, Any] | None = None
         """The newest `run` order that is not started yet."""
         self._owed: dict[str, Any] | None = None
-        """A cleanup that could not start, for a reason that passes, such as a lack of memory. It is tried until it can."""
+        """The order of a cleanup script to retry until it starts, after a transient error such as lack of memory."""
         self._owed_at = 0.0
-        """When to try it next."""
+        """When to retry the cleanup script that could not start."""
         self._unfinished: dict[str, Any] | None = None
         """The cleanup that is being started, or runs."""
         self._interruptions = 0
@@ -226,12 +216,12 @@ class RunQueue:
         self._end_run("node_died", ORPHAN_GRACE_MS_MAX)
 
     def abandon(self) -> dict[str, Any] | None:
-        """Return the cleanup that is owed after all scripts were killed, if any is. The queue is of no use afterwards."""
+        """Return the order of the cleanup still due after all scripts were killed, if any. Invalidates the queue."""
         self.leases.orphan()
         return self.leases.take_afterwards() if self.leases.cleanup_is_due else self._owed or self._unfinished
 
     def inherit(self, order: dict[str, Any]) -> None:
-        """Take over the cleanup that a dead guard has owed."""
+        """Queue the cleanup script that a dead guard did not finish."""
         self._owed = order
 
     def _end_run(self, reason: str, grace_ms_max: int | None = None, late_ms: int = 0) -> None:
@@ -262,8 +252,7 @@ class RunQueue:
         elif self._waiting is not None:
             order, self._waiting = self._waiting, None
             if order["env"].get("ZRAFT_REASON") == "recovery" and self._reporter.was_cleaned_up():
-                # The previous guard has cleaned up since the node read the journal, so there is nothing left to
-                # recover.
+                # The previous guard has cleaned up since the node read the journal, so nothing is left to recover.
                 order["env"]["ZRAFT_REASON"] = "startup"
             self._start(order)
 

@@ -5,7 +5,7 @@ The order of a `leader` run opens a lease. The node closes it by another order (
 ended when no process of a `leader` script is left. If the effects of the script outlast it (`lasting`), a cleanup
 script must have ended too. Only then is its secret published. Leases end in order: an older lease that has not ended
 holds back a newer one, because the secret of the newer one would stand for both. If a process has escaped, on a system
-that knows only process groups, the secret is never published, and the next leader waits until the lease has run out.
+that knows only process groups, the secret is never published, and the next leader waits until the lease has expired.
 
 `afterwards`, the order for a cleanup, is pending from the start of the `leader` script until any cleanup script has
 been started. It also stays pending while the `leader` script is tried again, and if that fails. The guard runs it by
@@ -36,15 +36,15 @@ class GuardLease:
 
 
 class GuardLeases:
-    """The newest lease, and what is left to do for older ones."""
+    """Tracks the guard's script leases: the newest one, and the cleanup and release still due for older ones."""
 
     def __init__(self) -> None:
         self.current: GuardLease | None = None
         """The newest lease."""
         self.published: GuardLease | None = None
-        """The newest lease whose secret is published."""
+        """The newest lease whose end was announced, by publishing its secret."""
         self._held: list[GuardLease] = []
-        """Leases whose secrets are not published, oldest first."""
+        """The leases whose end is not announced yet, oldest first."""
         self._uncleaned: set[int] = set()
         """Numbers of the runs with lasting effects that no script has cleaned up after."""
         self._escaped_term = 0
@@ -52,15 +52,15 @@ class GuardLeases:
         self._was_cut_short = False
         """The last cleanup script was killed before it had finished."""
         self._pending: GuardLease | None = None
-        """The lease whose `afterwards` is pending."""
+        """The lease whose cleanup script (`afterwards`) has not been started yet."""
         self._reason: str | None = None
-        """The reason why `afterwards` is due; None while it is only pending."""
+        """Why the guard must run the cleanup script now; None while the cleanup is only pending."""
         self._newest_closed_term = 0
         """The newest term whose lease was closed by the guard. It never opens again."""
         self._done: int | None = None
-        """The `leader` run whose `afterwards` has been started."""
+        """The number of the `leader` run whose cleanup script the guard has started by itself."""
         self._done_by: int | None = None
-        """Number of that cleanup run."""
+        """The run number of the cleanup script that the guard has started by itself."""
 
     # Orders of the node
 
@@ -83,7 +83,7 @@ class GuardLeases:
         return self.current
 
     def close(self, reason: str | None = None) -> None:
-        """Close the open lease, if there is one. With a reason, its `afterwards` becomes due."""
+        """Close the open lease, if there is one. With a reason, its cleanup script becomes due."""
         if self.current is not None and self.current.open:
             self.current.open = False
             if reason is not None and self.current.claim is not None:
@@ -104,11 +104,11 @@ class GuardLeases:
         return order["office"] is not None and order["office"]["term"] <= self._newest_closed_term
 
     def has_cleaned_up(self, follows: int | None) -> bool:
-        """Return whether the guard has started the cleanup after that `leader` run by itself."""
+        """Return whether the guard has started the cleanup after the `leader` run `follows` by itself."""
         return follows is not None and follows == self._done
 
     def cancel_afterwards(self, follows: int | None) -> None:
-        """Cancel the `afterwards` that is due for a `leader` run, because the node has ordered the cleanup itself."""
+        """Cancel the automatic cleanup of the `leader` run `follows`, because the node has ordered one itself."""
         if self._pending is not None and self._pending.seq == follows:
             self._reason = None
 
@@ -119,7 +119,7 @@ class GuardLeases:
     # Events of the scripts
 
     def started(self, order: dict[str, Any]) -> None:
-        """Record that a keeper has got a run."""
+        """Record that a script is being started: a `leader` run makes a cleanup pending, and a cleanup clears that."""
         if self.current is not None and order["seq"] == self.current.seq:
             if self.current.afterwards is not None:
                 self._set_pending(self.current)
@@ -139,12 +139,15 @@ class GuardLeases:
             self._set_pending(None)
 
     def exited(self, seq: int) -> None:
-        """Record that a `leader` script without a mode has exited by itself: it has started something."""
+        """Record that a `leader` script without a mode has exited by itself, so that its effects need a cleanup."""
         self._uncleaned.add(seq)
         self._was_cut_short = False
 
     def expect_no_cleanup(self) -> None:
-        """Record that no script runs or waits. Without a mode, a closed lease does not wait for a `stop` that is not due."""
+        """Let a closed lease end without a cleanup, if its `leader` script has no mode and no `follower` script.
+
+        Called when no script runs or waits, so that the lease does not wait for a `stop` script that is not due.
+        """
         lease = self.current
         if lease is None or lease.open or lease.claim is None or self._was_cut_short:
             return
@@ -182,7 +185,7 @@ class GuardLeases:
 
     @property
     def cleanup_is_due(self) -> bool:
-        """Whether `afterwards` is due."""
+        """Whether the guard must run the cleanup script by itself now."""
         return self._pending is not None and self._reason is not None
 
     def take_afterwards(self) -> dict[str, Any]:
@@ -196,7 +199,7 @@ class GuardLeases:
 
     @property
     def has_unpublished(self) -> bool:
-        """Whether there is a lease whose secret is not published."""
+        """Whether there is a lease whose end is not announced yet."""
         return bool(self._held)
 
     def over(self, leader_runs: bool) -> list[GuardLease]:

@@ -18,14 +18,14 @@ from zraft.system.execute import NOT_FOUND, NOT_RUNNABLE
 from zraft.system.parent import die_with_parent
 
 NOT_NOW = 75
-"""In place of the exit codes of a shell for a program that could not be started, if a later attempt may succeed."""
+"""The exit code for a script that could not be started because of a transient error."""
 _PASSING = (errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ETXTBSY)
-"""The errors of execve(2) that pass. ETXTBSY means that the script is being written."""
+"""The transient errors of execve(2). ETXTBSY means that the script is being written."""
 KEEPER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "keeper.py")
 LOCK_FD = 3
 """Descriptor of the guard's locked file in a keeper. The lock is held until both have exited."""
 _TETHER_FD = 50
-"""The lowest descriptor of the tether in a script. Scripts of the shell use those up to 9 themselves."""
+"""The lowest descriptor for the pipe that detects leftover processes. Shell scripts use those up to 9 themselves."""
 
 
 class Spawned(NamedTuple):
@@ -35,7 +35,7 @@ class Spawned(NamedTuple):
     stdout: int
     stderr: int
     failure: int
-    """Closes without data when the script runs; contains ``<exit code> <message>`` if it could not be started."""
+    """A pipe that closes without data when the script runs, or has ``<exit code> <message>`` if exec failed."""
     tether: int | None = None
     """Where descendants cannot be found: a pipe that they inherit, so that it stays open while one is left."""
 

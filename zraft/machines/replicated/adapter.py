@@ -1,11 +1,12 @@
 """The state machine that a node makes of a `Replicated` class.
 
-**While the class is changed**, this node may have commands, arguments, fields and subclasses that others lack. It behaves as they do
-until these are in force: it refuses the calls that use them, and leaves the new fields out of its answers and snapshots. When a field
-comes into force, it begins with its default on every node, whatever a newer class has written into it before.
+**During a rolling upgrade of the class**, this node may have commands, arguments, fields and subclasses that other
+nodes lack. It behaves like those nodes until the new schema is enabled: it refuses the calls that use the new parts,
+and leaves the new fields out of its answers and snapshots. When a field is enabled, it begins with its default on every
+node, whatever a newer class has written into it before.
 
-The exact codec comes into force in the same way. Until then commands, snapshots and digests follow the `legacy` rules.
-So do graphs and the newer types; until then, they follow the `Rules` of zraft 0.11.
+The exact codec is enabled in the same way. Until then commands, snapshots and digests follow the `legacy` rules. Until
+graphs and the newer types are enabled, the `Rules` of zraft 0.11 apply.
 """
 
 import gc
@@ -55,7 +56,7 @@ from zraft.raft.types import Schema
 CHUNK_BYTES = 100 << 10
 _PLAIN_FORM = int(Form.PLAIN)
 _ZONE = re.compile(r"[\w+-]+(/[\w+-]+)*", re.ASCII)
-"""No host has a time zone of another form."""
+"""Matches well-formed time zone names. No host has a time zone of another form."""
 _SHORT = reprlib.Repr()
 _SHORT.maxstring = _SHORT.maxother = 60
 
@@ -80,7 +81,7 @@ def _without_collector() -> Iterator[None]:
 
 
 class Adapter:
-    """The `StateMachine` for one object of a class. Its own edition is in force until it is told another.
+    """The `StateMachine` for an object of a `Replicated` class. The class's own schema is enabled until `follow`.
 
     Raises
     ------
@@ -96,16 +97,16 @@ class Adapter:
         self._legacy = legacy.Snapshots(kind, self.offer.annotated)
         self.flat_warning, self.doubt_warning = FlatWarning(), FlatWarning(DOUBTED)
         self.refuses_doubts = False
-        """Whether a snapshot fails for what `doubt_warning` would name; for tests and the simulator."""
+        """Whether a snapshot fails, not just warns, for state that a restart recreates; for tests and the simulator."""
         self.has_read_time = False
         """Whether the last query has read ``self.at.time_ms``, and was not repeated by a watch."""
         self.awaits_handover = False
         """Whether the state comes from the legacy codec, so that nodes may differ; see `zraft.machines.handover`."""
         self.is_exact = True
-        """Whether the exact codec is in force."""
+        """Whether the exact codec is enabled, instead of the legacy codec."""
         self._enable_schema(self.schema)
         self.state: Replicated = self._first_state()
-        """The object of the class."""
+        """The replicated state: the instance of the user's class."""
 
     def _first_state(self) -> Any:
         """Return the state of a new cluster. It shares nothing with the class or its module."""
@@ -123,7 +124,7 @@ class Adapter:
     # -- calls ---------------------------------------------------------------------------------------------------------
 
     def apply(self, command: bytes, at: Applied) -> bytes:
-        """Carry out a command."""
+        """Apply a committed command by calling its method; return the encoded result or declared exception."""
         request = self._request(command)
         method = self._commands.get(request.method)
         if method is None:
@@ -139,7 +140,7 @@ class Adapter:
         return self._call(method, request, request.codec if self.is_exact else LEGACY_CODEC)
 
     def query(self, query: bytes) -> bytes:
-        """Answer a query. Nodes need not agree on its bytes, so its codec need not be in force."""
+        """Answer a query. Nodes need not agree on its bytes, so its codec need not be enabled."""
         self.has_read_time = False
         request = self._request(query)
         method = self.interface.methods.get(request.method)
@@ -154,7 +155,7 @@ class Adapter:
             self.has_read_time = QueryPlace.time_reads[0] != reads and not request.is_watched
 
     def stand_at(self, at: Applied) -> None:
-        """Set the place in the log that the next queries see."""
+        """Set the log position and cluster time that the next queries see as ``self.at``."""
         AT.set(QueryPlace.of(at))
 
     def _request(self, data: bytes) -> Request:
@@ -203,7 +204,7 @@ class Adapter:
         return method.is_command and (self._has_graphs or request.further_uses is not None)
 
     def missing_zone(self, commands: list[bytes]) -> str:
-        """Return a time zone in some commands that this host lacks, or nothing. A leader lets no such command into the log."""
+        """Return a time zone that the commands use and this host lacks, or "". A leader appends no such command."""
         for command in commands if b"time" in b"".join(commands) else ():
             with suppress(InvalidRequest):  # All nodes refuse that command.
                 if zones := _missing_zones(self._request(command)):
@@ -272,7 +273,7 @@ class Adapter:
         return legacy.encode(("", self._legacy.enabled(result, self._left_out) if method.is_command else result))
 
     def describe(self, command: bytes) -> str:
-        """Return a command as it was called."""
+        """Format a command as a Python call, with abbreviated arguments."""
         request = self._request(command)
         method = self.interface.methods.get(request.method)
         if request.exact is None:
@@ -285,7 +286,7 @@ class Adapter:
         return f"{request.method}({', '.join(f'{name}={_shown(value)}' for name, value in arguments.items())})"
 
     def describe_sizes(self, command: bytes) -> str:
-        """Return a command with the size of each argument in place of its value."""
+        """Format a command as a call, with the size of each argument in place of its value."""
         request = self._request(command)
         if request.exact is None:
             arguments = msgspec.msgpack.decode(request.arguments, type=dict[str, msgspec.Raw])
@@ -298,7 +299,7 @@ class Adapter:
     # -- snapshots -----------------------------------------------------------------------------------------------------
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the state. Raises TypeError if `restore` would not bring it back: the log must stay then."""
+        """Serialize the state in chunks. Raises TypeError if it would not round-trip: the log must be kept then."""
         head, data = self._written() if self.is_exact else self._legacy.write(self.state, self._left_out)
         chunks = (data[start : start + CHUNK_BYTES] for start in range(0, len(data), CHUNK_BYTES))
         return chain([head] if head else [], chunks)
@@ -327,7 +328,7 @@ class Adapter:
 
     @_without_collector()
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replace the state. Fields that the snapshot lacks get their defaults."""
+        """Replace the state with that of a snapshot. Fields that the snapshot lacks get their defaults."""
         data = b"".join(chunks)
         if not snapshots.is_exact(data):
             self.state, self.awaits_handover = self._legacy.read(data) if data else self._first_state(), False
@@ -338,13 +339,13 @@ class Adapter:
         self._note_warnings(head)
 
     def as_compared(self) -> "Adapter":
-        """Return the machine whose snapshot gives the digest. Until the handover, nodes are compared by the legacy rules."""
+        """Return a shallow copy whose snapshot gives the state digest. Until the handover, it uses the legacy codec."""
         compared = copy(self)
         compared.is_exact = self.is_exact and not self.awaits_handover
         return compared
 
     def difference_from(self, other: Replicated) -> str:
-        """Return the path of a place at which the state differs from another; empty if there is none."""
+        """Return the path of a field in which the state differs from `other`; empty if there is none."""
         comparer = Comparer(self._left_out, takes_flattened=True)
         try:
             differing = comparer.compare([(self._kind.__name__, self.state, other)])
@@ -352,10 +353,10 @@ class Adapter:
             return refusal.path
         return next((each.path for each in differing.values()), "")
 
-    # -- editions ------------------------------------------------------------------------------------------------------
+    # -- schemas -------------------------------------------------------------------------------------------------------
 
     def follow(self, schema: Schema, *, is_first: bool = False) -> None:
-        """Note that an edition is in force from here on. The first one decides by which rules the state begins."""
+        """Switch to the schema that the cluster has enabled. The first one also decides the initial state's codec."""
         was_exact = self.is_exact
         if self._left_out:
             reset(self.state, self.offer.records, self._left_out)
@@ -388,7 +389,10 @@ def _missing_zones(request: Request) -> list[str]:
 
 
 def _doubts(writer: Writer) -> dict[str, str]:
-    """Return what a restart may change. A cache counts before it is filled, since a query fills it on one node only."""
+    """Return, by path, the iterators, functions and caches that a restart may change.
+
+    A cache counts before it is filled, since a query fills it on one node only.
+    """
     found = {path: what for path, what in writer.doubts.items() if what != CACHE}
     for record, objects, place in writer.records:
         if record.layout.caches and len(found) < PLACES_MAX and not all(map(is_frozen, objects)):

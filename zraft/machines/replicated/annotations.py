@@ -1,4 +1,4 @@
-"""The hints of a replicated class: whether their values can be stored, and which records they contain.
+"""Inspects the annotations of a replicated class: whether their values can be stored, and which records they contain.
 
 A record is a Struct or a dataclass. It is stored with the names of its fields, so it can gain fields later.
 """
@@ -23,10 +23,10 @@ UNSTORABLE = (msgspec.MsgspecError, TypeError, ValueError, OverflowError)
 """What msgspec raises for a value that it cannot encode, or that is not of the type."""
 SEQUENCE = (list, tuple, deque, OrderedSet)
 NO_SET = "a set has another order on each node; use a list, or a dict with None as its values"
-"""Answers in the codec of zraft 0.11 have this text; `OR_ORDERED_SET` follows it elsewhere."""
+"""Why a set is refused. Answers in the codec of zraft 0.11 have this text; `OR_ORDERED_SET` follows it elsewhere."""
 OR_ORDERED_SET = ", or zraft.OrderedSet"
 PLAIN = frozenset({int, float, bool, str, bytes, type(None)})
-"""Values of these types contain nothing, and are the same when they are decoded."""
+"""The primitive types, whose values MessagePack round-trips unchanged."""
 DEFAULT_SHOWN_MAX = 40
 _INSTEAD = dict.fromkeys(("HttpUrl", "AnyUrl", "AnyHttpUrl", "Url", "SecretStr"), "a str") | {
     "PurePath": "PurePosixPath",
@@ -41,14 +41,14 @@ _KINDS: Mapping[type, tuple[str, ...]] = {
     types.ByteArrayType: ("bytes",),
     types.NoneType: ("None",),
 }
-"""The kinds of value of each type that is not named after them."""
+"""What a schema calls the values of each msgspec type, where that does not follow from the type's name."""
 _STORABLE = (
     "numbers, str, bytes, list, tuple, dict, a datetime, an Enum, a dataclass, a pydantic model or a msgspec.Struct"
 )
 
 
 def mistakes_in(annotation: Any, where: str, *, is_replicated: bool = True, is_state: bool = False) -> Iterator[str]:
-    """Yield why values of a type cannot be stored, each with the cure; sets are wrong only in what `is_replicated`."""
+    """Yield why values of a type cannot be stored, each with the fix. Sets are refused only if `is_replicated`."""
     parts = list(parts_of(type_info(annotation), where))
     for place, part in parts:
         if not is_state or part is not parts[0][1]:  # The state gets copies of its defaults.
@@ -56,14 +56,14 @@ def mistakes_in(annotation: Any, where: str, *, is_replicated: bool = True, is_s
         if is_replicated and isinstance(part, types.SetType | types.FrozenSetType):
             yield f"{place}: {NO_SET}{OR_ORDERED_SET}"
         elif isinstance(part, Unusable):
-            yield f"{place}{part.field and '.'}{part.field}: the hint cannot be used: {part.why}"
+            yield f"{place}{part.field and '.'}{part.field}: the type annotation cannot be used: {part.why}"
         elif isinstance(part, types.CustomType) and part.cls is not object and part.cls not in TEXTUAL:
             name = getattr(part.cls, "__name__", str(part.cls))
             yield f"{place}: values of the type {name} cannot be stored; use {_INSTEAD.get(name, _STORABLE)}"
 
 
 def conversion_for(kind: type) -> str:
-    """Return the end of a refusal, which says how to convert a value that resembles a kept one; or nothing."""
+    """Return advice for an error message on converting a numpy value or a subclass of a primitive; otherwise ""."""
     if kind.__module__.partition(".")[0] == "numpy":
         return f"; convert numpy's {kind.__name__} with {'.tolist()' if kind.__name__ == 'ndarray' else '.item()'}"
     base = next((each for each in kind.__mro__[1:] if each in PLAIN), None)
@@ -79,7 +79,7 @@ def _shared_defaults(part: types.Type, place: str) -> Iterator[str]:
 
 
 def records_in(annotation: Any) -> Records:
-    """Return the fields of all records within a type that has no mistakes."""
+    """Return the fields of all Structs and dataclasses within a valid annotation, by class."""
     return {
         get_origin(part.cls) or part.cls: part.fields
         for _, part in parts_of(type_info(annotation))
@@ -88,9 +88,9 @@ def records_in(annotation: Any) -> Records:
 
 
 def kinds_in(info: types.Type, within: tuple[type, ...] = ()) -> set[str]:
-    """Return the kinds of value that a type takes, without those in its records. `Any` has none.
+    """Return the schema's words for the values that a type accepts, without those in its records. `Any` has none.
 
-    They include all on which the meaning of a stored value depends: the numbers of an enum, and the places in a tuple.
+    They include all on which the meaning of a stored value depends: the numbers of an enum, and a tuple's positions.
     """
     match info:
         case types.AnyType() | types.CustomType():
@@ -111,19 +111,19 @@ def kinds_in(info: types.Type, within: tuple[type, ...] = ()) -> set[str]:
 
 
 def default_kinds(default: Any) -> set[str]:
-    """Return a default as a kind of value, if there is one: a replay with another default would give another state."""
+    """Return the schema's words for a default, if any: a replay with another default would give another state."""
     if default is msgspec.NODEFAULT:
         return set()
     try:
         default = {"maxlen": default.maxlen, "items": list(default)} if type(default) is deque else default
         text = msgspec.json.encode(default, order="deterministic").decode()
-    except UNSTORABLE:  # As a sentinel, which stands for no value.
+    except UNSTORABLE:  # For example a sentinel, which stands for no value.
         return set()
     return {f"optional with the default {shortened(text)}"}
 
 
 def shortened(text: str) -> str:
-    """Return the beginning of a long text, with its checksum."""
+    """Truncate a long text and append its checksum; return a short text unchanged."""
     return text if len(text) <= DEFAULT_SHOWN_MAX else f"{text[:DEFAULT_SHOWN_MAX]}... ({zlib.crc32(text.encode()):x})"
 
 
@@ -137,7 +137,7 @@ def default_of(field: types.Field) -> Any:
 
 
 def _is_shared(default: Any) -> bool:
-    """Return whether a default can change, and msgspec hands it out as it is. It copies only an empty list or dict."""
+    """Return whether a default is mutable, and shared by all instances. msgspec copies only an empty list or dict."""
     options = getattr(type(default), "__dataclass_params__", None)
     return (
         type(default) in COLLECTIONS or models.is_model(type(default)) or (options is not None and not options.frozen)
@@ -175,7 +175,7 @@ def without(value: Any, records: Records, is_left_out: Callable[[type, types.Fie
 
 
 def reset(whole: Any, records: Records, fields: Container[tuple[type, str]]) -> None:
-    """Give some fields their defaults, in all records within a value. That may contain itself, or ignore its hints."""
+    """Reset `fields` to their defaults in all records within `whole`, which may be cyclic or violate annotations."""
     waiting, seen = [whole], set[int]()
     changes: list[tuple[Any, types.Field]] = []
     hashed: list[tuple[Any, list[Any]]] = []

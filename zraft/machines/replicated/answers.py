@@ -1,8 +1,8 @@
 """The answer to a call: how a node writes a result or a declared exception, and how a client reads it.
 
-An answer is an array of two. In the `legacy` codec its first item is a text: empty before a result, or the name of an exception
-before ``[args, attributes]``. Otherwise it is a `Form`. A result has no links, since nodes compare its bytes.
-For the same reason, the `Graph` of a command's result has one object for all that are equal.
+An answer is an array of two. In the `legacy` codec its first item is a text: empty before a result, or the name of an
+exception before ``[args, attributes]``. Otherwise it is a `Form`. A result has no links, since nodes compare its bytes.
+For the same reason, the `Graph` of a command's result merges all equal objects into one.
 """
 
 import sys
@@ -31,15 +31,15 @@ decode_graph = msgspec.msgpack.Decoder(Graph).decode
 
 
 class Form(IntEnum):
-    """What follows in an answer."""
+    """The tag at the start of an encoded answer, which says what its payload is."""
 
     PLAIN = 1
     """A result that MessagePack keeps as it is."""
     TABLE = 2
     RAISED = 3
-    """A `Raised`."""
+    """The payload is a declared exception, as a `Raised`."""
     UNSENT = 4
-    """Why the result would not have arrived the same."""
+    """The payload is a message that says why the result could not be encoded without loss."""
 
 
 def is_exception(answer: bytes) -> bool:
@@ -51,24 +51,24 @@ class Part(msgspec.Struct, array_like=True):
     """An argument or attribute of an exception."""
 
     annotated_as: str
-    """The name under which its class has a hint for it; empty for `Any`."""
+    """The name of the attribute or parameter whose annotation decodes the value; empty for `Any`."""
     value: msgspec.Raw
-    """A `Table` or a `Graph`."""
+    """The encoded value: a `Table` or a `Graph`."""
 
 
 class Raised(msgspec.Struct, array_like=True):
-    """A declared exception."""
+    """A declared exception, as a node sends it to the client."""
 
     classes: list[str]
-    """Its class, and then its bases."""
+    """The names of the exception's class and then of its bases."""
     args: list[Part]
     attributes: dict[str, Part]
     notes: list[str]
-    """What has not arrived the same."""
+    """Notes for the exception, about values that lost their types in encoding."""
 
 
 class Errors:
-    """The exceptions that a class declares, with their subclasses."""
+    """Encodes and decodes the exceptions that a class declares in `errors`, and their subclasses."""
 
     def __init__(self, owner: type, declared: Iterable[type[Exception]]) -> None:
         self.declared = {each.__name__: each for each in declared}
@@ -77,7 +77,7 @@ class Errors:
         self._by_name: dict[str, type] = dict(self.declared)
 
     def own_subclasses(self) -> list[type]:
-        """Return the subclasses that belong to the edition: not those that any library makes of a built-in exception."""
+        """Return the exception subclasses that belong to the schema: not a library's subclasses of a built-in one."""
         return [each for name, each in self._subclasses().items() if name == each.__name__]
 
     def _subclasses(self) -> dict[str, type]:
@@ -99,9 +99,9 @@ class Errors:
         left_out: Container[Attribute],
         rules: Rules,
     ) -> tuple[Raised, dict[str, type]]:
-        """Return an exception of the family of some declared ones, and which of its values do not arrive the same.
+        """Encode a declared exception; also return, by path, the types of its values that do not round-trip.
 
-        A subclass that is not in force counts as its base, as on the nodes that lack it. None stands for all names.
+        A subclass that is not in `enabled` counts as its base, as on the nodes that lack it. None enables all names.
         """
         family = [each for each in type(error).__mro__ if issubclass(each, tuple(declared))]
         kinds = [each for each in family if self._is_enabled(each, declared, enabled)]
@@ -150,7 +150,7 @@ class Errors:
     # -- in a client ---------------------------------------------------------------------------------------------------
 
     def read(self, raised: Raised) -> Exception | None:
-        """Return the exception as the nearest class that this program has; None if it has none. Raises `Unreadable`."""
+        """Decode an exception as the nearest class that this program has; None if it has none. Raises `Unreadable`."""
         if raised.classes[0] not in self._by_name:
             self._by_name = self._subclasses() | self.declared
         name = next((each for each in raised.classes if each in self._by_name), None)
@@ -171,10 +171,10 @@ class Errors:
 
 
 def annotations_in(kind: Any) -> dict[str, Any]:
-    """Return the usable hints that an exception has for its attributes, and for the parameters of its `__init__`."""
+    """Return the usable annotations of an exception's attributes, and of the parameters of its `__init__`."""
     try:
         annotations = typing.get_type_hints(kind.__init__) | typing.get_type_hints(kind)
-    except ANNOTATION_ERRORS:  # Then its values travel as under `Any`, which says what it loses.
+    except ANNOTATION_ERRORS:  # Then its values are encoded as under `Any`, which reports what is lost.
         return {}
     return {name: each for name, each in annotations.items() if name != "return" and not any(mistakes_in(each, name))}
 
@@ -188,7 +188,7 @@ def require_subclasses(records: Iterable[tuple[Any, Any, Any]], enabled: Contain
 
 
 def rebuilt(kind: Any, args: list[Any], attributes: Mapping[str, Any]) -> Exception:
-    """Return an exception without a call of its `__init__`, which may take other arguments."""
+    """Create an exception without calling its `__init__`, which may take other arguments."""
     if models.is_validation_error(kind):
         return models.validation_error(*args)
     try:
@@ -206,7 +206,7 @@ def rebuilt(kind: Any, args: list[Any], attributes: Mapping[str, Any]) -> Except
 
 
 def _without_new(kind: Any) -> Exception:
-    """Return an object of an exception's class without its own `__new__`; otherwise one of its nearest base."""
+    """Instantiate an exception class without its own `__new__`; if that fails, instantiate its nearest base."""
     for maker, made in ((base, each) for each in kind.__mro__ for base in each.__mro__):
         with suppress(TypeError):
             if isinstance(error := maker.__new__(made), Exception):
@@ -215,19 +215,20 @@ def _without_new(kind: Any) -> Exception:
 
 
 def _attributes(error: Exception) -> dict[str, Any]:
-    """Return the attributes of an exception, also such as the `filename` of an OSError."""
+    """Return the attributes of an exception, including slots such as the `filename` of an OSError."""
     held = {name: getattr(error, name, None) for name in _slots(type(error))}
     return {name: value for name, value in held.items() if value is not None} | vars(error)
 
 
 def _slots(kind: type) -> dict[str, Any]:
     members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
-    is_kept = not issubclass(kind, AttributeError | BaseExceptionGroup)  # The first has the whole object at fault.
+    # An AttributeError holds the whole object at fault.
+    is_kept = not issubclass(kind, AttributeError | BaseExceptionGroup)
     return {n: e for n, e in members.items() if is_kept and isinstance(e, MemberDescriptorType) and n[:2] != "__"}
 
 
 def _stand_in(value: Any) -> Any:
-    """Return a value in plain types, as the legacy codec does; but nothing whose bytes could differ between nodes."""
+    """Convert a value to built-in types deterministically; fall back to a placeholder with its type's name."""
     try:
         require_size("", value, checked.ANSWER_VALUES_MAX, "")
         return legacy.sendable(msgspec.to_builtins(value, builtin_types=(bytes,), order="deterministic"))

@@ -14,23 +14,24 @@ from zraft.machines.replicated.checks import check
 from zraft.machines.replicated.reading import MARK, Mark
 
 AT = ContextVar[Applied]("at")
-"""The place in the log of the method that runs. A Struct has no room for anything but its fields."""
+"""The value of ``self.at`` for the running method. It lives here, since a Struct can hold only its fields."""
 
 
 class Replicated(msgspec.Struct):
     """A class of your own that the cluster replicates; see ``zraft help state-machines``.
 
-    Its fields are the state. Each has a hint and a default. Methods that are marked `command` change the state, on every node
-    alike: they use no clock, no randomness, and no input or output. Methods that are marked `query` only read it.
+    Its fields are the state. Each has a type annotation and a default. Methods that are marked `command` change the
+    state, on every node alike: they use no clock, no randomness, and no input or output. Methods that are marked
+    `query` only read it.
 
-    Without a cluster, an object of the class is an ordinary object, so you can test it as any other. `zraft.testing.machine` also
-    tests what a cluster makes of its values.
+    Without a cluster, an object of the class is an ordinary object, so you can test it as any other.
+    `zraft.testing.machine` also tests what a cluster makes of its values.
     """
 
     version: ClassVar[int] = 1
-    """Raise it when a command changes its meaning, and let that command look at ``self.at.version``."""
+    """The class's version. Increase it when a command changes its meaning, and branch there on ``self.at.version``."""
     errors: ClassVar[tuple[type[Exception], ...]] = ()
-    """The exceptions that methods raise on purpose. They arrive at the caller as themselves."""
+    """The exceptions that methods raise on purpose. The client raises them again, with the same class."""
 
     def __post_init__(self) -> None:
         check(type(self))
@@ -38,7 +39,7 @@ class Replicated(msgspec.Struct):
 
     @property
     def at(self) -> Applied:
-        """The place in the log, with the cluster time and the version in force. A test may set it, for all objects."""
+        """The current log position, cluster time and enabled version. A test may set it, for all objects."""
         return AT.get(None) or Applied(0, 0, 0, 0, None, None, version=self.version)
 
     @at.setter
@@ -59,14 +60,9 @@ def command(method: Callable[Concatenate[Any, Parameters], Result], /) -> Comman
 @overload
 def command(*, since: int = 1) -> _MarksCommand: ...
 def command(method: Any = None, /, *, since: int = 1) -> Any:
-    """Mark a method that changes the state. Each call is carried out exactly once, on every node.
+    """Mark a method that changes the state. Each call is applied exactly once, on every node.
 
-    Parameters
-    ----------
-    method
-        The method.
-    since
-        The `version` of the class that has brought it. It is refused until all nodes have it.
+    `since` is the `version` of the class that introduced the method. Calls are refused until all nodes have it.
     """
     mark = partial(_marked, Mark(True, since))
     return mark if method is None else mark(method)
@@ -77,7 +73,7 @@ def query(method: Callable[Concatenate[Any, Parameters], Result], /) -> Query[Pa
 @overload
 def query(*, since: int = 1) -> _MarksQuery: ...
 def query(method: Any = None, /, *, since: int = 1) -> Any:
-    """Mark a method that only reads the state. It sees every command that has returned; the parameters are those of `command`."""
+    """Mark a method that only reads the state. It sees every command that has returned. `since` is as in `command`."""
     mark = partial(_marked, Mark(False, since))
     return mark if method is None else mark(method)
 
@@ -86,7 +82,8 @@ def _marked(mark: Mark, method: Any) -> Any:
     if not callable(method) or isinstance(method, staticmethod):
         decorator = "command" if mark.is_command else "query"
         raise TypeError(
-            f"zraft.{decorator} marks a plain method, not {method!r}; write @zraft.{decorator} or @zraft.{decorator}(since=2)"
+            f"zraft.{decorator} marks a plain method, not {method!r};"
+            f" write @zraft.{decorator} or @zraft.{decorator}(since=2)"
         )
     setattr(method, MARK, mark)
     return method

@@ -1,8 +1,8 @@
 """The types of commands and queries, for a user's type checker.
 
-A client's proxy stands for the user's class. No type can say "the same methods, but awaited", so the difference is made by where
-a method is looked up: on an object it blocks, and on the class it is awaited. The proxy of `Client` is typed as an object, and that
-of `AsyncClient` as the class.
+A client's proxy stands for the user's class. No type can say "the same methods, but awaited", so the difference is made
+by where a method is looked up: on an object it blocks, and on the class it is awaited. The proxy of `Client` is typed
+as an object, and that of `AsyncClient` as the class.
 """
 
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
@@ -15,24 +15,24 @@ Result_co = TypeVar("Result_co", covariant=True)
 
 
 class Blocking(Protocol[Parameters, Result]):
-    """A method of a proxy of `Client`."""
+    """The type of a replicated method that is called through the blocking `Client`."""
 
     def __call__(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> Result:
-        """Have the cluster carry it out, and wait for the result."""
+        """Run the method on the cluster, and wait for the result."""
 
     def submit(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> Future[Result]:
-        """Return a future at once."""
+        """Send the call without waiting; return a future for its result."""
 
 
 class Awaited(Protocol[Parameters, Result_co]):
-    """A method of a proxy of `AsyncClient`."""
+    """The type of a replicated method that is called through `AsyncClient`."""
 
     def __call__(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> Coroutine[Any, Any, Result_co]:
-        """Have the cluster carry it out."""
+        """Return a coroutine that runs the method on the cluster."""
 
 
 class Answers(Protocol[Result_co]):
-    """The answers to a query as they change."""
+    """The results of a watched query as they change."""
 
     def __iter__(self) -> Iterator[Result_co]:
         """Yield the present answer, and then each that differs from the last."""
@@ -42,7 +42,7 @@ class Answers(Protocol[Result_co]):
 
 
 class AwaitedAnswers(Protocol[Result_co]):
-    """The same with `AsyncClient`."""
+    """The results of a watched query as they change, for `AsyncClient`."""
 
     def __aiter__(self) -> AsyncIterator[Result_co]:
         """Yield the present answer, and then each that differs from the last."""
@@ -52,17 +52,17 @@ class AwaitedAnswers(Protocol[Result_co]):
 
 
 class BlockingQuery(Blocking[Parameters, Result], Protocol[Parameters, Result]):
-    """A query of a proxy of `Client`."""
+    """The type of a query method that is called or watched through the blocking `Client`."""
 
     def watch(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> Answers[Result]:
-        """Return its answers as they change."""
+        """Watch the query: return an iterable of its results as they change."""
 
 
 class AwaitedQuery(Awaited[Parameters, Result_co], Protocol[Parameters, Result_co]):
-    """A query of a proxy of `AsyncClient`."""
+    """The type of a query method that is called or watched through `AsyncClient`."""
 
     def watch(self, *arguments: Parameters.args, **options: Parameters.kwargs) -> AwaitedAnswers[Result_co]:
-        """Return its answers as they change."""
+        """Watch the query: return an async iterable of its results as they change."""
 
 
 class Command(Protocol[Parameters, Result]):

@@ -1,4 +1,4 @@
-"""The mistakes for which a replicated class is refused when it is loaded, each with its cure."""
+"""Validates a replicated class when it is loaded, and reports each mistake with its fix."""
 
 import dataclasses
 import functools
@@ -80,7 +80,7 @@ def _mistake_in_default(field: msgspec.structs.FieldInfo) -> str:
     shape = shape_of(field.type)
     try:
         if isinstance(default, dict | list) and type(default) not in (dict, list):
-            checked.write([("its default", default, shape)])  # To convert it would lose what its class does.
+            checked.write([("its default", default, shape)])  # Converting it would lose the behaviour of its class.
         checked.write([("its default", Converter(keeps_ints=True).convert(default, shape, field.name), shape)])
     except Misfit as error:
         return f"its default {default!r:.40} does not fit its type annotation: {error.why}"
@@ -109,16 +109,25 @@ def _mistakes_in_method(function: Any, where: str, version: Any) -> Iterator[str
         return
     mark: Mark = getattr(function, MARK)
     if any(test(inspect.unwrap(function)) for test in (inspect.iscoroutinefunction, inspect.isasyncgenfunction)):
-        yield f"{where}: a node cannot await; write def, without async. With AsyncClient the calls are awaited all the same"
+        yield (
+            f"{where}: a node cannot await; write def, without async."
+            " With AsyncClient the calls are awaited all the same"
+        )
     if inspect.isgeneratorfunction(function):
         yield f"{where}: a generator cannot be sent; return a list"
     if type(mark.since) is not int or mark.since < 1:
         yield f"{where}: since is {mark.since!r}; it must be a version of the class, such as 2"
     elif type(version) is int and mark.since > version:
-        yield f"{where} has since={mark.since}, but the class has version {version}; write version = {mark.since} in the class"
+        yield (
+            f"{where} has since={mark.since}, but the class has version {version};"
+            f" write version = {mark.since} in the class"
+        )
     for parameter in parameters_of(function):
         if parameter.kind not in _NAMED:
-            yield f"{where}: each argument travels by its name; replace {parameter} by a named one, such as a list or a dict"
+            yield (
+                f"{where}: each argument travels by its name;"
+                f" replace {parameter} by a named one, such as a list or a dict"
+            )
     try:
         annotations, result = signature_annotations(function)
     except (NameError, TypeError) as error:

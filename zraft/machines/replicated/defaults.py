@@ -1,4 +1,7 @@
-"""Judges defaults. A constant default belongs to the edition, since a replay uses it. With any other, nodes would diverge."""
+"""Describes defaults for the schema, and detects nondeterministic default factories.
+
+A constant default belongs to the schema, since a replay uses it. With a varying default, nodes would diverge.
+"""
 
 import sys
 from collections import deque
@@ -19,7 +22,7 @@ from zraft.machines.replicated.typeinfo import inner_types, type_info
 from zraft.machines.schemas import AS_DEFAULT, AS_FIELDS, AS_VARYING
 
 CALLS = 32
-"""A factory that draws one of two values goes unnoticed once in two billion times."""
+"""How often to call a default factory to see whether it varies. A coin toss is missed once in two billion times."""
 _CLOCKS = frozenset({"now", "utcnow", "today", "time_ns", "monotonic", "getpid", "gethostname"})
 """Functions that may well return the same a moment later, but not on another node or at a replay."""
 
@@ -48,7 +51,7 @@ def names_of(name: str, field: types.Field) -> Iterator[str]:
 
 
 def _fields_of_rows(info: Any, seen: set[int]) -> Iterator[types.Field]:
-    """Yield the fields within a type that have no name of their own in an edition."""
+    """Yield the fields of NamedTuples, TypedDicts and array-like Structs within a type; a schema does not name them."""
     is_row = isinstance(info, types.NamedTupleType | types.TypedDictType) or getattr(info, "array_like", False)
     fields = info.fields if is_row and id(info) not in seen else ()
     seen.add(id(info))
@@ -69,7 +72,7 @@ def _kind_of(field: types.Field) -> str | None:
 
 
 def _outline(value: Any, records: list[Any]) -> Any:
-    """Return a default for JSON, and add its records to a list. Their fields count only if they lack their own default."""
+    """Convert a default for JSON, and append its records to `records`. Fields at their own default are omitted."""
     kind = type(value)
     if layout_of(kind) is not None:
         records.append(value)

@@ -1,4 +1,4 @@
-"""The subclasses of a hinted class: the only classes that received data can pick beside that class itself."""
+"""Finds the subclasses of an annotated class: the only other classes that received data can instantiate."""
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator
@@ -8,9 +8,9 @@ _LIBRARIES = ("zraft", "msgspec")
 
 
 def subclasses_of(base: type, name_of: Callable[[type], str] = attrgetter("__name__")) -> dict[str, type]:
-    """Return the subclasses that this process has by now, by name. A name that two of them have stands for neither.
+    """Return the subclasses that this process has defined so far, by name. Ambiguous names are left out.
 
-    Of classes with the same definition the newest counts: ``dataclass(slots=True)`` leaves its draft behind.
+    Of classes with the same definition the newest counts: ``dataclass(slots=True)`` leaves the original class behind.
     """
     found: defaultdict[str, dict[tuple[str, str], type]] = defaultdict(dict)
     for each in _descendants(base):

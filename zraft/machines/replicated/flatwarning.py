@@ -1,4 +1,4 @@
-"""Warnings of values that do not come back the same, such as a record under `Any`, which becomes a dict."""
+"""Warnings about values that do not round-trip, such as a record under `Any`, which is flattened to a dict."""
 
 import mmap
 from collections.abc import Mapping
@@ -11,34 +11,34 @@ DOUBTED = (
 
 
 class FlatWarning:
-    """The places at which one machine has met such values; `wording` has ``{}`` for them."""
+    """Collects where a state machine has values that do not round-trip; `wording` has ``{}`` for these places."""
 
     def __init__(self, wording: str = FLATTENED) -> None:
         self._wording = wording
         self._in_state = mmap.mmap(-1, mmap.PAGESIZE)
-        """Shared memory, since snapshots are written by forked children. A text up to the first zero."""
+        """The newest snapshot's findings, as NUL-terminated text. Shared memory: forked children write snapshots."""
         self._in_calls: dict[str, None] = {}
 
     def note_state(self, places: str) -> None:
-        """Note what the newest snapshot has flattened, as `described`."""
+        """Record which values of the newest snapshot do not round-trip; `places` comes from `described`."""
         data = places.encode()[: mmap.PAGESIZE - 1] + b"\0"
         self._in_state[: len(data)] = data
 
     def note_call(self, places: str) -> None:
-        """Note what an argument, a result or an exception has flattened."""
+        """Record that a value in an argument, a result or an exception does not round-trip."""
         if len(self._in_calls) < PLACES_MAX:
             self._in_calls[places] = None
 
     @property
     def text(self) -> str:
-        """What follows the name of the machine in its warning; empty if there is none."""
+        """The warning, to be printed after the state machine's name; empty if there is none."""
         in_state = self._in_state[: self._in_state.find(b"\0", 0)].decode(errors="replace")
         places = ", ".join(filter(None, [in_state, *self._in_calls]))
         return places and self._wording.format(places)
 
 
 def described(found: Mapping[str, type] | Mapping[str, str]) -> str:
-    """Return the `Writer.flattened` or the `Writer.doubts` in words."""
+    """Format the first entries of `Writer.flattened` or `Writer.doubts` for a warning, as "the TYPE in PATH"."""
     return ", ".join(
         f"the {getattr(found[path], '__name__', found[path])} in {path}" for path in list(found)[:PLACES_MAX]
     )

@@ -1,8 +1,9 @@
-"""The methods of a `Replicated` class, and how their arguments travel; `answers` has the way back.
+"""The methods of a `Replicated` class, and how their arguments are encoded; `answers` encodes the results.
 
-A `Request` names its codec, and is decoded, replayed and answered in it. Older nodes read only its first three fields. So a client
-needs no negotiation: it writes the arguments in the `legacy` codec where that keeps them, and adds the `Exact` ones where it might
-not. If the legacy codec would change them, it leaves these out, and an older cluster refuses the call.
+A `Request` names its codec, and is decoded, replayed and answered in it. Older nodes read only its first three fields.
+So a client needs no negotiation: it writes the arguments in the `legacy` codec where that keeps them, and adds the
+`Exact` ones where it might not. If the legacy codec would change them, the client omits the legacy form, and an older
+cluster refuses the call.
 """
 
 import functools
@@ -40,11 +41,11 @@ _decode_plain = msgspec.msgpack.Decoder().decode
 NESTING_MAX = 1_000
 """How many lists, tuples and dicts of an argument may lie directly within each other. Only clients check this."""
 _UNSHARED_MAX, _OBJECT_COST = 5_000_000, 30
-"""A result of up to so many values, with that many more for each object, is copied into a tree; that takes a moment."""
+"""The largest result, in values, whose shared objects are copied apart, which is slow; and the cost per object."""
 _OF_ARGUMENTS = Rules(names_members=True)
 _PLAIN_FORM = int(Form.PLAIN)
 _NO_LEGACY_ARGUMENTS = {EXACT: None}
-"""An older node refuses this unknown argument, and names it."""
+"""Sent in place of arguments that the legacy codec would change. An older node refuses this argument, and names it."""
 
 
 class Exact(msgspec.Struct, array_like=True, gc=False):
@@ -59,31 +60,31 @@ class Exact(msgspec.Struct, array_like=True, gc=False):
 
 
 class Request(msgspec.Struct, array_like=True, gc=False):
-    """A call of a method."""
+    """A call of a command or query, as the client sends it."""
 
     method: str
     arguments: msgspec.Raw
-    """By name, in the legacy codec. An argument that the caller has not given is left out."""
+    """The arguments by name, in the legacy codec. An argument that the caller has not given is left out."""
     uses: tuple[str, ...] = ()
-    """The optional arguments, optional fields and subclasses in the call. A node with an older class would overlook them."""
+    """The optional arguments, optional fields and subclasses in the call, which an older class would overlook."""
     codec: int = LEGACY_CODEC
     exact: Exact | None = None
     is_watched: bool = False
-    """Whether a watch repeats this query, which then makes no time pass."""
+    """Whether a watch repeats this query. Such a query does not advance the cluster time."""
     further_uses: tuple[str, ...] | None = None
-    """As `uses`, for the `Schema.extras`. None from a client before zraft 0.12, which reads no graph."""
+    """The names of `Schema.extras` that the call uses. None from a client before zraft 0.12, which reads no graph."""
 
 
 decode_request = msgspec.msgpack.Decoder(Request).decode
 
 
 def as_watched(request: bytes) -> bytes:
-    """Return a query as a watch repeats it."""
+    """Return an encoded query with `is_watched` set, for a watch to repeat."""
     return encode(msgspec.structs.replace(decode_request(request), is_watched=True))
 
 
 class Method:
-    """A command or a query whose hints have no mistakes."""
+    """A validated command or query. Encodes and decodes its arguments, and decodes its answers."""
 
     def __init__(self, name: str, function: Callable[..., Any], errors: Errors, namesakes: Mapping[type, str]) -> None:
         self._namesakes = namesakes
@@ -91,14 +92,14 @@ class Method:
         mark: Mark = getattr(function, MARK)
         self.is_command, self.since = mark
         self.annotations, self.result_annotation = signature_annotations(function)
-        """The hints by argument, and that of the result; `Any` where there is none."""
+        """The annotations of the arguments by name, and the return annotation; `Any` where there is none."""
         self._shapes = {each: shape_of(annotation) for each, annotation in self.annotations.items()}
         self.result_place, self.result_shape = f"the result of {name}", shape_of(self.result_annotation)
         parameters = parameters_of(function)
         self.required = frozenset(each.name for each in parameters if each.default is each.empty)
         self._positional = sum(each.kind is not each.KEYWORD_ONLY for each in parameters)
         self._bind = msgspec.defstruct(name, [(each, Any, UNSET) for each in self.annotations], gc=False)
-        """Gives each argument its name, many times faster than `inspect` does."""
+        """Binds the arguments of a call to their names, many times faster than `inspect` does."""
         fields = [
             (each, annotation) if each in self.required else (each, annotation, UNSET)
             for each, annotation in self.annotations.items()
@@ -109,7 +110,10 @@ class Method:
         self._fits_msgspec = fits_msgspec(arguments)
         self._has_options = len(self.required) < len(self.annotations)
         self._takes_floats = any(float in each.scalars for each in self._shapes.values())
-        """If so, the log gets the converted arguments: under a wider hint, an int would replay as an int."""
+        """Whether an argument accepts floats, so that ints must be converted before they enter the log.
+
+        Otherwise, under a wider annotation, an int would replay as an int.
+        """
         self._is_plain = self._fits_msgspec and all(
             not each.is_any and each.scalars <= PLAIN and len(each.scalar_annotations) == len(each.names)
             for each in self._shapes.values()
@@ -130,7 +134,7 @@ class Method:
             try:
                 data = encode(given)
             except (*UNSTORABLE, RecursionError):
-                return self._encode_any(asdict(given))  # It keeps a large int, and says what is wrong with the rest.
+                return self._encode_any(asdict(given))  # That path handles a large int, and explains other errors.
             values = self.decode_legacy(data)
             if self._has_options or self._takes_floats:
                 return encode((self.name, values, self._uses(values, ())[0], EXACT_CODEC, None, False, ()))
@@ -188,7 +192,7 @@ class Method:
     def _uses(
         self, values: dict[str, Any], records: Iterable[tuple[Record, Sequence[Any], Any]]
     ) -> tuple[list[str], list[str]]:
-        """Return the `uses` and the `further_uses` of a request."""
+        """Return the optional schema parts that a call uses, as `Request.uses` and `Request.further_uses`."""
         if not (records or self._has_options):
             return [], []
         uses, further = {argument_name(self.name, name) for name in values.keys() - self.required}, set()
@@ -207,7 +211,7 @@ class Method:
     # -- arguments, on a node ------------------------------------------------------------------------------------------
 
     def decode_legacy(self, data: bytes | msgspec.Raw) -> dict[str, Any]:
-        """Return the arguments of a request by name; raises `WrongArgument`."""
+        """Decode arguments from the legacy codec, by name; raises `WrongArgument`."""
         try:
             given = asdict(self._decode_arguments(data))
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
@@ -215,7 +219,7 @@ class Method:
         return {name: value for name, value in given.items() if value is not UNSET} if self._has_options else given
 
     def decode_exact(self, exact: Exact) -> dict[str, Any]:
-        """Return the arguments of a request by name; raises `WrongArgument`."""
+        """Decode arguments from the exact codec, by name; raises `WrongArgument`."""
         if unknown := [name for name in exact.names if name not in self._shapes]:
             raise self._wrong(f"Object contains unknown argument `{unknown[0]:.60}`")
         roots = [(name, self._shapes[name]) for name in exact.names]
@@ -272,7 +276,7 @@ class Method:
         return f"the query {self.name} was answered, and has changed nothing"
 
     def _legacy_result(self, value: msgspec.Raw) -> Any:
-        """Return a result of an older cluster. One that is not what its hint says comes in plain types."""
+        """Decode a result from an older cluster. A result that does not fit its annotation comes in plain types."""
         try:
             return self.decode_result(value)
         except msgspec.ValidationError:
@@ -306,11 +310,11 @@ def _legacy_bytes(values: dict[str, Any]) -> msgspec.Raw | None:
 
 
 class Interface:
-    """All that clients and nodes need to know of a class without mistakes."""
+    """The methods, exceptions and records of a validated `Replicated` class, for clients and nodes."""
 
     def __init__(self, kind: type[Replicated]) -> None:
         self.name = kind.__name__.lower()
-        """The name of the machine, unless the configuration gives another."""
+        """The name of the state machine, unless the configuration gives another."""
         self.errors = Errors(kind, declared_in(kind))
         signatures = [
             signature_annotations(each) for each in marked_in(kind).values() if getattr(each, MARK).is_command
@@ -319,7 +323,7 @@ class Interface:
             kind,
             *(annotation for arguments, result in signatures for annotation in (result, *arguments.values())),
         ]
-        """The class, and the hints of its commands."""
+        """The class itself, and the argument and return annotations of its commands."""
         self.records: Records = {
             record: each for annotation in self.annotations for record, each in records_in(annotation).items()
         }
@@ -334,12 +338,12 @@ class Interface:
 
 @functools.cache
 def interface_of(kind: type[Replicated]) -> Interface:
-    """Return the interface of a class.
+    """Validate a `Replicated` class, and return its cached `Interface`.
 
     Raises
     ------
     ConfigError
-        The class cannot be replicated; with one line for each mistake, and its cure.
+        The class cannot be replicated; with one line for each mistake, and its fix.
     """
     if not (isinstance(kind, type) and issubclass(kind, Replicated)):
         raise ConfigError(f"{kind!r} is not a subclass of zraft.Replicated")

@@ -1,4 +1,4 @@
-"""The legacy codec: plain MessagePack, decoded by the hints. Its rules stay, byte for byte, with all that they lose.
+"""The legacy codec: plain MessagePack, decoded by annotations. It is lossy, and must stay so, byte for byte.
 
 Released clients speak it, logs hold requests in it, and all snapshots and digests below feature level 6 are in it.
 """
@@ -26,14 +26,14 @@ _decode_links = msgspec.msgpack.Decoder(tuple[Links, msgspec.Raw]).decode
 
 
 def decoder(annotation: Any) -> Callable[[bytes | msgspec.Raw], Any]:
-    """Return the function that decodes a value by its hint."""
+    """Return the function that decodes a value by its annotation."""
     if not fits_msgspec(annotation):
         return partial(_converted, shape_of(annotation))
     return msgspec.msgpack.Decoder(annotation, dec_hook=_collection).decode
 
 
 def _converted(shape: Shape, data: bytes | msgspec.Raw) -> Any:
-    """Decode a value whose hint has gained a union or a newer type since its client or its snapshot."""
+    """Decode a value whose annotation has gained a union or a newer type that its client or snapshot did not know."""
     try:
         return Converter(is_wire=True).convert(msgspec.msgpack.decode(data), shape, "$")
     except Misfit as error:
@@ -65,7 +65,7 @@ def exception_contents(error: BaseException) -> tuple[list[Any], dict[str, Any]]
 
 
 def sendable(value: Any) -> Any:
-    """Return a value in plain types; of what cannot be sent, only the name of the type."""
+    """Convert a value to plain types; return only its type's name if it cannot be encoded."""
     try:
         require_size("", value, ANSWER_VALUES_MAX, "")
         return msgspec.msgpack.decode(_encode(value))
@@ -74,7 +74,7 @@ def sendable(value: Any) -> Any:
 
 
 class Snapshots:
-    """The snapshots of one class with these records."""
+    """Writes and reads the snapshots of one class in the legacy codec."""
 
     def __init__(self, kind: type, records: Records) -> None:
         self._kind, self._records, self._decoder = kind, records, decoder(kind)
@@ -85,7 +85,7 @@ class Snapshots:
         return state
 
     def enabled(self, value: Any, left_out: Container[tuple[type, str]]) -> Any:
-        """Return a value, for the encoder, without the fields that are left out."""
+        """Return a value, for the encoder, without the fields in `left_out`, which are not enabled yet."""
         if not left_out:
             return value
         return without(value, self._records, lambda record, field, _: (record, field.name) in left_out)
@@ -108,7 +108,7 @@ class Snapshots:
         return self._kind.__name__
 
     def write(self, state: Any, left_out: Container[tuple[type, str]]) -> Iterator[bytes]:
-        """Yield the part of a snapshot that is not compared, which may be empty, and then the rest."""
+        """Yield a snapshot in two parts: the links of shared objects, if any, which digests skip; then the state."""
         require_size(self._kind.__name__, state, STATE_VALUES_MAX, UPGRADE)
         data = _encode(self.enabled(self.restored(state, left_out), left_out))
         links = Sharing(self._records, left_out).find(state)

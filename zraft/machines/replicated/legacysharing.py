@@ -1,7 +1,8 @@
-"""Keeps an object that a state holds in several places one object, in the snapshots of the `legacy` codec.
+"""Preserves the identity of shared objects in the snapshots of the `legacy` codec.
 
-Otherwise a change through an index would reach the list beside it only until the node restores a snapshot. So a snapshot
-lists the paths of each such object. A step of a path is the name of a field, or a position in a list, tuple or dict.
+Otherwise a change through an index would reach the list beside it only until the node restores a snapshot. So a
+snapshot lists the paths of each shared object. A step of a path is the name of a field, or a position in a list, tuple
+or dict.
 """
 
 from collections import Counter
@@ -21,7 +22,7 @@ _MISSING = object()
 
 
 class Sharing:
-    """Finds and restores the shared objects of states that have these records, without the fields that are left out."""
+    """Finds and restores the objects that a state refers to more than once. Ignores the fields in `left_out`."""
 
     def __init__(self, records: Records, left_out: Container[tuple[type, str]] = ()) -> None:
         self._records, self._left_out = records, left_out
@@ -30,7 +31,7 @@ class Sharing:
         """The keys of the dicts that `restore` has passed, by the id of each."""
 
     def find(self, state: object) -> Links:
-        """Return the paths of the objects that can be changed, and are in several places. The state must not contain itself."""
+        """Return the paths of each mutable object that is referred to more than once. The state must have no cycle."""
         paths: dict[int, list[Path]] = {each: [] for each in self._shared(state)}
         waiting: list[tuple[Path, Any]] = [((), state)] if paths else []
         while waiting:
@@ -44,7 +45,10 @@ class Sharing:
         return [each for each in paths.values() if len(each) > 1]
 
     def restore(self, state: object, links: Links) -> None:
-        """Put one object in place of the copies. Values that broke their hints may have become of different types; these stay."""
+        """Replace the decoded copies of each shared object by one object.
+
+        Copies of a value that violated its annotations may have different types; they stay separate.
+        """
         for first, *others in links:
             shared = self._follow(state, first)[-1]
             for path in others:
@@ -53,7 +57,7 @@ class Sharing:
                     self._put(holders, path, shared)
 
     def _shared(self, state: object) -> list[int]:
-        """Return the ids of the shared objects. Most states have none, so this takes whole levels at a time, without paths."""
+        """Return the ids of the shared objects. Most states have none, so this scans level by level, without paths."""
         counts: Counter[int] = Counter()
         level = [state]
         while level:

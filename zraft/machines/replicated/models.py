@@ -13,7 +13,7 @@ import msgspec
 from msgspec import inspect as types
 
 FIELDS_SET, EXTRA, PRIVATE = "__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__"
-"""The slots of a model."""
+"""The names of the slots of a pydantic model."""
 _MARKERS: dict[str, Any] = {
     "EmailStr": str,
     "JsonValue": Any,
@@ -23,7 +23,7 @@ _MARKERS: dict[str, Any] = {
     "IPvAnyNetwork": ipaddress.IPv4Network | ipaddress.IPv6Network,
     "IPvAnyInterface": ipaddress.IPv4Interface | ipaddress.IPv6Interface,
 }
-"""Hints of pydantic whose values have another type."""
+"""Maps pydantic's marker annotations to the real types of their values."""
 
 
 def is_model(kind: Any) -> bool:
@@ -37,7 +37,7 @@ def validates(kind: Any) -> bool:
 
 
 def meant_by(annotation: Any) -> Any:
-    """Return the type of the values of a hint such as `EmailStr`; otherwise the hint."""
+    """Return the real type behind a pydantic annotation such as `EmailStr`; return other annotations unchanged."""
     is_of_pydantic = str(getattr(annotation, "__module__", "")).startswith("pydantic.")
     return _MARKERS.get(getattr(annotation, "__name__", ""), annotation) if is_of_pydantic else annotation
 
@@ -51,7 +51,8 @@ def fields_of(kind: Any, describe: Callable[[Any], types.Type]) -> Iterator[type
     """Yield the fields of a model. They are stored by their names, so an alias may change."""
     kind.model_rebuild()
     for name, each in declared(kind).items():
-        annotation = Optional[each.annotation] if each.default is None else each.annotation  # noqa: UP045 - for x: str = None
+        # pydantic accepts ``x: str = None``.
+        annotation = Optional[each.annotation] if each.default is None else each.annotation  # noqa: UP045
         yield with_default(types.Field(name, name, describe(annotation)), each)
 
 
@@ -102,7 +103,7 @@ def arguments_of(error: Any) -> tuple[str, list[tuple[str, Any, str]]]:
 
 
 def validation_error(title: str = "the command", errors: Any = ()) -> Exception:
-    """Return the `ValidationError` for what `arguments_of` has returned. The inputs are not sent."""
+    """Rebuild pydantic's `ValidationError` from the result of `arguments_of`. The inputs are not sent."""
     core = sys.modules["pydantic_core"]
     lines = [
         {"type": core.PydanticCustomError(kind, text), "loc": place, "input": None} for kind, place, text in errors

@@ -1,4 +1,4 @@
-"""The words by which an `Schema` names the parts of a class. They are replicated, and must never change."""
+"""The words by which a `Schema` names the parts of a class. They are replicated, and must never change."""
 
 from collections import Counter
 
@@ -10,41 +10,42 @@ from zraft.machines.replicated.typeinfo import inner_types
 
 
 def command_name(method: str) -> str:
-    """Return the name of a command."""
+    """Return the name under which a schema lists a command."""
     return f"the command {method}"
 
 
 def argument_name(method: str, argument: str) -> str:
-    """Return the name of an argument."""
+    """Return the name under which a schema lists an argument."""
     return f"the argument {argument} of {method}"
 
 
 def error_name(error: type[BaseException]) -> str:
-    """Return the name of a declared exception."""
+    """Return the name under which a schema lists a declared exception."""
     return f"the error {error.__name__}"
 
 
 def subclass_name(kind: type) -> str:
-    """Return the name of a subclass of a hinted record or of a declared exception."""
+    """Return the name under which a schema lists a subclass of an annotated record or of a declared exception."""
     return f"the subclass {kind.__name__}"
 
 
 def field_name(record: type, field: types.Field) -> str:
-    """Return the name of a field: one of the state, or one of a record."""
+    """Return the name under which a schema lists a field of the state or of a record."""
     is_state = issubclass(record, Replicated)
     return f"the field {field.encode_name}" if is_state else f"{record.__name__}.{field.encode_name}"
 
 
 def record_name(title: str) -> str:
-    """Return the name of a record as a whole, which may have no field. It has the form of a field's name."""
+    """Return the name under which a schema lists a record itself, which may have no field. It looks like a field's."""
     return f"{title}.__class__"
 
 
 def titles_of_namesakes(records: Records) -> dict[type, str]:
-    """Return a title of its own, without a dot, for each record that has the name of another."""
+    """Return a unique title, without a dot, for each record class that has the same name as another."""
     names, places = Counter(each.__name__ for each in records), Counter(map(_place_of, records))
     titles = {each: f"{each.__name__} of {_place_of(each)}" for each in records if names[each.__name__] > 1}
-    for kind in [each for each in titles if places[_place_of(each)] > 1]:  # One function has made them.
+    # The same function has defined these classes.
+    for kind in [each for each in titles if places[_place_of(each)] > 1]:
         fields = (field for each in records.values() for field in each)
         titles[kind] += " in " + min(
             (each.name for each in fields if _names_class(each.type, kind)), default="a command"

@@ -1,7 +1,9 @@
-"""Finds the hints of a changed class that take less than those in force. A replay would refuse or change acknowledged calls.
+"""Finds the annotations of a changed class that accept fewer values than the enabled schema does.
 
-A hint is taken apart into facts: at this place it takes this kind of value, within these constraints. Each fact in force must be
-covered by a fact of the new class.
+With such a class, a replay would refuse or change acknowledged calls.
+
+An annotation is split into facts: at this place it accepts this kind of value, within these constraints. Each fact of
+the enabled schema must be covered by a fact of the new class.
 """
 
 import re
@@ -19,7 +21,7 @@ from zraft.machines.schemas import wider_kind
 
 ANYTHING = "anything"
 LATER = ", later in a union"
-"""Follows a kind that stored data tells from an earlier member only by a name. Data without a name is of the first."""
+"""Suffix for a union member that only its name tells from an earlier one. Data without a name is of the first."""
 _STEP = re.compile(r"""\[(?:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\w+)\]""")
 _KEPT_WITHOUT_ANNOTATION = frozenset(
     {ANYTHING, "None", "bool", "int", "float", "str", "bytes", "list", "dict", "TypedDict"}
@@ -28,11 +30,11 @@ _KEPT_WITHOUT_ANNOTATION = frozenset(
 
 
 class Fact(NamedTuple):
-    """One kind of value that a field or argument takes at one place."""
+    """One kind of value that the annotation of a field or argument accepts, with its position and constraints."""
 
     name: str
     place: str
-    """Such as ``[key]``; empty for the value itself."""
+    """The position within the annotated value, such as ``[key]``; empty for the value itself."""
     kind: str
     limits: str = "{}"
     """The constraints in JSON; for a record, the name of its class."""
@@ -43,18 +45,18 @@ class Fact(NamedTuple):
 
 
 def packed(facts: Iterable[Fact]) -> bytes:
-    """Return facts as an `Schema` has them. Each answer to a heartbeat carries them, and bytes are cheap to decode."""
+    """Encode facts for `Schema.annotations`. Each heartbeat response carries them, and bytes are cheap to decode."""
     ordered = sorted(set(facts))
     return msgspec.msgpack.encode(ordered) if ordered else b""
 
 
 def unpacked(data: bytes) -> set[Fact]:
-    """Return the facts of an `Schema`."""
+    """Decode the facts in `Schema.annotations`."""
     return set(msgspec.msgpack.decode(data, type=list[Fact])) if data else set()
 
 
 def facts_of(name: str, info: types.Type, place: str = "", within: tuple[Any, ...] = ()) -> Iterator[Fact]:
-    """Yield the facts of a field or argument. The fields of a record have their own."""
+    """Yield a `Fact` for each kind of value that a field or argument accepts, not descending into records' fields."""
     firsts: dict[object, object] = {}
     for member, collection in members_of(info):
         family, own = _family(member)
@@ -70,7 +72,7 @@ def facts_of(name: str, info: types.Type, place: str = "", within: tuple[Any, ..
 
 
 def _family(info: Any) -> tuple[object, object]:
-    """Return how plain MessagePack has the values of a member of a union, and their own type."""
+    """Return the type that a union member has in plain MessagePack, and its Python type."""
     if isinstance(info, types.StructType | types.DataclassType):
         return getattr(info, "tag", None) or (list if getattr(info, "array_like", False) else dict), info.cls
     if isinstance(info, types.DictType | types.TypedDictType):
@@ -108,7 +110,7 @@ def _inner(info: Any) -> list[tuple[str, types.Type]]:
 
 
 def uncovered(enabled: set[Fact], own: set[Fact], classes: Container[str]) -> list[Fact]:
-    """Return the facts in force that a class no longer takes; `classes` are the names of its records."""
+    """Return the kinds of value that the enabled schema accepts and a class does not; `classes` names its records."""
     by_name = defaultdict(list)
     for each in own:
         by_name[each.name].append(each)
@@ -131,7 +133,7 @@ def _covers(new: Fact, old: Fact, classes: Container[str]) -> bool:
     if len(own_steps) < len(old_steps) or new.kind not in (old.kind, _wider(old.kind)):
         return False
     ours, theirs = msgspec.json.decode(new.limits), msgspec.json.decode(old.limits)
-    if "class" in theirs:  # A class may be renamed. If it is still there, the hint names another one.
+    if "class" in theirs:  # A class may be renamed. If it is still there, the annotation names another one.
         return bool(
             ours["class"] == theirs["class"] or (theirs["class"] not in classes and not old.kind.endswith(LATER))
         )
@@ -145,7 +147,7 @@ def _covers(new: Fact, old: Fact, classes: Container[str]) -> bool:
 
 
 def _includes(step: str, old: str) -> bool:
-    """Return whether a step of a place includes another: all items include a position, and all values a key."""
+    """Return whether a path step includes the step `old`: ``[item]`` includes any index, and ``[value]`` any key."""
     return step == old or (step == "[item]" and old[1].isdigit()) or (step == "[value]" and old[1] in "'\"")
 
 
@@ -157,7 +159,7 @@ def _wider(kind: str) -> str:
 
 
 def _lowest(limits: dict[str, Any]) -> tuple[float, int]:
-    """Return a lower bound, and 1 if the bound itself is not taken."""
+    """Return the lower bound of some constraints, and 1 if it is exclusive."""
     return (limits["gt"], 1) if "gt" in limits else (limits.get("ge", limits.get("min_length") or -inf), 0)
 
 

@@ -1,4 +1,4 @@
-"""What a class offers on this node, as an `Schema`, and whether it fits the edition in force."""
+"""Derives a class's schema, and checks it against the enabled schema."""
 
 from collections.abc import Iterator
 from typing import Any, get_origin
@@ -30,7 +30,7 @@ _Slot = tuple[types.Type, Any]
 
 
 class Offer:
-    """The parts of one class, with the subclasses that this process has imported by now."""
+    """The schema that this node's version of a class supports, with the subclasses imported so far."""
 
     def __init__(self, kind: type[Replicated]) -> None:
         self._kind, self._interface = kind, interface_of(kind)
@@ -48,7 +48,7 @@ class Offer:
             record: each for annotation in (*in_errors, *subclasses) for record, each in records_in(annotation).items()
         }
         self.records: Records = {**others, **self.annotated}
-        """These, those in its exceptions, their subclasses, and the records within those."""
+        """All record classes: those in `annotated` and in exceptions, their subclasses, and the records within."""
         slots = _fields_of(self.annotated) | dict(self._arguments())
         names = {*_with_kinds(slots), *(command_name(each.name) for each in commands)}
         names.update(map(error_name, errors.declared.values()))
@@ -66,7 +66,7 @@ class Offer:
         self.schema = Schema(kind.version, *ordered, narrowing.packed(self._facts), extras)
 
     def _further_facts(self) -> Iterator[narrowing.Fact]:
-        """Yield the facts of records that share a name, and those of results whose union has an order."""
+        """Yield the accepted types of records that share a name, and of results with a union whose order matters."""
         for record in self._interface.namesakes:
             for field in self.records[record]:
                 yield from narrowing.facts_of(field_name(record, field), field.type)
@@ -97,7 +97,7 @@ class Offer:
                 yield argument_name(method.name, each.name), (type_info(method.annotations[each.name]), default)
 
     def new_fields(self, schema: Schema) -> list[tuple[type, types.Field]]:
-        """Return the fields that an edition lacks. A record that it lacks altogether is new as a whole, or has a new name."""
+        """Return this class's fields that `schema` lacks. Skips records that are wholly new, or were renamed."""
         names = schema.all_names
         found = [(record, field) for record in self.records for field in self._new_in(record, schema, names)]
         inherited = [
@@ -118,19 +118,19 @@ class Offer:
         new = [each for each in fields if field_name(record, each) not in names]
         if record is self._kind or len(new) < len(fields) or record_name(record.__name__) in names:
             return new
-        # An edition of zraft 0.11 names a record without fields only as a subclass, or in its hints.
+        # A schema of zraft 0.11 names a record without fields only as a subclass, or in its annotations.
         is_known = subclass_name(record) in names or f'{{"class":"{record.__name__}"}}'.encode() in schema.annotations
         return new if is_known and not any(each.required for each in new) else []
 
     def _is_elder(self, record: type, names: frozenset[str]) -> bool:
-        """Return whether a record is the one that had its name alone: of its namesakes, it has changed least."""
+        """Return whether the schema means this record, of several with one name: it is the one that changed least."""
         old = {each for each in names if each.startswith(f"{record.__name__}.") and AS not in each}
         titles = {kind: title for kind, title in self._interface.namesakes.items() if kind.__name__ == record.__name__}
         changes = {kind: len(old ^ {field_name(kind, each) for each in self.records[kind]}) for kind in titles}
         return names.isdisjoint(map(record_name, titles.values())) and changes[record] == min(changes.values())
 
     def without_default(self, schema: Schema) -> list[str]:
-        """Return what is new since an edition and has no default, so that calls and snapshots of that edition lack it."""
+        """Return the required fields and arguments added since `schema`; older calls and snapshots lack them."""
         names = schema.all_names
         commands = [each for each in self._interface.commands if command_name(each.name) in names]
         required = [argument_name(each.name, name) for each in commands for name in sorted(each.required)]
@@ -138,17 +138,17 @@ class Offer:
         return [name for name in required if name not in names]
 
     def varying(self, schema: Schema) -> list[str]:
-        """Return the fields that are new since an edition, and whose default differs from call to call."""
+        """Return the fields added since `schema` whose default differs from call to call."""
         return [field_name(record, field) for record, field in self.new_fields(schema) if defaults.varies(field)]
 
     def narrowed(self, schema: Schema) -> list[str]:
-        """Return what the hints of an edition take, and those of this class do not."""
+        """Return, in words, what the annotations of `schema` accept and those of this class do not."""
         classes = {each.__name__ for each in self.records}
         return list(map(str, narrowing.uncovered(narrowing.unpacked(schema.annotations), self._facts, classes)))
 
 
 def _fields_of(records: Records) -> dict[str, _Slot]:
-    """Return the fields by name. The factory of a collection counts as its default, for the `maxlen` of a deque."""
+    """Return each field's type and default, by name. A collection's factory is called, for a deque's `maxlen`."""
     return {
         field_name(kind, each): (each.type, default_of(each) if is_collection(each.type) else each.default)
         for kind, fields in records.items()
@@ -163,7 +163,7 @@ def _with_kinds(slots: dict[str, _Slot]) -> Iterator[str]:
 
 
 def _subclasses_in(annotations: list[Any]) -> list[type]:
-    """Return the subclasses of all records within some hints, and within these subclasses."""
+    """Return the subclasses of all records within some annotations, and within these subclasses."""
     found: dict[type, None] = {}
     waiting = [type_info(annotation) for annotation in annotations]
     while waiting:

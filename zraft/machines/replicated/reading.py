@@ -1,4 +1,4 @@
-"""Reads what a user has written in a replicated class."""
+"""Introspects a replicated class: its attributes, marked methods, signatures and declared exceptions."""
 
 import inspect
 import typing
@@ -12,7 +12,7 @@ MARK = "__zraft_mark__"
 
 
 class Mark(NamedTuple):
-    """What a decorator says of a method."""
+    """What the decorator `command` or `query` records on a method."""
 
     is_command: bool
     since: int
@@ -25,7 +25,7 @@ def attributes_of(kind: type) -> dict[str, Any]:
 
 
 def marked_in(kind: type) -> dict[str, Any]:
-    """Return the marked methods, also those that a decorator such as `staticmethod` hides."""
+    """Return the commands and queries of a class, also those that a decorator such as `staticmethod` hides."""
     found = attributes_of(kind).items()
     hidden = ("__func__", "fget")
     return {
@@ -36,7 +36,7 @@ def marked_in(kind: type) -> dict[str, Any]:
 
 
 def declared_in(kind: type) -> tuple[Any, ...]:
-    """Return the declared exceptions; ``errors = (QueueEmpty)`` lacks a comma, but is clear."""
+    """Return the exceptions that a class declares. Accepts ``errors = (QueueEmpty)``, without the comma."""
     errors = attributes_of(kind)["errors"]
     return tuple(errors) if isinstance(errors, tuple | list) else (errors,)
 
@@ -47,7 +47,7 @@ def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
 
 
 def signature_annotations(function: Callable[..., Any]) -> tuple[dict[str, Any], Any]:
-    """Return the hints of a method by argument, and that of its result; `Any` where there is none."""
+    """Return a method's argument annotations by name, and its return annotation; `Any` where there is none."""
     annotations = typing.get_type_hints(function, include_extras=True)
     return {each.name: annotations.get(each.name, Any) for each in parameters_of(function)}, annotations.get(
         "return", Any

@@ -1,7 +1,7 @@
-"""Lets ``zraft machine`` reach a class that it cannot import.
+"""Lets ``zraft machine`` call methods of a class that it cannot import.
 
-A node has the class, so it lends its codec: one query turns JSON into the request that a Python client would send, and another turns
-the answer into JSON. The call itself is an ordinary one.
+A node has the class, so it does the encoding: one query turns JSON into the request that a Python client would send,
+and another turns the answer into JSON. The call itself is an ordinary one.
 """
 
 import inspect
@@ -23,30 +23,30 @@ from zraft.machines.replicated.codec.sharing import require_size
 from zraft.machines.replicated.interface import Interface, Method
 
 _SHOWN_MAX = 6 << 20
-"""So many values fill the largest answer, as JSON."""
+"""The most values that a result may have to be shown as JSON; more would not fit the largest answer."""
 
 
 class ListMethods(msgspec.Struct, array_like=True, tag=0):
-    """Asks for a list of `Signature`; the answer is None for a class with four methods."""
+    """Asks a node for the `Signature` of each method; the answer is None unless the class is `Replicated`."""
 
 
 class Encode(msgspec.Struct, array_like=True, tag=1):
-    """Asks for whether a method is a command, and for its request."""
+    """Asks a node to encode a call from JSON arguments, and to say whether the method is a command."""
 
     method: str
     arguments: str
-    """A JSON object."""
+    """The arguments by name, as a JSON object."""
 
 
 class Decode(msgspec.Struct, array_like=True, tag=2):
-    """Asks for the `Outcome` in an answer."""
+    """Asks a node to decode the answer to a call into a printable `Outcome`."""
 
     method: str
     answer: bytes
 
 
 class Signature(msgspec.Struct):
-    """A method, for people."""
+    """A command or query, as ``zraft machine`` lists it."""
 
     name: str
     kind: str
@@ -54,7 +54,7 @@ class Signature(msgspec.Struct):
 
 
 class Outcome(msgspec.Struct):
-    """How a call has ended."""
+    """The result or exception of a call, as text."""
 
     text: str
     """The result as JSON, or the exception."""
@@ -66,12 +66,12 @@ _decode = msgspec.msgpack.Decoder(ListMethods | Encode | Decode).decode
 
 
 def query_of(asked: ListMethods | Encode | Decode) -> bytes:
-    """Return a query as it is sent."""
+    """Encode a query of ``zraft machine``, with the prefix `SHELL_MARK`."""
     return SHELL_MARK + _encode(asked)
 
 
 def answer(interface: Interface | None, query: bytes) -> bytes:
-    """Answer a query that begins with `SHELL_MARK`; `interface` is None for a class with four methods."""
+    """Answer a query of ``zraft machine``; `interface` is None unless the class is `Replicated`."""
     try:
         asked = _decode(query[len(SHELL_MARK) :])
     except (msgspec.MsgspecError, ValueError):
@@ -106,7 +106,7 @@ def _request(method: Method, text: str) -> bytes:
 
 
 def _with_floats(value: Any, shapes: list[Shape]) -> Any:
-    """Return parsed JSON with floats, except where a hint takes a Decimal and no float."""
+    """Convert the Decimals in parsed JSON to floats, except where an annotation takes a Decimal and no float."""
     records = list({id(each): each for shape in shapes for each in shape.records}.values())
     shapes = [*shapes, *(each.shapes["root"] for each in records if each.is_root)]
     if isinstance(value, Decimal):

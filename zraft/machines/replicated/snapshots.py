@@ -11,7 +11,7 @@ _OF_TREES = UNCOMPARED + b"\x93\x02"
 
 
 class Head(msgspec.Struct, array_like=True):
-    """The part of a snapshot in which equal states may differ."""
+    """The header of a snapshot. Digests skip it, since it may differ between equal states."""
 
     links: Links
     flattened: str
@@ -24,14 +24,14 @@ _decode_graph = msgspec.msgpack.Decoder(tuple[int, Head, Graph]).decode
 
 
 def written(head: Head, state: Table, *, is_current: bool) -> tuple[bytes, bytes]:
-    """Return the first chunk of a snapshot, and the rest."""
+    """Encode a snapshot; return its header and its body. Without `is_current`, in the format of zraft 0.11."""
     if is_current:
         return BY_VALUE + encode(head), encode(msgspec.structs.replace(state, links={}))
     return _OF_TREES + encode(head), encode(state.values[0])
 
 
 def is_exact(data: bytes) -> bool:
-    """Return whether a snapshot is in this format, and not in the `legacy` codec."""
+    """Return whether a snapshot is in the exact codec, and not in the `legacy` codec."""
     return data.startswith((BY_VALUE, _OF_TREES))
 
 

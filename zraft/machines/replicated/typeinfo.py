@@ -1,4 +1,4 @@
-"""Describes a hint as `msgspec.inspect` does, also where msgspec cannot decode it: collections, models and most unions."""
+"""Describes annotations like `msgspec.inspect`, also those msgspec cannot decode: collections, models, unions."""
 
 import enum
 import importlib
@@ -17,16 +17,16 @@ from zraft.machines.replicated.codec.scalars import SCALARS, TEXTUAL, Real
 from zraft.orderedset import OrderedSet
 
 COLLECTIONS: dict[type, type] = {deque: list, OrderedSet: list, Counter: dict, OrderedDict: dict, defaultdict: dict}
-"""Each is described as the plain container beside it, within a `Metadata` that `collection_of` reads."""
+"""Maps each special container to the plain one that describes it, within a `Metadata` that `collection_of` reads."""
 ANNOTATION_ERRORS = (TypeError, ValueError, NameError, NotImplementedError)
-"""What msgspec raises for a hint that it cannot use."""
+"""What msgspec raises for an annotation that it cannot use."""
 _ALIASES_MAX = 8
-"""How often an alias may stand within itself, as in ``Pair[Pair[int]]``."""
+"""How deep a type alias may be nested in itself, as in ``Pair[Pair[int]]``."""
 _EXTRA = "zraft collection"
 
 
 class Unusable(types.CustomType):
-    """A hint that cannot be described."""
+    """Stands for an unsupported or invalid annotation in a type description, with the reason."""
 
     why: str = ""
     field: str = ""
@@ -34,7 +34,7 @@ class Unusable(types.CustomType):
 
 
 def type_info(annotation: Any) -> types.Type:
-    """Return the description of a hint; its mistakes are parts of the type `Unusable`."""
+    """Return the `msgspec.inspect` description of an annotation; invalid parts become `Unusable`."""
     return _Translator(()).translate(annotation)  # type: ignore[no-untyped-call]
 
 
@@ -44,13 +44,13 @@ def collection_of(info: types.Type) -> type | None:
 
 
 def is_collection(info: types.Type) -> bool:
-    """Return whether a type is one of the `COLLECTIONS`, or a union with one. No class had such a hint before version 0.11."""
+    """Return whether a type is one of the `COLLECTIONS`, or a union with one. No class had those before zraft 0.11."""
     is_wrapper = isinstance(info, types.Metadata | types.UnionType)
     return collection_of(info) is not None or (is_wrapper and any(map(is_collection, inner_types(info))))
 
 
 def plain_annotation(annotation: Any) -> Any:
-    """Return the hint of the plain container for a hint of one of the `COLLECTIONS`."""
+    """Return the list or dict annotation for one of the `COLLECTIONS`, such as ``list[int]`` for ``deque[int]``."""
     origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
     plain: Any = COLLECTIONS[origin]
     return plain[(*arguments, Any) if origin is Counter else arguments] if arguments else plain
@@ -64,7 +64,7 @@ def inner_types(info: types.Type) -> Iterator[types.Type]:
 
 
 def parts_of(info: types.Type, where: str = "", seen: set[int] | None = None) -> Iterator[tuple[str, types.Type]]:
-    """Yield a type and all types within it, each with its place. A type may contain itself."""
+    """Yield a type and all types within it, each with its field path. The type may be recursive."""
     seen = set() if seen is None else seen
     if id(info) in seen:
         return
@@ -77,20 +77,20 @@ def parts_of(info: types.Type, where: str = "", seen: set[int] | None = None) ->
 
 
 def usable_info(kind: type) -> types.Type | None:
-    """Return the description of a subclass; None if it has a mistake. That is said where its objects are refused."""
+    """Return the type description of a subclass; None if it is invalid, which is reported when an object is refused."""
     info = type_info(kind)
     return None if any(isinstance(part, Unusable) for _, part in parts_of(info)) else info
 
 
 def fits_msgspec(annotation: Any) -> bool:
-    """Return whether msgspec can decode a hint with the help of `legacy`. zraft 0.11 has no other hints."""
+    """Return whether msgspec can decode an annotation with the help of `legacy`. zraft 0.11 supports no others."""
     translator = _Translator(())  # type: ignore[no-untyped-call]
     translator.translate(annotation)
     return translator.fits_msgspec and _is_decodable(annotation)
 
 
 def members_of(info: types.Type, collection: type | None = None) -> list[tuple[Any, type | None]]:
-    """Return the members of a union, or else the type itself, each with the container of `collections` that it stands for."""
+    """Return the members of a union, or else the type itself, each with the `COLLECTIONS` type that it stands for."""
     if isinstance(info, types.Metadata):
         return members_of(info.type, collection_of(info) or collection)
     if isinstance(info, types.UnionType):
@@ -107,11 +107,11 @@ def _is_decodable(annotation: Any) -> bool:
 
 
 class _Translator(types._Translator):
-    """The translator of msgspec, without the check that msgspec can decode the whole hint."""
+    """msgspec's translator of annotations into descriptions, without the check that msgspec can decode them."""
 
     fits_msgspec = True
     _aliases: tuple[Any, ...] = ()
-    """The aliases around the present hint, within its class."""
+    """The type aliases that enclose the annotation being translated, within its class."""
 
     def translate(self, typ: Any) -> types.Type:
         around, alias = self._aliases, get_origin(typ) or typ
@@ -196,7 +196,7 @@ def _checked_union(info: types.UnionType) -> types.Type:
 
 
 def _unusable(kind: Any, error: BaseException) -> Unusable:
-    """Return the error of a class in our words, with the field at fault."""
+    """Turn an error from inspecting a class into an `Unusable`, with advice and the field at fault."""
     if isinstance(error, NameError):
         written = {
             name: str(annotation)

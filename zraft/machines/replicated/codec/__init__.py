@@ -1,24 +1,26 @@
-"""The codec of a `Replicated` class: a value comes back the same, in type and value, or is `Refused` with its path.
+"""The exact codec of a `Replicated` class: a value round-trips, in type and value, or is `Refused` with its path.
 
-**Columns.** A call of Python for each value would make a snapshot ten times slower than MessagePack. So all values at one place
-of a hint are written together, as one `Column`. A list of a million records is a column of one length, a column of records, and a
-column for each field. A column of several types is split by type. Columns follow each other breadth first, so nothing recurses.
+**Columns.** A call of Python for each value would make a snapshot ten times slower than MessagePack. So all values at
+one place of an annotation are written together, as one `Column`. A list of a million records is a column of one length,
+a column of records, and a column for each field. A column of several types is split by type. Columns follow each other
+breadth first, so nothing recurses.
 
-**Classes.** A column names its built-in type itself. A user's class comes only from the hint of the place: the hinted class, or
-one of its subclasses by name. So received data imports nothing. Under `Any` there is no class to pick, and a record is
-*flattened* to a dict, of which the caller warns.
+**Classes.** A column names its built-in type itself. A user's class comes only from the annotation of the place: the
+annotated class, or one of its subclasses by name. So received data imports nothing. Under `Any` there is no class to
+pick, and a record is *flattened* to a dict, of which the caller warns.
 
-**Shared objects** are written at each of their places, and `Links` say which of the copies are one object. The links stay out of
-digests, since a restart changes whether a value is one object with a constant of the module.
-If the copies would be most of the table, `graph` writes each large object once. `merkle` gives both forms one digest.
+**Shared objects** are written at each of their places, and `Links` say which of the copies are one object. The links
+stay out of digests, since a restart changes whether a value is one object with a constant of the module. If the copies
+would be most of the table, `graph` writes each large object once. `merkle` gives both forms one digest.
 
-**`__post_init__`** runs when a record is read, for the attributes that it derives. Then all fields get their values again. An
-attribute that it does not derive as it was is stored like a field.
+**`__post_init__`** runs when a record is read, for the attributes that it derives. Then all fields get their values
+again. An attribute that it does not derive as it was is stored like a field.
 
 Reading order:
 
-1. `shapes`: what a hint takes. `table`: the format. `scalars`: the columns of values that contain nothing.
-2. `convert`: makes arguments fit their hints.
+1. `shapes`: what an annotation accepts. `table`: the format. `scalars`: the columns of scalar values.
+2. `convert`: makes arguments fit their annotations.
 3. `writer` and `graph`; `columns`, on which `reader` and `merkle` build.
-4. `compare`: the backstop, which knows neither hints nor format. `checked` joins the three. `doubts` names what no comparison can judge.
+4. `compare`: the backstop, which knows neither annotations nor format. `checked` writes, reads back and compares.
+   `doubts` names what no comparison can judge.
 """

@@ -1,4 +1,4 @@
-"""Writes values, reads them back, and compares."""
+"""Encodes values, and verifies the round trip by decoding and comparing them."""
 
 from collections.abc import Container, Sequence
 from typing import Any
@@ -12,7 +12,7 @@ from zraft.machines.replicated.codec.table import CURRENT, Graph, Refused, Rules
 from zraft.machines.replicated.codec.writer import Expands, Root, Writer
 
 ANSWER_VALUES_MAX, STATE_VALUES_MAX = 18 << 20, 64 << 20
-"""How many values a tree may have for readers before zraft 0.12. An answer may have no more bytes than that."""
+"""How many values an answer and a state may expand to for readers before zraft 0.12. No answer may have more bytes."""
 UPGRADE = "upgrade all nodes and programs to zraft 0.12, or refer to shared objects by a key"
 
 
@@ -26,10 +26,10 @@ def write(
     always_compares: bool = False,
     rules: Rules = CURRENT,
 ) -> tuple[Table, Writer]:
-    """Return the table of some values, and the writer with its notes; raises `Refused`.
+    """Encode values as a table; also return the writer, with its findings. Raises `Refused` if they do not round-trip.
 
-    A record with attributes beside its fields is always read back, to find those that ``__post_init__`` does not derive as they
-    were. The table is then written again, with these.
+    A record with attributes beside its fields is always read back, to find those that ``__post_init__`` does not derive
+    as they were. The table is then written again, with those attributes.
     """
     stored: set[Attribute] = set()
     while True:
@@ -61,7 +61,7 @@ def write(
 
 
 def _second_writer(roots: Sequence[Root], rules: Rules, **options: Any) -> Writer:
-    """Return the writer for values whose tree may be too large."""
+    """Return the writer to retry with after `Expands`: a `GraphWriter`, unless the readers support only trees."""
     if not rules.expanded_max:
         return GraphWriter(rules=rules, **options)
     for name, value, _ in roots:

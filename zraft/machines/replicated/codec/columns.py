@@ -1,7 +1,7 @@
-"""Goes through the columns of a table, for the reader and the digest.
+"""Traverses the columns of an encoded table, for the reader and the digest.
 
-A first pass goes down, and gives each column its shape. A second goes up, and makes the values of each column from those within.
-A column that refers to pools is made piece by piece, in the order that its graph gives.
+A first pass goes down, and gives each column its shape. A second goes up, and builds the values of each column from its
+child columns. A column that refers to pools is built slice by slice, in the order that its graph gives.
 """
 
 from collections import deque
@@ -27,7 +27,7 @@ _INFO: dict[str, Decoder[Any]] = {
     table.MIXED: Decoder(table.MixedInfo),
 }
 SKIPPED = Shape()
-"""The shape of a field that a newer class has, and of all within it."""
+"""Marks the columns to skip: those of a field that only a newer class has, and all within it."""
 CLASSLESS = Shape()
 """The shape of all columns for a digest, which needs no classes."""
 _SETS = frozenset({"set", "frozenset"})
@@ -36,54 +36,54 @@ _decode_bytes = Decoder(bytes).decode
 
 
 class Node(Place):
-    """A column that is read."""
+    """The decoding state of one column, as a node in the tree of columns."""
 
     has_absent = False
-    """Whether any of its values is `ABSENT`."""
+    """Whether any value of the column is `ABSENT`: some record lacks this attribute."""
     refers = False
-    """Whether a reference lies within it."""
+    """Whether this column or a descendant refers to a pool of large objects."""
     start = taken = 0
-    """Where the present piece begins, and where the next does."""
+    """The row at which the slice being decoded begins, and the row at which the next slice begins."""
     groups: list[int | None] | None = None
-    """Its links."""
+    """For each value, a number common to all copies of one shared object, or None; see `Links`."""
     typed_dict: Shape | None = None
-    """The shape of the TypedDict whose values it has."""
+    """The shape of the TypedDict whose values this column holds, if any."""
     column: Column
     info: Any
     record: Record
     defaults: dict[str, list[Any]]
-    """The values of the fields that a column of records lacks."""
+    """The default values for the fields that a column of records lacks."""
     rows: Sequence[int]
     all_rows: Sequence[int]
-    """The data of the present piece, and of all: a length, a group or a position for each value."""
+    """A length, group or position for each value of the column; `rows` has those of the current slice."""
     values: list[Any]
     made: list[Any]
-    """The values of the present piece, and all so far."""
+    """All values decoded so far; `values` has those of the current slice."""
 
     def __init__(self, parent: "Node | None", shape: Shape, step: str = "") -> None:
         self.parent, self.step = parent, step
         self.shape: Shape = parent.shape if parent is not None and parent.shape in (SKIPPED, CLASSLESS) else shape
         self.within: list[Node] = []
         self.is_exposed: bool = parent is not None and parent.is_exposed
-        """Whether the ``__post_init__`` of a record above can reach its values."""
+        """Whether the ``__post_init__`` of an enclosing record can reach, and so change, this column's values."""
 
 
 _NOWHERE = Node(None, BUILT_IN, "the data")
 
 
 class Columns:
-    """The columns of one table. `make` returns the values of a node's present piece from those of the nodes within."""
+    """Decodes the columns of one table bottom-up. The callback `make` builds a node's values from its children's."""
 
     def __init__(self, written: Table, make: Callable[[Node], list[Any]], *, takes_sets: bool) -> None:
         self._written, self._make, self._takes_sets = written, make, takes_sets
         self.nodes: list[Node] = []
         self.present = _NOWHERE
-        """The node at which an error has come."""
+        """The column being decoded, for the path in an error message."""
         self._pools: dict[int, Node] = {}
         self._shared: dict[int, Any] = {}
 
     def values(self, roots: Sequence[tuple[str, Shape]]) -> list[Any]:
-        """Return the value of each root, given its name and shape."""
+        """Decode the top-level values, given the name and shape of each."""
         tops, written, number = [Node(None, shape, name) for name, shape in roots], self._written, 0
         for top, columns in zip(tops, written.values, strict=True):
             self._open_all(top, columns, number)
@@ -141,7 +141,7 @@ class Columns:
                 node.rows = node.all_rows
 
     def _advance(self, node: Node, count: int) -> None:
-        """Make the next piece of a column."""
+        """Decode the next `count` values of a column."""
         node.start, node.taken = node.taken, node.taken + count
         if not node.refers or not count:
             node.values = node.made[node.start : node.taken]
@@ -158,7 +158,7 @@ class Columns:
         node.made += node.values
 
     def _linked(self, node: Node) -> list[Any]:
-        """Make a piece with one object in place of all of its copies."""
+        """Decode the current slice of a column, replacing all copies of a shared object by one object."""
         values, groups = self._make(node), node.groups or []
         pairs = zip(values, groups[node.start : node.taken] if node.refers else groups, strict=True)
         linked = [each if group is None else self._shared.setdefault(group, each) for each, group in pairs]
@@ -178,7 +178,7 @@ def _counts_within(node: Node) -> Iterable[int]:
 
 
 def _open(node: Node, column: Column, within_max: int, *, takes_sets: bool) -> None:
-    """Give the node of a container the nodes within it."""
+    """Decode the metadata of a container's column, and create the nodes of its child columns."""
     kind, shape = column.kind, node.shape
     info = node.info = _INFO[kind].decode(column.info)
     if node.typed_dict is not None and not (kind == table.MIXED and info.keys):
@@ -211,7 +211,7 @@ def _shapes_within(node: Node, within_max: int) -> Iterable[Shape]:
 
 
 def _note_absent(node: Any) -> None:
-    """Note that some records lack an attribute. Its column may be split."""
+    """Mark the column of an attribute that some records lack. `node` may be one part of that column."""
     while node.parent is not None and node.parent.column.kind == table.MIXED:
         node = node.parent
     if node.parent is None or node.parent.column.kind != table.RECORD:
@@ -246,20 +246,20 @@ def _open_record(node: Node, info: table.RecordInfo) -> None:
 
 
 def merged(node: Node) -> list[Any]:
-    """Return the values of a column that is split, in their order."""
+    """Merge the parts of a column that was split by type or key back into their original order."""
     groups = [iter(each.values) for each in node.within]
     return counted(list(map(next, map(groups.__getitem__, node.rows))), len(node.rows))
 
 
 def counted(values: list[Any], count: int) -> list[Any]:
-    """Return the values; raise ValueError unless they are so many."""
+    """Return `values`; raise ValueError unless there are exactly `count`."""
     if len(values) != count:
         raise ValueError(f"{len(values)} values stand for {count}")
     return values
 
 
 def traits(node: Node) -> list[Any]:
-    """Return the `maxlen` of each deque of the present piece, or the factory's name of each defaultdict."""
+    """Return the `maxlen` of each deque of the current slice, or the factory's name of each defaultdict."""
     every: list[Any] = node.info if node.column.kind in MAPPINGS else node.info.maxlens
     return every[node.start : node.start + len(node.rows)]
 

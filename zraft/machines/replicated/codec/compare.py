@@ -1,7 +1,7 @@
 """Compares a value with a copy of it, in type and value.
 
-``==`` would not do: it takes 1 for 1.0, a Counter for a dict, and 09:00 in Berlin for 08:00 in UTC. This module uses neither the
-hints nor the format, so it also finds what the writer has overlooked.
+``==`` would not do: it takes 1 for 1.0, a Counter for a dict, and 09:00 in Berlin for 08:00 in UTC. This module uses
+neither the annotations nor the format, so it also finds what the writer has overlooked.
 """
 
 import re
@@ -50,7 +50,7 @@ _KEYS: dict[type, Callable[[Sequence[Any]], object]] = {
 
 
 class _Pair(Place):
-    """The values at one place, and their copies."""
+    """The original values at one path, and the copies to compare them with."""
 
     __slots__ = ("copies", "kind", "values")
 
@@ -60,7 +60,7 @@ class _Pair(Place):
         """The type of all values and copies, if that is known already."""
 
     def where(self, chosen: Iterable[object], kind: type | None = None) -> "_Pair":
-        """Return the pair of some of the values."""
+        """Return a pair with only the values and copies for which the mask `chosen` is true."""
         marks = list(chosen)
         pair = _Pair(self, list(compress(self.values, marks)), list(compress(self.copies, marks)))
         pair.kind = kind
@@ -68,18 +68,10 @@ class _Pair(Place):
 
 
 class Comparer:
-    """Compares some values with their copies.
+    """Deeply compares values with their decoded copies, in type and value, ignoring the fields in `left_out`.
 
-    Parameters
-    ----------
-    left_out
-        The fields that do not count.
-    takes_flattened
-        Whether a record counts as the dict of its fields, where the other side has one.
-    checks_sharing
-        Whether the copies of one object must be one object.
-    is_tree
-        Whether the values are known to repeat little, so that a shared object may be compared at each of its places.
+    With `takes_flattened`, a record equals the dict of its fields. With `checks_sharing`, the copies of one object must
+    be one object. `is_tree` says that the values repeat little, so a shared object may be compared at each occurrence.
     """
 
     def __init__(
@@ -91,18 +83,18 @@ class Comparer:
         is_tree: bool = False,
     ) -> None:
         self._compared: dict[tuple[int, int], object] | None = None if is_tree else {}
-        """The pairs of objects so far, by their ids."""
+        """The pairs of original and copy that were compared already, by their ids; None with `is_tree`."""
         self._flat: dict[int, Any] = {}
-        """By the id of a record: what it is flattened to."""
+        """The dict or list that each record was flattened to, by the record's id."""
         self._opaque: list[_Pair] = []
         self.doubts: dict[str, str] = {}
-        """By path: what is neither shown to be the same in the copy, nor to differ."""
+        """The iterators, functions and caches whose equality with their copy cannot be decided, by path."""
         self._left_out, self._takes_flattened, self._checks_sharing = left_out, takes_flattened, checks_sharing
         self._waiting: deque[_Pair] = deque()
         self._objects: list[_Pair] = []
         """The pairs of objects that can be shared, until `_copy_of` needs them."""
         self._copy_of: dict[int, Any] = {}
-        """By the id of an object."""
+        """The copy of each original object, by the original's id."""
         self._attributes: list[tuple[Attribute, _Pair]] = []
         self._is_in_fields = True
 
@@ -150,7 +142,7 @@ class Comparer:
                 self._waiting += (pair.where(map(is_, given, repeat(kind)), kind) for kind in kinds_in_order)
 
     def _flatten(self, pair: _Pair) -> None:
-        """Make the types of a pair equal by flattening records, or raise."""
+        """Convert records to dicts or lists where the other side has those; raise `Refused` if types still differ."""
         pair.values, pair.copies = list(pair.values), list(pair.copies)
         for position, (value, copy) in enumerate(zip(pair.values, pair.copies, strict=True)):
             for side, one, other in ((pair.values, value, copy), (pair.copies, copy, value)):
@@ -205,7 +197,7 @@ class Comparer:
                 self._waiting.append(_attribute(holders, name))
 
     def _note_objects(self, pair: _Pair) -> _Pair:
-        """Return the objects that are still to compare. An attribute may lead to any object, also back to its own."""
+        """Record objects as visited, and return those still to compare. An attribute may form a cycle."""
         if self._is_in_fields:
             self._objects.append(pair)
             return pair
@@ -227,7 +219,7 @@ class Comparer:
             self._waiting.append(_Pair(pair, joined(pair.values, kind.values), joined(pair.copies, kind.values)))
 
     def _others(self, pair: _Pair) -> None:
-        """Compare objects that have no ``==``, such as a lock, by all that they show."""
+        """Compare objects that have no ``==``, such as a lock, by their `__getstate__` or `repr`."""
         pair = pair.where(map(is_not, pair.values, pair.copies))
         self._opaque.append(pair)
         pair = pair.where(not callable(each) for each in pair.values)
@@ -252,7 +244,7 @@ def _attribute(pair: _Pair, name: str) -> _Pair:
 
 
 def _has_same_bytes(pair: _Pair) -> bool:
-    """Return whether plain values of several types are certainly the same. Their bytes show that sooner than a split."""
+    """Return whether primitives of mixed types encode to the same bytes. That is faster than splitting them by type."""
     try:
         return encode(pair.values) == encode(pair.copies)
     except (OverflowError, UnicodeEncodeError):

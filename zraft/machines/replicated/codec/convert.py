@@ -1,6 +1,6 @@
-"""Converts arguments to their hints, by the rules of msgspec: a dict to its dataclass, a list to a tuple, an int to a float.
+"""Converts arguments to their annotated types, as msgspec does: dict to dataclass, list to tuple, int to float.
 
-What fits its hint stays as it is, the very same object. So nothing is lost on the way, and no ``__post_init__`` runs again.
+A value that fits its annotation stays the very same object. So nothing is lost, and no ``__post_init__`` runs again.
 """
 
 import copy
@@ -26,16 +26,16 @@ from zraft.orderedset import OrderedSet
 
 _CONTAINERS = (*SEQUENCE, *table.SETS, dict)
 _SIMPLE_DEPTH_MAX = 100
-"""msgspec recurses, and a node has only so much room for that."""
+"""The deepest nesting that is left to msgspec: it recurses, and a node's stack is limited."""
 _STEPS_SHOWN_MAX = 20
 _FEW = 8
-"""So few values need no search for a long text that they share."""
+"""With fewer values than this, the search for a shared long string is skipped."""
 _ENTERED = object()
-"""Stands for an object while its parts are converted."""
+"""Marks an object whose parts are being converted, to detect cycles."""
 
 
 class Misfit(ValueError):
-    """A value cannot be converted to its hint."""
+    """A value cannot be converted to its annotated type."""
 
     def __init__(self, why: str) -> None:
         self.why, self.path = why, ""
@@ -45,30 +45,28 @@ class Misfit(ValueError):
 
 
 class Converter:
-    """Converts the values of one call.
+    """Converts the values of one call to their annotated types.
 
-    Parameters
-    ----------
-    keeps_ints
-        Whether an int stays an int under the hint float.
-    is_wire
-        Whether the values come from the legacy codec. Such a value was written before its hint became a union, so it is of
-        the first member that fits. Unknown fields are those of a newer class, and nothing is validated again.
+    With `keeps_ints`, an int stays an int where float is annotated.
+
+    `is_wire` says that the values come from the legacy codec. Such a value was written before its annotation became a
+    union, so it is of the first member that fits. Unknown fields are those of a newer class, and nothing is validated
+    again.
     """
 
     def __init__(self, *, keeps_ints: bool = False, is_wire: bool = False) -> None:
         self._keeps_ints, self._is_wire = keeps_ints, is_wire
         self.is_simple = True
-        """Whether msgspec alone would bring all results back the same, given their hints."""
+        """Whether msgspec alone would round-trip all converted values, given their annotations."""
         self.records: list[tuple[Record, Sequence[Any], None]] = []
-        """The records in the results, as `Writer.records` has them."""
+        """The records among the converted values, in the format of `Writer.records`."""
         self._done: dict[tuple[int, int], Any] = {}
-        """By the ids of an object and its shape: what the object has become."""
+        """The result of each conversion so far, by the ids of the object and its shape."""
         self._seen: dict[int, Any] = {}
         self._steps: list[str | int] = []
 
     def convert(self, value: Any, shape: Shape, step: str) -> Any:
-        """Return a value as its shape takes it; raises `Misfit`, with `step` in front of its path."""
+        """Convert a value to the type that `shape` describes; raises `Misfit`, with `step` in front of its path."""
         if type(value) in PLAIN and (type(value) in shape.unlimited or shape.is_any) and not self._is_wire:
             return value
         try:
@@ -81,7 +79,7 @@ class Converter:
             raise
 
     def _each(self, parts: Iterable[tuple[Any, Shape, str | int]]) -> Call:
-        """Convert some values, each with its shape and its step; return a list."""
+        """Convert values, each given with its shape and its field name or index; return a list."""
         results = []
         for value, shape, step in parts:
             kind = type(value)
@@ -202,7 +200,7 @@ class Converter:
             items = yield from self._each((each, shape.keyed.get(key, ANY), str(key)) for key, each in value.items())
         factory = getattr(value, "default_factory", None)
         is_kept = type(value) in table.MAPPINGS and isinstance(value, shape.mapping)
-        # Under the hint dict, any factory has always been dropped. One that cannot be sent still is.
+        # Where dict is annotated, a factory that cannot be sent is dropped, not refused, for compatibility.
         is_kept &= (
             factory is None or shape.mapping is defaultdict or any(factory is each for each in table.FACTORIES.values())
         )
@@ -233,7 +231,7 @@ class Converter:
         return result
 
     def _new_record(self, value: Any, records: list[Record]) -> Call:
-        """Return the record for a dict of its fields, or for a list of them. Its ``__post_init__`` runs, once."""
+        """Construct a record from a dict or list of its fields. Its ``__post_init__`` runs, once."""
         if len(records) > 1 and any(each.tag is None for each in records):
             records = records[:1] if self._is_wire else [_member_for(value, records)]
         if records[0].validates and not self._is_wire:
@@ -300,7 +298,7 @@ def _takes(record: Record, value: dict[Any, Any]) -> bool:
 
 
 def _fields_for(value: Any, records: list[Record]) -> tuple[Record, dict[Any, Any]]:
-    """Return which of some hinted records a dict or a list stands for, and its fields."""
+    """Return which of the annotated records a dict or a list stands for, by its tag, and the given fields."""
     first = records[0]
     if isinstance(value, dict):
         given = dict(value)

@@ -1,4 +1,4 @@
-"""Judges the attributes that show no state: iterators, functions and caches. A restart makes them anew."""
+"""Detects attributes whose state cannot be compared: iterators, functions and caches. A restart recreates them."""
 
 import functools
 import itertools
@@ -15,7 +15,10 @@ _DEPTH_MAX = 8
 
 
 def doubt_about(value: Any, copy: Any, copy_of: Mapping[int, Any]) -> str:
-    """Return the kind of an object that is not shown to equal its copy; otherwise nothing. `copy_of` is by id."""
+    """Return "iterator" or "function" for such a value if it may differ from its copy, else "".
+
+    `copy_of` has the copy of each object, by the original's id.
+    """
     if isinstance(value, Iterator) and type(value) not in (itertools.count, itertools.repeat):  # Those two have a repr.
         return "iterator"
     return "function" if callable(value) and not _is_same(value, copy, copy_of, 0) else ""

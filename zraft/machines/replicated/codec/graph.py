@@ -1,7 +1,7 @@
 """Writes values as a `Graph`: each large object once, however many paths lead to it.
 
-A walk finds the distinct objects, and puts the large ones into pools, by hint and type. Each pool is an ordinary column, and
-other columns refer to it. A small object is still copied to each of its places, which costs a constant factor.
+A walk finds the distinct objects, and puts the large ones into pools, by annotation and type. Each pool is an ordinary
+column, and other columns refer to it. A small object is still copied to each occurrence, which costs a constant factor.
 """
 
 import enum
@@ -34,55 +34,55 @@ from zraft.machines.replicated.codec.trampoline import run
 from zraft.machines.replicated.codec.writer import CANONICAL_TREE_MAX, CYCLE, Job, Root, Writer
 
 SMALL_MAX = 32
-"""An object of up to so many values, with all that it holds, is in no pool."""
+"""The size, in nested values, up to which an object is written inline and not in a pool."""
 SAVING_MIN = 4
-"""Under canonical rules, a graph must be smaller than its tree by this factor."""
+"""Where equal values must give equal bytes, a graph is used only if it is smaller than the tree by this factor."""
 _TRAITS: dict[type, str] = {deque: "maxlen", defaultdict: "default_factory"}
-"""What else tells containers with equal items apart."""
+"""The attribute that distinguishes containers with equal items, by container type."""
 _Part = tuple[Any, Shape, str]
 """A value within an object, its shape, and its step in a path."""
 
 
 class _Pool:
-    """The large objects of one type under one hint."""
+    """The large objects of one type and annotation, which are written once and referred to by position."""
 
     def __init__(self, *, has_flattened: bool) -> None:
         self.has_flattened = has_flattened
         self.values: list[Any] = []
         self.number: int | None = None
-        """Set by the first reference."""
+        """The pool's index in the graph; assigned when the first reference to it is written."""
 
 
 class _Found(msgspec.Struct, gc=False):
-    """What the walk knows of an object."""
+    """The size and pool position of an object that the traversal has visited."""
 
     value: Any
     size: int = 1
-    """Its values as a tree."""
+    """How many values the object contains, counting a shared object at each occurrence."""
     height: int = 0
-    """The longest chain of pooled objects from here."""
+    """The length of the longest chain of nested pooled objects that starts at this object."""
     has_flattened: bool = False
     token: object = None
-    """Under canonical rules: the same for equal values, and only for these."""
+    """A key that only equal values share, to deduplicate them under `Rules.is_canonical`."""
     pool: _Pool | None = None
     position: int = 0
 
 
 _ENTERED = _Found(None)
-"""Stands for an object while the walk is within it."""
+"""Marks an object whose parts are being visited, to detect cycles."""
 
 
 class _PoolJob(Job):
-    """The column of a pool."""
+    """The pending column with a pool's objects themselves, instead of references to them."""
 
     __slots__ = ()
 
 
 class GraphWriter(Writer):
-    """Writes one graph; the parameters are those of `Writer`.
+    """A `Writer` that encodes each large object only once, and refers to it elsewhere.
 
-    Under canonical rules equal objects count as one, and a value that pools would not shrink much stays a tree. So the bytes
-    do not depend on which objects are shared.
+    Under canonical rules equal objects count as one, and a value that pools would not shrink much stays a tree. So the
+    bytes do not depend on which objects are shared.
     """
 
     def __init__(self, **options: Any) -> None:
@@ -96,7 +96,7 @@ class GraphWriter(Writer):
         self._referred: list[tuple[_Pool, Job]] = []
 
     def write(self, roots: Sequence[Root], *, has_links: bool = True) -> Table:
-        """Return the graph of some values; raises `Refused`."""
+        """Encode values as a `Graph`, or as a tree if canonical rules call for one; raises `Refused`."""
         size = sum(self._walk(value, shape, name).size for name, value, shape in roots)
         if self._rules.is_canonical and size <= max(CANONICAL_TREE_MAX, SAVING_MIN * self._pooled_size):
             self._found = {}
@@ -132,7 +132,7 @@ class GraphWriter(Writer):
     # -- the walk ------------------------------------------------------------------------------------------------------
 
     def _key(self, value: Any, shape: Shape) -> tuple[object, object]:
-        """Return what identifies an object under its hint; the second part is None for a value that is no object."""
+        """Return the identity of an object under its annotation; the second part is None for a small scalar."""
         kind = type(value)
         if kind in PLAIN:
             return (value, shape) if length_hint(value) >= LONG_TEXT else (None, None)
@@ -140,7 +140,7 @@ class GraphWriter(Writer):
             record = shape.record_of(kind)
             is_container = kind in table.SEQUENCES or kind in table.MAPPINGS or kind in (shape.sequence, bytearray)
             is_object = is_container or record is not None or (shape is ANY and layout_of(kind) is not None)
-            # A record is written alike under all hints that name only its class.
+            # A record is written alike under all annotations that name only its class.
             self._owners[kind, shape] = record if shape.records == [record] else shape if is_object else None
         return id(value), self._owners[kind, shape]
 
@@ -182,7 +182,7 @@ class GraphWriter(Writer):
     def _add_parts(
         self, found: _Found, parts: Iterable[_Part], place: Place | None, tokens: list[object]
     ) -> Generator[Any, _Found, Any]:
-        """Add the parts of an object to what is known of it; return its size without the pooled parts."""
+        """Visit an object's children, and add their sizes to `found`; return its size without the pooled children."""
         own_size, is_canonical = 1, self._rules.is_canonical
         for value, shape, step in parts:
             if (key := self._key(value, shape))[1] is None:
@@ -204,7 +204,7 @@ class GraphWriter(Writer):
         return own_size
 
     def _parts(self, value: Any, shape: Shape) -> Iterator[_Part]:
-        """Yield what an object holds, under the shapes with which `Writer` writes that."""
+        """Yield the fields or items of an object, each with the shape that `Writer` uses for it, and its path step."""
         if (record := shape.record_of(type(value))) is not None:
             for stored, field in record.by_name.items():
                 if (record.kind, field.name) not in self._left_out:
@@ -227,7 +227,7 @@ def _are_short(values: Sequence[Any]) -> bool:
 
 
 def _token_of(value: Any) -> object:
-    """Return what is equal only for the same scalars. A value that the writer refuses equals no other."""
+    """Return a key that is equal only for identical scalars. A value that the writer refuses equals no other."""
     kind = type(value)
     if kind in PLAIN or isinstance(value, enum.Enum):
         return kind, encode(value) if kind is float else value

@@ -21,13 +21,13 @@ _decode_items = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
 def digest_of_values(written: Graph) -> bytes:
-    """Return 32 bytes that are equal for equal values."""
+    """Return the SHA-256 digest of the encoded values; it does not depend on which objects are shared."""
     columns = Columns(msgspec.structs.replace(written, links={}), _tokens, takes_sets=False)
     return sha256(encode(columns.values([("", CLASSLESS)] * len(written.values)))).digest()
 
 
 def _tokens(node: Node) -> list[Any]:
-    """Return what stands for each value: a short plain value itself, or else a tuple."""
+    """Return the hash input for each value of a column: a short primitive itself, or else a tuple."""
     kind = node.column.kind
     if kind in READERS:
         return _of_scalars(kind, node.column.data)

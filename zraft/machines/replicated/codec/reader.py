@@ -1,4 +1,4 @@
-"""Reads the values of a `Table`."""
+"""Decodes a `Table` into Python values."""
 
 import enum
 import functools
@@ -31,9 +31,9 @@ _MALFORMED = (msgspec.MsgspecError, ValueError, TypeError, LookupError, Attribut
 
 
 def read(written: Table, roots: Sequence[tuple[str, Shape]], *, takes_sets: bool = False) -> list[Any]:
-    """Return the values of a table, given the name and shape of each; raises `Unreadable`.
+    """Decode the values of a table, given the name and shape of each; raises `Unreadable`.
 
-    Only classes are taken from the shapes. Whether a value fits its hint is not checked.
+    Only classes are taken from the shapes. Whether a value fits its annotation is not checked.
     """
     columns = Columns(written, _values, takes_sets=takes_sets)
     try:
@@ -62,7 +62,7 @@ def _values(node: Node) -> list[Any]:
 
 
 def _member(shape: Shape, name: str | None, value: Any) -> enum.Enum:
-    """Return the member of a hinted enum. Without a name, that is the first enum of numbers, or of texts."""
+    """Return the enum member for a value. Without a class `name`, use the first annotated enum of that value type."""
     for kind in shape.enums:
         if kind.__name__ == name if name else len(shape.enums) == 1 or wire_type(kind) is type(value):
             return kind(value)
@@ -125,7 +125,7 @@ def _structs(record: Record, columns: list[list[Any]], count: int) -> list[Any]:
 
 
 def _struct(kind: Any, fields: dict[str, Any]) -> Any:
-    """Return a Struct, even if its ``__post_init__`` raises. Only a subclass can be made without that."""
+    """Construct a Struct, even if its ``__post_init__`` raises. Only a subclass can skip that method."""
     made = _derive(kind, **fields)
     if made is None:
         made = _without_post_init(kind)(**fields)
@@ -139,9 +139,9 @@ def _without_post_init(kind: Any) -> Any:
 
 
 def _derive(function: Any, /, *arguments: Any, **options: Any) -> Any:
-    """Call what runs a ``__post_init__``; return None if that raises.
+    """Call a function that runs a user's ``__post_init__``; return None if it raises.
 
-    It may check what holds only for a new object. An attribute that it then fails to derive was stored by the writer.
+    That method may check what holds only for a new object. The writer has stored any attribute that it fails to derive.
     """
     try:
         return function(*arguments, **options)
@@ -185,7 +185,7 @@ def _remove_absent(records: list[Any], name: str, source: Node) -> None:
 
 
 def _refill(node: Node) -> None:
-    """Give objects their contents again, which a ``__post_init__`` may have changed."""
+    """Restore the decoded contents of a column's objects, which a ``__post_init__`` may have changed."""
     if node.column.kind == table.RECORD:
         _set_fields(node, node.values)
         _set_attributes(node, node.values)

@@ -1,4 +1,4 @@
-"""What the codec needs to know of the class of a record, whatever its hints: a Struct, a dataclass, attrs or a model."""
+"""Uniform access to the fields and attributes of records: Structs, dataclasses, attrs classes and pydantic models."""
 
 import dataclasses
 import functools
@@ -18,7 +18,7 @@ Attribute = tuple[type, str]
 
 
 class Layout:
-    """The fields of one class, and the room that it has for other attributes."""
+    """How to create the objects of one record class, and to get and set their fields and other attributes."""
 
     always_stored: tuple[str, ...] = ()
     """The attributes that each record has beside its fields."""
@@ -32,9 +32,12 @@ class Layout:
         """The user's ``__post_init__``, if any. That of `Replicated` derives nothing."""
         members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
         self.caches = {name for name, each in members.items() if isinstance(each, functools.cached_property)}
-        """A read fills these, on one node. So they count only if they differ from what a new read gives."""
+        """The names of the class's cached properties.
+
+        A query fills them on one node only, so they count only if they differ from a fresh computation.
+        """
         self.has_private_fields = not self.is_struct and any(name.startswith("_") for name in fields)
-        """msgspec leaves these out."""
+        """Whether the class has fields with a leading underscore that msgspec would leave out."""
         self._kind = kind
         self._known = frozenset(fields.values())
         self._has_dict = bool(kind.__dictoffset__)
@@ -42,11 +45,11 @@ class Layout:
         self._slots = [name for name in self._slots if self.may_store(name)]
 
     def may_store(self, name: str) -> bool:
-        """Return whether a name can be that of an attribute beside the fields."""
+        """Return whether `name` may be stored as an extra attribute: it is no field, and does not start with ``__``."""
         return name not in self._known and not name.startswith("__")
 
     def attributes_in(self, records: Sequence[Any]) -> set[str]:
-        """Return the names of the attributes beside the fields that any of some records has."""
+        """Return the names of the non-field attributes that any of the records has."""
         names = set(chain.from_iterable(map(vars, records))) - self._known if self._has_dict else set()
         names.update(name for name in self._slots if any(map(hasattr, records, repeat(name))))
         return set(filter(self.may_store, names))
@@ -56,11 +59,11 @@ class Layout:
         return [vars(each).get(name, ABSENT) for each in records] if name in self.caches else values_of(records, name)
 
     def blank(self, count: int) -> list[Any]:
-        """Return objects without fields; not for a Struct."""
+        """Create `count` uninitialized instances; not for a Struct."""
         return list(map(object.__new__, repeat(self._kind, count)))
 
     def setter(self, name: str) -> Callable[[Any, str, Any], None]:
-        """Return what sets an attribute without a ``__setattr__`` of the class, and also if that is frozen."""
+        """Return a function that sets an attribute, bypassing the class's ``__setattr__``, even if it is frozen."""
         if self.is_struct:
             return msgspec.structs.force_setattr if name in self._kind.__struct_fields__ else _put_into_dict
         return setattr if self._kind.__setattr__ is object.__setattr__ else object.__setattr__
@@ -81,7 +84,7 @@ class ModelLayout(Layout):
         return super().attributes_in(records) | self._private
 
     def held(self, records: Sequence[Any], name: str, left_out: Container[Attribute] = ()) -> list[Any]:
-        """Return one attribute of each model; the fields that were set as one text."""
+        """Return one attribute of each model; pydantic's set of given fields is joined into one string."""
         values = super().held(records, name)
         if name != models.FIELDS_SET:
             return values
@@ -89,7 +92,7 @@ class ModelLayout(Layout):
         return ["\0".join(sorted(each - new)) for each in values]
 
     def blank(self, count: int) -> list[Any]:
-        """Return models without fields."""
+        """Create `count` models whose fields are not set yet."""
         for each in (made := super().blank(count)):
             object.__setattr__(each, models.FIELDS_SET, set())
             for slot in self._empty_slots:
@@ -97,7 +100,7 @@ class ModelLayout(Layout):
         return made
 
     def setter(self, name: str) -> Callable[[Any, str, Any], None]:
-        """Return what sets an attribute without a validation."""
+        """Return a function that sets an attribute without pydantic's validation."""
         if name == models.FIELDS_SET:
             return lambda model, _, text: object.__setattr__(model, name, set(text.split("\0") if text else ()))
         return object.__setattr__ if name == models.EXTRA else _put_private if name in self._private else _put_into_dict
@@ -137,7 +140,7 @@ def values_of(records: Sequence[Any], name: str) -> list[Any]:
 
 
 def flattened(record: Any, left_out: Container[Attribute] = ()) -> dict[str, Any] | list[Any]:
-    """Return a record as it arrives without a hint: a dict of its fields, or a list for a Struct that asks for one."""
+    """Convert a record to its form without an annotation: a dict of its fields, or a list for an array-like Struct."""
     kind = type(record)
     layout, config = layout_of(kind), getattr(kind, "__struct_config__", None)
     assert layout is not None, "only records are flattened"

@@ -1,4 +1,4 @@
-"""The columns of values that contain nothing: numbers, texts, times and the like."""
+"""Encodes and decodes columns of scalars: numbers, strings, times and the like."""
 
 import functools
 import zoneinfo
@@ -34,13 +34,13 @@ class Scalar(NamedTuple):
     write: Callable[[Sequence[Any]], bytes]
     read: Callable[[msgspec.Raw], list[Any]]
     described_as: type = types.CustomType
-    """The class in `msgspec.inspect`."""
+    """The class by which `msgspec.inspect` describes this type."""
     examples: tuple[str, ...] = ()
-    """Only for a type that msgspec and zraft 0.11 lack. Its `str` keeps a value, and its constructor reads that."""
+    """Sample values, only for a type that msgspec and zraft 0.11 lack. Such a type is stored as its `str`."""
 
 
 class Real:
-    """The classes of `datetime` that freezegun replaces among the globals of each module."""
+    """The real `datetime` and `date` classes, kept here since freezegun replaces them in each module's globals."""
 
     datetime: Any = next(each for each in datetime.__mro__ if each.__module__ == "datetime")
     date: Any = datetime.__base__
@@ -51,14 +51,14 @@ class _Times(msgspec.Struct, array_like=True, gc=False):
 
     times: list[time]
     folded: list[int]
-    """The positions of those with ``fold=1``."""
+    """The positions of the times with ``fold=1``."""
     zones: list[Zone]
     zone_numbers: list[int]
     dates: list[Real.date] = []
 
 
 def write_plain(values: Sequence[Any]) -> tuple[str, bytes]:
-    """Return the kind and data of a column of `PLAIN` values."""
+    """Encode a column of primitives; return its kind and its data."""
     try:
         try:
             return PLAIN_KIND, encode(values)
@@ -73,7 +73,7 @@ def _read_large(data: msgspec.Raw) -> list[Any]:
 
 
 def zone_of(zone: tzinfo | None) -> Zone:
-    """Return all that makes up a time zone; raise ValueError if a node could not make it again."""
+    """Return the serializable form of a time zone; raise ValueError if a node could not recreate it."""
     if zone is None:
         return None
     if type(zone) is timezone:
@@ -92,7 +92,7 @@ def is_pydantic_zone(zone: object) -> bool:
 
 
 def foreign_zone(zone: object) -> ValueError:
-    """Return the error for a zone that is not kept."""
+    """Return the error for an unsupported time zone."""
     return ValueError(f"a time in the zone {zone!r:.40}; use zoneinfo.ZoneInfo with an IANA name, or datetime.timezone")
 
 
@@ -118,7 +118,7 @@ def zone_keys() -> frozenset[str]:
 
 def _write_times(values: Sequence[Any], times: list[time], dates: list[date]) -> bytes:
     given = list(map(attrgetter("tzinfo"), values))
-    zones: dict[Zone, int] = {}  # Equal zones may be several objects, which must not show.
+    zones: dict[Zone, int] = {}  # Equal zones may be several objects, which must not change the bytes.
     distinct = dict(zip(map(id, given), given, strict=True))
     numbers = {key: zones.setdefault(zone_of(each), len(zones)) for key, each in distinct.items()}
     folded = list(compress(count(), map(attrgetter("fold"), values)))
@@ -143,7 +143,7 @@ def time_rows(data: msgspec.Raw) -> Iterable[tuple[Any, ...]]:
 
 
 def _native(kind: Any, described_as: type) -> Scalar:
-    """Return the column of a type that msgspec keeps, given its hint."""
+    """Return the encoder and decoder for a type that msgspec round-trips, given its annotation."""
     return Scalar(kind.__name__, encode, Decoder(list[kind]).decode, described_as)
 
 
@@ -208,7 +208,7 @@ SCALARS: dict[type, Scalar] = {
         types.TimeType,
     ),
 }
-"""By type, for all but the `PLAIN` ones."""
+"""The encoder and decoder of each scalar type, except the primitives in `PLAIN`."""
 TEXTUAL = frozenset(kind for kind, each in SCALARS.items() if each.examples)
 READERS = {each.kind: each.read for each in SCALARS.values()} | {PLAIN_KIND: _read_plain, LARGE_KIND: _read_large}
-"""By the kind of a column."""
+"""The decoding function for each kind of scalar column."""

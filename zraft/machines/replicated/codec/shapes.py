@@ -1,4 +1,4 @@
-"""What a hint takes, in the form in which the codec asks for it."""
+"""Compiles annotations into shapes, which tell the codec which types are accepted where."""
 
 import enum
 from collections.abc import Sequence
@@ -35,19 +35,19 @@ SEQUENCE_TYPES: dict[type, type] = {
 
 
 class Shape:
-    """What one hint takes. A union has one sequence and one mapping at most."""
+    """The types that one annotation accepts. A union has one sequence and one mapping at most."""
 
     is_any = False
-    """Whether it takes all built-in types, and has no class of the user's."""
+    """Whether the shape accepts all built-in types, and names no class of the user's."""
     sequence: Any = None
-    """The hinted type of a sequence, and `mapping` that of a dict; None if it takes none."""
+    """The annotated sequence type, as `mapping` is the annotated dict type; None if none is accepted."""
     mapping: Any = None
     row: "tuple[Shape, ...] | None" = None
-    """The positions of a tuple of fixed length."""
+    """The shape of each item of a tuple of fixed length."""
     keyed: "dict[str, Shape] | None" = None
-    """The keys of a TypedDict; `required` are those that it must have."""
+    """The shape of a TypedDict's value for each key; `required` has the mandatory keys."""
     common: "Shape | None" = None
-    """A shape for all positions or keys at once, as a wider hint has it; None if their classes differ."""
+    """One shape for all items of a tuple or TypedDict, as a wider annotation has it; None if their classes differ."""
     begins_with_record = False
     """Whether a union names a record before its dict."""
     required: frozenset[str] = frozenset()
@@ -57,25 +57,25 @@ class Shape:
 
     def __init__(self) -> None:
         self.scalars: set[type] = set()
-        """The hinted types of values that contain nothing; `unlimited` are those without constraints."""
+        """The accepted scalar types; `unlimited` has those without constraints."""
         self.unlimited: set[type] = set()
         self.enums: list[type[enum.Enum]] = []
         self.records: list[Record] = []
         self.first_by_tag: dict[str | int | None, Record] = {}
         self.lengths: dict[bool, range] = {}
-        """The constraint of a mapping (True), and that of a sequence."""
+        """The permitted lengths of a mapping (key True) and of a sequence (key False)."""
         self.names: list[str] = []
-        """All that it takes, for a message."""
+        """The names of all accepted types, for error messages."""
         self.scalar_annotations: list[Any] = []
         self._decoder: msgspec.msgpack.Decoder[Any] | None = None
         self._members: list[Shape] = []
         """A shape for each of the `scalar_annotations`, if msgspec refuses their union."""
 
     def converted(self, values: Sequence[Any], *, is_wire: bool = False) -> list[Any]:
-        """Return values as the hinted scalars, by the rules of msgspec; raise ValueError if any does not fit.
+        """Convert values to the annotated scalar types, as msgspec does; raise ValueError if any does not fit.
 
-        In a union a value keeps its own type if it can. With `is_wire`, the legacy codec may have lost that type, and the
-        first member that fits is taken.
+        In a union a value keeps its own type if it can. With `is_wire`, the legacy codec may have lost that type, and
+        the first member that fits is taken.
         """
         if not self.scalar_annotations:
             raise ValueError(self.expected(values[0]))
@@ -118,15 +118,15 @@ class Shape:
         return next((each for each in found if kind_of(type(each)) is kind_of(type(value))), found[0])
 
     def is_later(self, record: "Record") -> bool:
-        """Return whether only its name tells a hinted record from an earlier member of the union."""
+        """Return whether an earlier record of the union has the same tag, so that only the name tells them apart."""
         return self.first_by_tag.get(record.tag, record) is not record
 
     def expected(self, value: object) -> str:
-        """Return that a value is of another type, in the words of msgspec."""
+        """Return the error message for a value of the wrong type, in the words of msgspec."""
         return f"Expected `{' | '.join(self.names)}`, got `{type(value).__name__}`"
 
     def record_of(self, kind: type) -> "Record | None":
-        """Return the record for the objects of a class; None if that is in no hinted family."""
+        """Return the `Record` for a class; None unless it is an annotated class or a subclass of one."""
         for each in self.records:
             if each.kind is kind:
                 return each
@@ -134,7 +134,7 @@ class Shape:
 
 
 def wire_type(kind: type) -> type:
-    """Return the type as which plain MessagePack has the values of a scalar type."""
+    """Return the primitive type to which plain MessagePack reduces a scalar type."""
     if issubclass(kind, enum.Enum):
         return next((type(each.value) for each in kind), str)
     return kind if kind in PLAIN else bytes if kind in (bytearray, memoryview) else str
@@ -147,14 +147,14 @@ def _any_shape() -> Shape:
 
 
 ANY = _any_shape()
-"""The shape of `Any`, under which a record is flattened."""
+"""The shape of `Any`, under which a record is flattened to a dict."""
 BUILT_IN = _any_shape()
-"""The shape of a place without a fitting hint, under which a record is refused."""
+"""The shape for values without a fitting annotation: it accepts built-in types, and refuses records."""
 Shape.item = Shape.key = Shape.value = BUILT_IN
 
 
 class Record:
-    """A hinted class of records, or one of its subclasses."""
+    """The fields and field types of an annotated Struct, dataclass or model, or of one of its subclasses."""
 
     def __init__(self, info: Any, *, is_subclass: bool = False) -> None:
         self.kind: Any = get_origin(info.cls) or info.cls
@@ -166,9 +166,9 @@ class Record:
         self.is_array: bool = getattr(info, "array_like", False)
         self.fields: dict[str, types.Field] = {each.encode_name: each for each in info.fields}
         self.shapes: dict[str, Shape] = {}
-        """These two are by the name under which a field is stored."""
+        """The shape of each field, by the name under which it is stored, as in `fields`."""
         self.by_name = dict(sorted(self.fields.items()))
-        """The fields in an order that a change of the class keeps."""
+        """The fields sorted by name, so that reordering them in the class changes nothing."""
         self.validates = models.validates(self.kind)
         self.is_root: bool = getattr(self.kind, "__pydantic_root_model__", False)
         self.aliases = models.aliases(self.kind)
@@ -176,7 +176,7 @@ class Record:
         self._subclasses: dict[str, Record] = {}
 
     def subclass(self, kind: type) -> "Record | None":
-        """Return the record of a subclass; None if its name does not lead to it, or if its hints cannot be read."""
+        """Return the `Record` of a subclass; None if its name does not identify it, or an annotation is invalid."""
         known = self._subclasses.get(kind.__name__)
         if known is None or known.kind is not kind:
             known = self._look_up(kind.__name__)
@@ -192,7 +192,7 @@ class Record:
         if (info := usable_info(kind)) is None:
             return None
         record = _Builder().record(info, is_subclass=True)
-        if self._is_generic:  # Only the hint of the base says what its type variables stand for.
+        if self._is_generic:  # Only the annotation with the base says what its type variables stand for.
             own = {name for each in kind.__mro__ if each not in self.kind.__mro__ for name in _annotated(each)}
             record.shapes |= {key: self.shapes[key] for key, each in self.fields.items() if each.name not in own}
         self._subclasses[name] = record
@@ -204,7 +204,7 @@ def _annotated(kind: type) -> list[str]:
 
 
 def shape_of(annotation: Any) -> Shape:
-    """Return the shape of a hint that has no mistakes."""
+    """Compile a valid annotation into a `Shape`."""
     return _Builder().shape(type_info(annotation))
 
 
@@ -215,7 +215,7 @@ def limits_of(info: types.Type) -> dict[str, Any]:
 
 
 def scalar_type(info: types.Type) -> type | None:
-    """Return the type of a scalar's description; None for other descriptions."""
+    """Return the Python type for msgspec's description of a scalar; None for other descriptions."""
     return info.cls if isinstance(info, types.CustomType) and info.cls in TEXTUAL else SCALAR_TYPES.get(type(info))
 
 
@@ -225,12 +225,12 @@ def is_any(info: types.Type) -> bool:
 
 
 class _Builder:
-    """Makes the shapes of one description, which may contain itself."""
+    """Builds the shapes for one type description, which may be recursive."""
 
     def __init__(self) -> None:
         self._shapes: dict[int, Shape] = {}
         self._records: dict[int, Record] = {}
-        """These two are by the id of a description."""
+        """The records built so far, by the id of their type description, as in `_shapes`."""
 
     def shape(self, info: types.Type) -> Shape:
         if id(info) not in self._shapes:
@@ -252,7 +252,7 @@ class _Builder:
         return record
 
     def _add(self, shape: Shape, info: Any, collection: type | None) -> Any:
-        """Let a shape take one more type, and return that."""
+        """Add one member of a union to the types that a shape accepts; return the member's type."""
         limits = limits_of(info)
         if (scalar := scalar_type(info)) is not None:
             shape.scalars.add(scalar)

@@ -1,4 +1,4 @@
-"""Finds the objects that a value holds in several places, while it is written."""
+"""Finds shared objects and cycles in a value that is being encoded, and measures its size."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
@@ -11,16 +11,16 @@ from zraft.machines.replicated.codec.records import layout_of
 from zraft.machines.replicated.codec.table import LONG_TEXT, MAPPINGS, TEXT_PER_VALUE, Links, Refused
 
 SIZE_MAX = 1 << 60
-"""Sizes stop here, so that their sums stay cheap."""
+"""The cap on computed sizes, so that their sums stay cheap."""
 _SAMPLED_FROM = 512
 
 
 class SharedObjects:
-    """The objects in the columns of one table."""
+    """Tracks which objects occur more than once in the columns of one table."""
 
     def __init__(self) -> None:
         self._columns: dict[int, Sequence[Any]] = {}
-        """By number. They keep the objects alive, so that no id is given out twice."""
+        """The values of each column, by its number. This keeps the objects alive, so that no id is reused."""
         self._ids: set[int] = set()
         self._count = 0
 
@@ -34,7 +34,11 @@ class SharedObjects:
         return len(values) - (len(self._ids) - before)
 
     def links(self, with_flattened: set[int]) -> Links:
-        """Return the links. In the columns `with_flattened` records, an object that has one is no copy of the original."""
+        """Return which values of the columns are the same object.
+
+        In the columns `with_flattened`, an object that holds a record comes back changed, so it is not linked to its
+        unflattened copies.
+        """
         if len(self._ids) == self._count:
             return {}
         keys = {
@@ -53,7 +57,7 @@ class SharedObjects:
 
 
 def contains_itself(values: Iterable[Any]) -> bool:
-    """Return whether any object within some values is also within itself."""
+    """Return whether the values contain a reference cycle."""
     entered: dict[int, bool] = {}  # By id: whether the search is still within the object.
     stack: list[tuple[int, Iterator[Any]]] = [(0, iter(values))]
     while stack:
@@ -104,7 +108,7 @@ def size_of(value: Any) -> Size:
 
 
 def require_size(name: str, value: Any, values_max: int, fix: str) -> None:
-    """Raise `Refused` if a value has more than so many values as a tree."""
+    """Raise `Refused` if a value expands to more than `values_max` values, counting shared objects each time."""
     if type(value) not in PLAIN and size_of(value).values > values_max:
         raise Refused(name, f"has more than {values_max:,} values with a copy for each path to a shared object; {fix}")
 

@@ -37,7 +37,7 @@ FACTORIES: dict[str, Any] = {"": None} | {
 """What a defaultdict may have as its factory."""
 PATH_STEPS_MAX = 8
 TEXT_PER_VALUE = 16
-"""So many characters or bytes count as one value, where sizes are counted."""
+"""How many characters or bytes count as one value in size estimates."""
 LONG_TEXT = 1_024
 """From this length on, a str or bytes counts as an object that may be shared."""
 encode = msgspec.msgpack.Encoder().encode
@@ -45,7 +45,7 @@ _NIL = msgspec.Raw(encode(None))
 
 
 class Column(msgspec.Struct, array_like=True, gc=False):
-    """All values at one place."""
+    """The encoded values at one place of an annotation, such as one field of all records in a list."""
 
     kind: str
     data: msgspec.Raw = _NIL
@@ -53,28 +53,28 @@ class Column(msgspec.Struct, array_like=True, gc=False):
 
 
 class SequenceInfo(msgspec.Struct, array_like=True, gc=False):
-    """How the items of sequences are written."""
+    """The metadata of a column of sequences."""
 
     width: int | None = None
-    """The number of positions, if each has a column of its own."""
+    """The length of fixed-length tuples, if each position has a column of its own."""
     maxlens: list[int | None] = []
     """The `maxlen` of each deque."""
 
 
 class RecordInfo(msgspec.Struct, array_like=True, gc=False):
-    """The class of some records. The hinted class has no name here, so it can be renamed."""
+    """The metadata of a column of records. The annotated class is not named here, so it can be renamed."""
 
     subclass: str
-    """Also names a later member of a union."""
+    """The name of the records' class if that is a subclass, or needed to pick a union member; otherwise empty."""
     tag: str | int | None
-    """Picks a Struct from a union."""
+    """The msgspec tag that picks a Struct from a union."""
     fields: list[str]
     attributes: list[str]
     """The attributes that are no fields, and are stored all the same."""
 
 
 class MixedInfo(msgspec.Struct, array_like=True, gc=False):
-    """The groups of a column that is split."""
+    """The metadata of a column that is split into groups, such as one for each type."""
 
     count: int
     keys: list[str] = []
@@ -82,14 +82,14 @@ class MixedInfo(msgspec.Struct, array_like=True, gc=False):
 
 
 Links = dict[int, list[int | None]]
-"""By the number of a column: for each of its values None, or a number that all copies of one object have."""
+"""Which values are one shared object. By column number: for each value None, or a number common to all its copies."""
 
 
 class Table(msgspec.Struct, array_like=True, gc=False):
-    """Some values that may share objects."""
+    """The columnar encoding of some values, which may share objects."""
 
     values: list[list[Column]]
-    """The columns of each. They are numbered through."""
+    """The columns of each top-level value. Column numbers continue from one value to the next."""
     links: Links = {}
 
 
@@ -99,20 +99,20 @@ class Graph(Table):
     pools: list[list[Column]] = []
     """The columns of each pool, numbered on from those of `values`."""
     order: list[tuple[int, int]] = []
-    """The steps of a reader: a pool, and how many of its next objects refer only to objects that are made."""
+    """The decoding order: pairs of a pool, and how many of its next objects refer only to objects decoded before."""
 
 
 class Rules(NamedTuple):
-    """What all readers of a table know, and how nodes compare it."""
+    """Encoding options: which formats all readers support, and whether nodes compare the bytes."""
 
     is_current: bool = True
-    """False gives the bytes and the refusals of zraft 0.11."""
+    """Whether to use the current format. False gives the bytes and the refusals of zraft 0.11."""
     expanded_max: int = 0
-    """If a reader may lack `Graph`: how many values a tree may have."""
+    """How many values a tree may expand to, for readers that may lack `Graph`; 0 if all can read graphs."""
     is_canonical: bool = False
     """Whether equal values must give equal bytes, as in the answer to a command."""
     names_members: bool = False
-    """Whether to name the first member of a union too. A node whose hint is no union yet would write other bytes."""
+    """Whether to name the first member of a union too. A node without that union yet would write other bytes."""
 
 
 CURRENT = Rules()
@@ -127,14 +127,17 @@ ABSENT = Absent()
 
 
 def joined(containers: Sequence[Any], view: Callable[[Any], Iterable[Any]] = iter) -> list[Any]:
-    """Return the items of all of some containers, or those of a view of each. A large one is mostly alone, and is copied at once."""
+    """Concatenate the items of containers, or of a `view` of each.
+
+    A large container is mostly alone, so a single one is copied directly.
+    """
     if view is iter:
         return list(containers[0] if len(containers) == 1 else chain.from_iterable(containers))
     return list(view(containers[0]) if len(containers) == 1 else chain.from_iterable(map(view, containers)))
 
 
 class Refused(TypeError):
-    """A value would not come back the same."""
+    """A value cannot be encoded, because it would not round-trip."""
 
     def __init__(self, path: str, why: str) -> None:
         super().__init__(f"{path} {why}")
@@ -146,7 +149,7 @@ class Unreadable(ValueError):
 
 
 class Place:
-    """A place within a value. Only fields count for its path: a key or a position would show data."""
+    """A location within a nested value, for messages. Its path has only fields: a key or index would reveal data."""
 
     __slots__ = ("parent", "step")
 
@@ -155,7 +158,7 @@ class Place:
 
     @property
     def path(self) -> str:
-        """The names from the whole value down to this place."""
+        """The dotted field names from the top-level value down to this location."""
         steps, place = list[str](), self
         while place.parent is not None:
             steps += [place.step] if place.step else []

@@ -8,7 +8,7 @@ Call = Generator[Any, Any, Any]
 
 
 def run(call: Call) -> Any:
-    """Return the result of a call. An exception ends all calls at once."""
+    """Run a recursive generator on an explicit stack, and return its result. An exception ends all calls at once."""
     stack, result = [call], None
     while stack:
         try:

@@ -1,4 +1,4 @@
-"""Writes values as a `Table`."""
+"""Encodes Python values as a `Table` of columns."""
 
 import enum
 from collections import defaultdict, deque
@@ -34,18 +34,18 @@ _LEAVES = PLAIN.union(SCALARS)
 _NO_VALUE = frozenset({UnsetType, table.Absent})
 
 SLACK = 10_000
-"""A tree may repeat so many values, and beyond that three for each other value."""
+"""How many values of shared objects may be duplicated, plus three for each other value, before `Expands` is raised."""
 CANONICAL_TREE_MAX = 100_000
-"""Under canonical rules, a value of up to this size is always a tree."""
+"""Where equal values must give equal bytes, a value of up to this size is always written as a tree, not a graph."""
 CYCLE = "holds an object that contains itself; refer to it by a key or a number"
 _SUSPECTS_MAX = 8
-"""The search for a cycle is slow, so it waits for so many columns that may be part of one."""
+"""How many columns must suggest a reference cycle before the slow search for one runs."""
 _FEW = 8
-"""A tuple of up to so many plain values need not stay one object."""
+"""The length up to which a tuple of scalars need not keep its identity."""
 
 
 class Expands(Exception):
-    """The tree may grow much larger than its distinct objects."""
+    """Raised when copying shared objects to each occurrence may make the encoding too large."""
 
 
 class Job(Place):
@@ -65,22 +65,11 @@ class Job(Place):
 
 
 class Writer:
-    """Writes one table, and notes what it has met.
+    """Encodes values as one `Table`, and collects the records and lossy values that it meets.
 
-    Parameters
-    ----------
-    is_strict
-        Whether a value must fit its hint. Otherwise any value that can be kept is written.
-    takes_sets
-        Whether the bytes may differ from node to node.
-    left_out
-        The fields that are not written.
-    stored
-        The attributes that are written although they are no fields.
-    rules
-        What its readers know.
-    may_expand
-        Whether to go on where `Expands` would be raised.
+    With `is_strict`, a value must fit its annotation; otherwise any value that round-trips is written. With
+    `takes_sets`, the bytes may differ from node to node. The fields in `left_out` are omitted, and the non-field
+    attributes in `stored` are added. With `may_expand`, `Expands` is never raised.
     """
 
     def __init__(
@@ -96,27 +85,27 @@ class Writer:
         self._rules, self._may_expand = rules, may_expand
         self._size_max = (CANONICAL_TREE_MAX if rules.is_canonical else rules.expanded_max or SIZE_MAX) // 2
         self._size = self._repeated = self._number = self._suspects = 0
-        """Estimates of the values so far, and of the copies among them; the next column's number; the signs of a cycle."""
+        """Counters: estimated values so far, duplicates among them, columns written, and signs of a cycle."""
         self.needs_current = False
         """Whether zraft 0.11 could not read the table."""
         self.doubts: dict[str, str] = {}
-        """See `Comparer.doubts`; set by `checked`."""
+        """The iterators, functions and caches whose round trip cannot be verified, by path; set by `checked`."""
         self._texts: set[int] = set()
         self._is_strict, self._takes_sets, self._left_out, self._stored = is_strict, takes_sets, left_out, stored
         self.flattened: dict[str, type] = {}
-        """By path: a class whose objects have become dicts there."""
+        """The classes whose objects were written as dicts for lack of an annotation, by path."""
         self.records: list[tuple[Record, Sequence[Any], Place]] = []
-        """The columns of records."""
+        """The class, objects and location of each column of records that was written."""
         self._waiting: deque[Job] = deque()
         self._shared = SharedObjects()
         self._unchecked: list[Any] = []
-        """The whole values, unless they are known not to contain themselves."""
+        """The top-level values to search for a cycle; empty if they are known to have none."""
         self._dicts: dict[int, Any] = {}
-        """By the id of a record: what it is flattened to."""
+        """The dict or list that each record was flattened to, by the record's id."""
         self._with_flattened: set[int] = set()
 
     def write(self, roots: Sequence[Root], *, has_links: bool = True) -> Table:
-        """Return the table of some values; raises `Refused` or `Expands`."""
+        """Encode values as a table; raises `Refused` or `Expands`."""
         self._unchecked = [value for _, value, _ in roots]
         written = [self._columns(Job(None, [value], shape, name)) for name, value, shape in roots]
         if self._size > self._size_max:
@@ -168,7 +157,7 @@ class Writer:
         self.needs_current = True
 
     def _grow(self, size: int, repeated: int) -> None:
-        """Count values before they are collected."""
+        """Add to the size estimate before values are collected; raise `Expands` if it is too large or repetitive."""
         self._size += size
         self._repeated += repeated
         if (self._size > self._size_max or 4 * (self._repeated - SLACK) > 3 * self._size) and not self._may_expand:
@@ -180,7 +169,7 @@ class Writer:
         return self._dicts[id(record)]
 
     def _flatten(self, job: Job) -> set[type]:
-        """Put dicts in place of the records of a column, and return its types then."""
+        """Replace the records of a column by dicts, and return the column's new types."""
         values = job.values = list(job.values)
         for position, each in enumerate(values):
             if (layout := layout_of(type(each))) is not None:
@@ -195,7 +184,7 @@ class Writer:
         return set(map(type, values))
 
     def _split(self, job: Job, labels: list[Any], groups: dict[Any, None]) -> Column:
-        """Write one column for each label of the values, in the order in which these first come; some share `groups`."""
+        """Split a column by its values' `labels`, in order of first occurrence; labels in `groups` share a part."""
         numbers: dict[Any, int] = {}
         of_label = {each: numbers.setdefault(groups.get(each, each), len(numbers)) for each in dict.fromkeys(labels)}
         numbered = list(map(of_label.__getitem__, labels))
@@ -219,7 +208,8 @@ class Writer:
     def _plain(self, job: Job, kinds: set[type]) -> Column:
         if self._is_strict:
             self._check_scalars(job, kinds)
-        is_short = len(job.values) <= _FEW  # Its bytes show sooner whether it has a long text.
+        # The encoded size of a short column shows faster whether it has a long text.
+        is_short = len(job.values) <= _FEW
         counted = self._note_texts(job) if not is_short and (str in kinds or bytes in kinds) else 0
         try:
             kind, data = write_plain(job.values)
@@ -231,7 +221,7 @@ class Writer:
         return Column(kind, Raw(data))
 
     def _note_texts(self, job: Job) -> int:
-        """Count the long texts of a column; return their length."""
+        """Add the long strings of a column to the size estimate; return their total length."""
         texts = long_texts(job.values)
         new = {id(each): len(each) for each in texts if id(each) not in self._texts}
         self._texts.update(new)
@@ -336,11 +326,11 @@ class Writer:
         return any(map(shape.is_later, shape.records if self._rules.names_members else [record]))
 
     def _common(self, shape: Shape) -> Shape | None:
-        """Return the shape of one column for all positions or keys, so that a node with a wider hint writes the same."""
+        """Return one shape for all items of a tuple or TypedDict, so that a wider annotation gives the same bytes."""
         return shape.common if self._rules.is_canonical and not self._is_strict else None
 
     def _check(self, job: Job, lengths: list[int], *, fits: bool, is_mapping: bool) -> None:
-        """Refuse containers that their hint does not allow."""
+        """Refuse containers that their annotation does not allow."""
         shape = job.shape
         if not self._is_strict or shape.is_any:
             return
@@ -351,9 +341,9 @@ class Writer:
             raise _misfit(job, f"a length of {wrong[0]}")
 
     def _note_objects(self, job: Job, kind: type, lengths: list[int] | None, width: int = 1) -> None:
-        """Note objects that may be shared; each has `width` values, times its length if it has one.
+        """Track a column's objects for sharing, size and cycles; each has `width` values, times its length if any.
 
-        An object that contains itself comes again below an object of its own type.
+        A cycle shows as an object that occurs again below an object of its own type.
         """
         seen = self._shared.add(job.number, job.values, skips_empty=kind is tuple and not all(lengths or ()))
         size = len(job.values) + width * (len(job.values) if lengths is None else sum(lengths))
@@ -381,7 +371,7 @@ def _misfit(job: Job, why: str) -> Refused:
 
 
 def _why_not(kind: type, job: Job) -> str:
-    """Return why the objects of a class cannot be written at a place."""
+    """Return the error message for objects of a class that cannot be written in this column."""
     name, shape = kind.__name__, job.shape
     above: Any = job
     while above is not None and not isinstance(above, _Attribute):
