@@ -55,15 +55,15 @@ class Metadata(msgspec.Struct, frozen=True):
 
     revision: int
     brokers: list[Broker]
-    """Ordered by broker_id."""
+    """The brokers, ordered by broker_id."""
     topics: list[Topic]
-    """Ordered by name."""
+    """The topics, ordered by name."""
     partitions: list[Partition]
-    """Ordered by topic_uuid and partition_id."""
+    """The partitions, ordered by topic_uuid and partition_id."""
     producers: list[Producer]
-    """Ordered by broker_uuid and producer_id."""
+    """The producers, ordered by broker_uuid and producer_id."""
     registration_changes: list[RegistrationChange]
-    """Oldest first."""
+    """The recorded changes of brokers, oldest first."""
     deleted: list[Deleted]
     """Records deleted since the requested revision, oldest first; empty for a fetch of everything."""
 
@@ -152,7 +152,7 @@ class CatalogClient:
 
 AnyRecord = TypeVar("AnyRecord", Broker, Topic, Partition, Producer)
 Records = list[AnyRecord]
-"""Inside the classes below, `list` is a method."""
+"""A type alias for a list of records, needed because the clients' method `list` shadows the builtin."""
 PartitionList = list[Partition]
 ProducerList = list[Producer]
 Name = TypeVar("Name")
@@ -208,7 +208,7 @@ class RecordClient(Generic[Name, AnyRecord]):
 
 
 class Unowned(RecordClient[Name, AnyRecord]):
-    """The records of a kind that belongs to no other."""
+    """The client for top-level records, which have no parent record: brokers and topics."""
 
     @operation
     def list(self) -> Call[Records[AnyRecord]]:
@@ -250,12 +250,7 @@ class Brokers(Unowned[BrokerName, Broker]):
     def change(self, name: BrokerName, **fields: Unpack[BrokerFields]) -> Call[Broker]:
         """Change some fields of a broker, raise its epoch, and record the change in `Metadata.registration_changes`.
 
-        Parameters
-        ----------
-        name
-            The broker_id or uuid.
-        fields
-            Any of host, port, security_protocol, rack_id and status. A field that is None or missing stays unchanged.
+        The fields are host, port, security_protocol, rack_id and status. Missing or None fields stay unchanged.
 
         Raises
         ------
@@ -349,12 +344,7 @@ class Partitions(RecordClient[PartitionName, Partition]):
     ) -> Call[Partition]:
         """Replace some fields of a partition and raise its epoch. A list is replaced as a whole.
 
-        Parameters
-        ----------
-        name
-            (topic, partition_id), or the partition's uuid.
-        replicas, fields
-            As for `register`. A field that is None or missing stays unchanged.
+        The fields are those of `register`. A field that is None or missing stays unchanged.
 
         Raises
         ------
@@ -498,7 +488,6 @@ class Pages:
     def __init__(self, fetch: Fetch) -> None:
         self._fetch = fetch
         self._first_revision: int | None = None
-        """The revision of the first page."""
         self._records: dict[str, Record] = {}
         self._deleted: list[Deleted] = []
 

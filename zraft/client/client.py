@@ -50,9 +50,9 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 Machine = TypeVar("Machine", bound="Replicated")
 PATIENCE_LOWER_S = 0.3
-"""An attempt may stay unanswered for at least this long before another node is asked."""
+"""The minimum time that a client waits for a node's answer before it tries another node."""
 _PATIENCE_UNKNOWN_S = 1.0
-"""How long it may stay unanswered if only endpoints are given, so that the election timeout is unknown."""
+"""How long to wait for a node's answer before trying another node, if the election timeout is unknown."""
 _STATUS_S = 0.8
 """How long `Client.status` waits for nodes."""
 
@@ -60,17 +60,17 @@ _STATUS_S = 0.8
 class Client:
     """A connection to a cluster. It finds the leader, batches calls and retries them; a command is never applied twice.
 
-    The client is thread-safe. Its own thread does the input and output. If nothing else is under way, a thread that
+    The client is thread-safe. Its own thread does the input and output. If nothing else is in flight, a thread that
     makes a blocking call does them itself. Callbacks of futures run on either thread, and must be short.
 
-    It may be used in signal handlers, under gevent, and in a forked process, which gets a connection of its own. Locks, leases
-    and watches stay with the parent. A copy, as `multiprocessing` passes it to a new process, is another client.
+    It may be used in signal handlers, under gevent, and in a forked process, which gets a connection of its own. Locks,
+    leases and watches stay with the parent. A copy, as `multiprocessing` passes it to a new process, is another client.
 
     Parameters
     ----------
     config
-        A configuration, or the path of a configuration file. None: the file in ZRAFT_CONFIG, or with ZRAFT_DISCOVERY_DNS
-        only the variables, or else ``.zraft/cluster.yaml``.
+        A configuration, or the path of a configuration file. None: the file in ZRAFT_CONFIG, or with
+        ZRAFT_DISCOVERY_DNS only the variables, or else ``.zraft/cluster.yaml``.
     endpoints
         Instead of `config`: client endpoints of one or more nodes. The client learns the other nodes from them. For an
         encrypted cluster, ZRAFT_SECURITY_SECRET_FILE must be set.
@@ -101,7 +101,8 @@ class Client:
             endpoints, config = [config], None
         if (config is None) == (endpoints is None):
             raise ConfigError(
-                f"a client needs either config= or endpoints=; without both, set ZRAFT_CONFIG, or have {run_directory() / FILE}"
+                "a client needs either config= or endpoints=; "
+                f"without both, set ZRAFT_CONFIG, or have {run_directory() / FILE}"
             )
         if node is not None and config is None:
             raise ConfigError("node= names a node of config=, which is not given")
@@ -131,25 +132,26 @@ class Client:
         self.members = MembersClient(self._caller)
         """The members of the cluster."""
 
-    # A program seldom uses all of these, and their modules take longer to import than all the rest.
+    # These parts are imported lazily: a program seldom uses all of them, and their modules take longer to import than
+    # all the rest.
 
     @functools.cached_property
     def history(self) -> "HistoryClient":
-        """Elections, leaders and events."""
+        """The API for the cluster's past elections, leaders and events."""
         from zraft.client.history import HistoryClient  # noqa: PLC0415
 
         return HistoryClient(self._caller)
 
     @functools.cached_property
     def catalog(self) -> "CatalogClient":
-        """Brokers, topics, partitions and producers."""
+        """The API of the catalog, which stores brokers, topics, partitions and producers."""
         from zraft.client.catalog import CatalogClient  # noqa: PLC0415
 
         return CatalogClient(self._caller)
 
     @functools.cached_property
     def escort(self) -> "EscortClient":
-        """The formation of the nodes, and its marches."""
+        """The API of the escort, a state machine that moves the nodes as a formation on a plane."""
         from zraft.client.escort import EscortClient  # noqa: PLC0415
 
         return EscortClient(self._caller)
@@ -174,9 +176,9 @@ class Client:
         return self.leases.grant(ttl_s)
 
     def lock(self, name: str | bytes, ttl_s: float = 10.0) -> Lock:
-        """Return a lock that one program holds at a time; use it in a ``with`` statement, which waits in line.
+        """Return a distributed lock; use it in a ``with`` statement, which blocks until the lock is acquired.
 
-        It is lost `ttl_s` after this program has vanished. The program itself notices that earlier: `Lock.lost`.
+        The lock expires `ttl_s` after this program has vanished. The program itself notices that earlier: `Lock.lost`.
         """
         return Lock(self._caller, name, ttl_s)
 
@@ -194,20 +196,20 @@ class Client:
         ttl_s: float = 10.0,
         grace_s: float = 3.0,
     ) -> "Singleton":
-        """Have work run in one process at a time, and move when that process goes; return at once.
+        """Run work in one process at a time, with failover when that process ends; return at once.
 
         Parameters
         ----------
         on_start
-            Called in a thread when this process has its turn. It starts the work, and returns. If it raises, another
-            process gets its turn.
+            Called in a thread when this process becomes active. It starts the work, and returns. If it raises, another
+            process takes over.
         on_stop
-            Called `grace_s` before another process could start, and at `close` or a clean exit. If `on_start` is still running
-            then, it is called again after that.
+            Called `grace_s` before another process could start, and at `close` or a clean exit. If `on_start` is still
+            running then, it is called again after that.
         run
-            In place of `on_start`, for work that blocks until `on_stop`. If it returns by itself, the turn ends.
+            In place of `on_start`, for work that blocks until `on_stop`. If it returns by itself, the lock is released.
         ttl_s
-            When another process starts if this one vanishes.
+            How long after this process vanishes another process takes over.
 
         Raises
         ------
@@ -225,18 +227,19 @@ class Client:
     def once(
         self, name: str | bytes, keep_s: float | None = None, *, ttl_s: float = 10.0, blocking: bool = True
     ) -> "Once":
-        """Return a ``with`` block that gives True to the one program that is to do some work, and False once that has succeeded.
+        """Return a context manager that runs work once across all programs: it yields True to the one that must do it.
 
-        The others wait meanwhile. If the block raises, or its program dies, the next gets True. A success is forgotten after
-        `keep_s`; by default never. The block ends with `LockLost` if its lock was lost. With ``blocking=False``, the
-        others get False at once. ``sys.exit(0)`` in the block is a success, unless a signal handler calls it.
+        The others wait meanwhile, and get False once the work has succeeded. If the block raises, or its program dies,
+        the next waiter gets True. A success is forgotten after `keep_s`; by default never. The block ends with
+        `LockLost` if its lock was lost. With ``blocking=False``, the others get False at once. ``sys.exit(0)`` in the
+        block is a success, unless a signal handler calls it.
         """
         from zraft.client.patterns.once import Once  # noqa: PLC0415
 
         return Once(self._caller, name, keep_s, ttl_s, blocking=blocking)
 
     def semaphore(self, name: str | bytes, slots: int, ttl_s: float = 10.0) -> "Semaphore":
-        """Return a lock that `slots` holders have at a time, in the order in which they have asked; use it as `lock`."""
+        """Return a distributed semaphore for `slots` holders, first come, first served; use it like `lock`."""
         from zraft.client.patterns.semaphore import Semaphore  # noqa: PLC0415
 
         return Semaphore(self._caller, name, slots, ttl_s)
@@ -248,7 +251,7 @@ class Client:
 
     @operation
     def locks(self, name: str | bytes | None = None) -> Program[list[Contender]]:
-        """Return who holds each lock or leads each election, and who waits, in order; with `name`, only for that one."""
+        """Return the holders and waiters of all locks and elections, or only of `name`, in queue order."""
         return contenders(self._caller, name)
 
     def __enter__(self) -> Self:
@@ -271,22 +274,20 @@ class Client:
 
     @property
     def header(self) -> requests.Header | None:
-        """The store's revision and the term of the newest answer; each future has those of its own answer as `header`."""
+        """The store's revision and the term in the newest answer. Each future also has its own `header`."""
         return self._caller.connection.header
 
     def machine(self, kind: type[Machine], name: str | None = None) -> Machine:
-        """Return an object with the commands and queries of a `Replicated` class, which the cluster carries out.
+        """Return a proxy whose methods call the commands and queries of a `Replicated` class in the cluster.
 
-        ``jobs.add("x")`` waits for the result, ``jobs.add.submit("x")`` returns a future, and ``jobs.count.watch()`` follows
-        the answer of a query. Nothing is sent before the first call.
+        ``jobs.add("x")`` waits for the result, ``jobs.add.submit("x")`` returns a future, and ``jobs.count.watch()``
+        follows the answer of a query. Nothing is sent before the first call.
 
         Parameters
         ----------
-        kind
-            The class.
         name
-            The name of the machine. By default that under which the client's configuration mounts the class, if it has
-            exactly one; otherwise the name of the class in lower case.
+            The name of the state machine. By default the name under which the client's configuration mounts the class,
+            if it has exactly one; otherwise the name of the class in lower case.
         """
         from zraft.client.proxy import BlockingMethod, Proxy, target_of  # noqa: PLC0415
 
@@ -326,7 +327,7 @@ class Client:
     submit_query = submitting(query)
 
     def watch_query(self, machine: str, query: bytes, read: Callable[[bytes], Any] = bytes) -> "QueryWatch[Any]":
-        """Return the answers to `query` as they change, to iterate over or to wait for; the parameters are those of `query`."""
+        """Watch a query's answer as it changes: iterate over it, or wait for it. The parameters are as for `query`."""
         from zraft.client.querywatch import QueryWatch  # noqa: PLC0415
 
         return QueryWatch(self._caller, *checked(machine, query, read, "query"))
@@ -376,15 +377,15 @@ class Client:
         return self._caller.topology()
 
     def close(self) -> None:
-        """Stop singletons, give back locks and elections, fail all calls under way and release all resources. Other leases run out.
+        """Stop singletons, release locks and elections, fail all calls in flight, and free all resources.
 
-        If no node answers, this takes about 2 s, and the locks run out too.
+        Other leases are left to expire. If no node answers, this takes about 2 s, and the locks expire too.
         """
         self._caller.close()
 
 
 def _of_variables() -> Config | None:
-    """Return the configuration that the environment names, or that of the run directory, as a command takes it."""
+    """Load the default configuration as the CLI does: from the environment, or else from the run directory."""
     if path := os.environ.get("ZRAFT_CONFIG"):
         return configuration.load(path)
     if os.environ.get("ZRAFT_DISCOVERY_DNS"):

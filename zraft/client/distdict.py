@@ -67,15 +67,15 @@ class DistDict(MutableMapping[str, Any]):
     timeout_s
         The timeout of the client, if one is created.
     encoding
-        How values are stored; all users of a prefix must agree. "json" is text that the shell and other languages read and
-        write too. "msgpack" also holds bytes, but takes the text ``8`` for the number 56, with a warning.
+        How values are stored; all users of a prefix must agree. "json" is text that the shell and other languages read
+        and write too. "msgpack" also holds bytes, but takes the text ``8`` for the number 56, with a warning.
     cached
-        Read all items now, follow their changes, and answer reads from memory, also during an outage. Reads see the writes of
-        this dict at once, and those of others a moment later. The atomic methods still ask the cluster.
+        Read all items now, follow their changes, and answer reads from memory, also during an outage. Reads see the
+        writes of this dict at once, and those of others a moment later. The atomic methods still ask the cluster.
     """
 
     MISSING = MISSING
-    """For `compare_and_set`."""
+    """Stands for an absent key in `compare_and_set`."""
 
     def __init__(
         self,
@@ -91,7 +91,7 @@ class DistDict(MutableMapping[str, Any]):
         self._encoding = ENCODINGS[encoding]
         self._own: Client | None = None
         """The client created here, which is closed with the dict."""
-        given: Any = getattr(client, "_part", client)  # Of an `AsyncClient`.
+        given: Any = getattr(client, "_part", client)  # Unwrap an `AsyncClient`.
         if isinstance(given, Client):
             self._client = given
         else:
@@ -270,7 +270,7 @@ class DistDict(MutableMapping[str, Any]):
         self._mirror.note_empty(revision)
 
     def _wait_for_all(self, futures: Iterable[tuple[Future[Any], Callable[[Any], None] | None]]) -> None:
-        """Wait for futures, and pass each result to the function beside it."""
+        """Wait for all futures, and pass each result to its callback; then raise the first error, if any."""
         failures = []
         for future, then in futures:
             try:
@@ -286,12 +286,8 @@ class DistDict(MutableMapping[str, Any]):
     def watch(self, key: str | None = None, *, initial: bool = False) -> "DictWatch":
         """Return an iterator over the changes of `key`, or of the whole dict: each a key with its new value.
 
-        The value is `MISSING` if the key was removed. Close the iterator when it is done, or use it in a ``with`` statement.
-
-        Parameters
-        ----------
-        initial
-            Begin with the items that are there.
+        The value is `MISSING` if the key was removed. With `initial`, the existing items come first. Close the iterator
+        when done, or use it in a ``with`` statement.
         """
         if key is None:
             return DictWatch(self._kv.watch(prefix=self._prefix, initial=initial), self._key, self._encoding.value_of)
@@ -372,7 +368,7 @@ class DistDict(MutableMapping[str, Any]):
         return [(self._key(entry), entry) for entry in read(raw(self._full_key(prefix)))]
 
     def _attempts(self) -> Iterator[None]:
-        """Yield for each attempt at a conditional change, until the time is up; then raise `Unavailable`."""
+        """Yield once for each try of a compare-and-set loop; raise `Unavailable` after the client's timeout."""
         until = monotonic() + self._client.timeout_s
         while monotonic() < until:
             yield

@@ -19,23 +19,23 @@ _log = logging.getLogger("zraft.distdict")
 
 
 class Encoding(NamedTuple):
-    """One format of values."""
+    """A serialization format for the values of a `DistDict`."""
 
     name: str
     dump: Callable[[Any], bytes]
     decode: Callable[[bytes], Any]
     scalars: tuple[type, ...]
-    """The types that it has, apart from lists and dicts."""
+    """The types that the format supports, apart from lists and dicts."""
     keys: tuple[type, ...]
-    """The types of the keys of a dict."""
+    """The types that the format allows as keys of a dict."""
     advice: str
-    """For a stored value that is not of this format."""
+    """The end of the error message for a stored value that cannot be decoded."""
 
     def encode(self, value: Any) -> bytes:
-        """Return the bytes of a value; raise `InvalidRequest` if it would come back as another one, or not at all."""
+        """Serialize a value; raise `InvalidRequest` if it would not survive the round trip."""
         try:
             data = self.dump(value)
-            self._check_types(value)  # Only now, since it would not end for a list that contains itself.
+            self._check_types(value)  # After `dump`, since the check would loop on a list that contains itself.
         except (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError) as error:
             raise InvalidRequest(f"{self.name} cannot hold this value: {error}") from error
         return data
@@ -56,7 +56,7 @@ class Encoding(NamedTuple):
                 raise TypeError(f"it has no type for {type(each).__name__}; convert it to a list, dict, str or number")
 
     def value_of(self, entry: KeyValue) -> Any:
-        """Return the value of an entry; raise `InvalidRequest`, with its key, if that is not of this format."""
+        """Decode the value of an entry; raise `InvalidRequest`, naming the key, if the value has another format."""
         if len(entry.value) == 1 and entry.value.isdigit() and self.dump is _dump_msgpack:
             _warn_of_digit(entry)
         try:
@@ -66,7 +66,7 @@ class Encoding(NamedTuple):
 
 
 def _dump_msgpack(value: Any) -> bytes:
-    """Write 48 to 57 as ``uint 8``. Their shortest form is the same byte as the texts 0 to 9."""
+    """Encode as msgpack, with 48 to 57 as ``uint 8``: their shortest form is the same byte as the texts 0 to 9."""
     data = msgspec.msgpack.encode(value)
     return b"\xcc" + data if data.isdigit() else data
 
@@ -75,8 +75,8 @@ def _warn_of_digit(entry: KeyValue) -> None:
     if entry.key not in _warned_keys and len(_warned_keys) < _WARNINGS_MAX:
         _warned_keys.add(entry.key)
         _log.warning(
-            'zraft: %s reads as the msgpack number %d, but may be the text %s; for text and counters use encoding="json",'
-            " otherwise assign the number again",
+            "zraft: %s reads as the msgpack number %d, but may be the text %s; "
+            'for text and counters use encoding="json", otherwise assign the number again',
             printable(entry.key),
             entry.value[0],
             entry.value.decode(),
@@ -88,7 +88,7 @@ def _dump_json(value: Any) -> bytes:
 
 
 def _decode_json(data: bytes) -> Any:
-    """Read UTF-8, also after a byte order mark, as some editors write it."""
+    """Parse JSON in UTF-8, skipping the byte order mark that some editors write."""
     return _parse_json(data.decode().removeprefix("\ufeff"))
 
 

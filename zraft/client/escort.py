@@ -26,7 +26,7 @@ class Position(msgspec.Struct, frozen=True):
     role: str
     """``leader``, ``follower`` or ``learner``, according to the log."""
     position: Point | None
-    """None between the moment when the node joins and the moment when it gets a position."""
+    """The node's coordinates; None for a node that has joined, but has no position yet."""
 
 
 class Step(msgspec.Struct, frozen=True):
@@ -36,14 +36,14 @@ class Step(msgspec.Struct, frozen=True):
     """The number of the move, counted from 1 without gaps."""
     term: Term
     leader: NodeId
-    """The leader of that term."""
+    """The node that was leader in the term of the move."""
     move: Point
     leader_position: Point
     """The leader's position after the move."""
 
 
 class March(msgspec.Struct, frozen=True):
-    """A march and its progress."""
+    """A step-by-step movement of the formation towards a goal, and its progress."""
 
     number: int
     """The number of the march, counted from 1."""
@@ -70,7 +70,7 @@ StepList = list[Step]
 
 
 class EscortClient:
-    """The escort; use it as `Client.escort`.
+    """The client of the escort, which moves the nodes as a formation on a plane; use it as `Client.escort`.
 
     Coordinates are numbers or text, from minus one million to one million, with at most three decimals. A float is
     rounded to three decimals. Each method has a variant that starts with ``submit_`` and returns a future at once.

@@ -2,8 +2,8 @@
 
 Two sources are combined. The replicated log has every election whose winner could commit an entry. It is the same on
 all nodes and is never lost. The event file of a node has all its own candidacies, and its votes for other nodes. Only
-there are candidacies that were lost, or whose winner could commit nothing. The result depends only on the events found,
-not on the order of the answers.
+these files have the candidacies that were lost, or whose winner could commit nothing. The result depends only on the
+events found, not on the order of the answers.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -48,7 +48,7 @@ def _ignore_note(line: str) -> None:
 
 
 class HistoryClient:
-    """The history; use it as `Client.history`.
+    """Reads the cluster's past elections, leaders and events; use it as `Client.history`.
 
     What comes from the log is linearizable and complete for the newest 10,000 terms. It requires a leader. What comes
     from event files is asked of all nodes, and is incomplete if some do not answer.
@@ -60,9 +60,9 @@ class HistoryClient:
     def __init__(self, client: Caller) -> None:
         self._client = client
         self.records: Records | None = None
-        """What this machine has recorded itself. Set it to see the events of nodes that do not answer."""
+        """The event files on this host. Set this to see the events of nodes that do not answer."""
         self.silence: Unavailable | None = None
-        """The error if no node has answered the last question about events, so that the answer comes from `records` alone."""
+        """The error if no node answered the last request for events, whose result then came from `records` alone."""
 
     def elections(
         self, term: Term | None = None, *, note: Note = _ignore_note, unconfirmed: bool = False
@@ -81,7 +81,7 @@ class HistoryClient:
     def leader_periods(self, term: Term | None = None, *, note: Note = _ignore_note) -> list[LeaderPeriod]:
         """Return when each node led, and why that ended, oldest first.
 
-        Other than `leaders`, this tells when a leader really ceased to lead, from the events of all nodes. If there is
+        Unlike `leaders`, this tells when a leader really ceased to lead, from the events of all nodes. If there is
         no leader now, it is what the nodes that answer have recorded, and `note` says so.
         """
         _check_term(term)
@@ -92,7 +92,7 @@ class HistoryClient:
     def _confirmed(
         self, past: Past, note: Note, *, unconfirmed: bool, submit: "Callable[[], Future[list[Item]]]"
     ) -> list[Item]:
-        """Return what the log says. Without a leader, return nothing if `unconfirmed` permits that."""
+        """Run a query of the replicated history. With `unconfirmed`, return an empty list if there is no leader."""
         if not unconfirmed:
             return self._client.wait(submit())
         if 2 * len(past.unanswered) < len(self._client.topology().endpoints):
@@ -220,19 +220,19 @@ class HookRun(msgspec.Struct):
     seq: int
     """The number of the run, counted from the start of the node's process."""
     event: str
-    """The event that it ran for: ``leader``, ``follower`` and so on."""
+    """The event that triggered the hook: ``leader``, ``follower`` and so on."""
     term: Term
     started: int | None = None
-    """None if it did not start."""
+    """When the hook started; None if it did not start."""
     ended: int | None = None
-    """When its last process ended, or when it was skipped or failed to start; None if that is unknown."""
+    """When the hook's last process ended, or when it was skipped or failed to start; None if unknown."""
     exit_code: int | None = None
     signal: int | None = None
-    """The signal that ended it, if there is no exit code."""
+    """The signal that ended the hook, if there is no exit code."""
     reason: str | None = None
-    """Why it ended: ``exit`` by itself, or why it was ended, skipped or could not be started."""
+    """``exit`` if the hook ended by itself; otherwise why it was stopped, skipped or could not be started."""
     output: str = ""
-    """The last line that it printed, if it failed."""
+    """The last line that the hook printed, if it failed."""
 
 
 def hook_runs(events: Iterable[Event]) -> list[HookRun]:

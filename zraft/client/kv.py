@@ -30,7 +30,7 @@ from zraft.wire.requests import From
 
 Entries = list[KeyValue]
 LISTINGS_MAX = 5
-"""How often a listing begins, if its revision is compacted before its last page."""
+"""The maximum number of attempts at a listing whose revision is compacted before its last page is read."""
 _MACHINE = commands.MACHINE
 _encode = commands.encode
 
@@ -38,10 +38,10 @@ _encode = commands.encode
 class KeyValueClient:
     """The key-value store; use it as `Client.kv`.
 
-    Keys and values are bytes, or text as UTF-8; reads give bytes. Each method has a variant that starts with ``submit_``
-    and returns a future at once; thousands of calls may be under way. The commands of one client are applied in the
-    order in which they were submitted. Apart from that, calls under way at the same time may be carried out in any
-    order.
+    Keys and values are bytes, or text as UTF-8; reads give bytes. Each method has a variant that starts with
+    ``submit_`` and returns a future at once; thousands of calls may be in flight. The commands of one client are
+    applied in the order in which they were submitted. Apart from that, calls in flight at the same time may be carried
+    out in any order.
 
     Every method raises these errors of `zraft.errors`:
 
@@ -63,8 +63,8 @@ class KeyValueClient:
     ) -> Call[int]:
         """Set `key` to `value`; return the store's revision, which rises by one with each change.
 
-        With a `lease`, the key is removed when that ends; with `ttl_s`, after that time, whatever this client does. Each put
-        replaces the lease and the TTL that the key had.
+        With a `lease`, the key is removed when the lease ends; with `ttl_s`, after that time, whatever this client
+        does. Each put replaces the lease and the TTL that the key had.
         """
         if lease is not None:
             if ttl_s is not None:
@@ -96,7 +96,7 @@ class KeyValueClient:
 
     @operation
     def time_left(self, key: str | bytes) -> Call[float | None]:
-        """Return the seconds until the TTL of `key` ends; None if it has no TTL, or is missing. This costs as much as a put."""
+        """Return the remaining TTL of `key` in seconds; None if it has no TTL or is missing. As costly as a put."""
         return Call(_MACHINE, _encode(commands.TimeLeft(raw(key))), _read_seconds)
 
     submit_time_left = submitting(time_left)
@@ -145,8 +145,8 @@ class KeyValueClient:
         Parameters
         ----------
         expected
-            Text or bytes: the value that the key must have. A number: the `mod_revision` that the entry must have, which also
-            detects a change that was reverted. None: the key must not exist.
+            Text or bytes: the value that the key must have. A number: the `mod_revision` that the entry must have,
+            which also detects a change that was reverted. None: the key must not exist.
         value
             The new value; None removes the key.
         ttl_s
@@ -180,15 +180,15 @@ class KeyValueClient:
     ) -> Call[Entries]:
         """Return the entries whose keys begin with `prefix`, in the order of their keys: all, or the first `limit`.
 
-        The other options are those of `get`. All entries are of one revision. While a node runs version 0.1.0, that holds
-        only within each page of 1 MiB.
+        The other options are those of `get`. All entries are of one revision. While a node runs version 0.1.0, that
+        holds only within each page of 1 MiB.
         """
         listing = _Listing(raw(prefix), number(limit, "limit"))
         return Call(_MACHINE, listing.next_page().payload, listing.read, _source(from_follower, stale))
 
     submit_list = submitting(list)
 
-    # -- history, transactions and watches -------------------------------------------------------------------------------
+    # -- history, transactions and watches -----------------------------------------------------------------------------
 
     @operation
     def transaction(
@@ -222,7 +222,7 @@ class KeyValueClient:
 
     @operation
     def compact(self, revision: int) -> Call[None]:
-        """Forget what entries were before `revision`. The store forgets the oldest by itself when it is too large."""
+        """Discard the history before `revision`. The store also compacts by itself when its history is too large."""
         return Call(_MACHINE, _encode(commands.Compact(number(revision, "revision"))), read_nothing)
 
     submit_compact = submitting(compact)
@@ -255,13 +255,14 @@ class KeyValueClient:
         previous
             Also return each entry as it was before.
         end
-            Watch all keys from `key` on up to this one, which does not belong to them; empty for no end.
+            Watch the range from `key` up to, but excluding, `end`; empty for no end.
         puts, deletes
             False leaves out the changes of that kind.
         backlog
-            Give the watches of one reader the same, so that they pause together.
+            Pass the same `Backlog` to all watches of one reader, so that they pause together.
         stale
-            Begin without asking the leader, so also without a quorum. "Now" is then as far as any node has come.
+            Begin without asking the leader, so also without a quorum. The watch then starts at the revision of
+            whichever node answers.
         """
         start, end = _watched(key, prefix, end)
         if number(start_revision, "start_revision") and initial:
@@ -297,7 +298,7 @@ class KeyValueClient:
 
 
 def _watched(key: str | bytes | None, prefix: str | bytes | None, end: str | bytes | None) -> tuple[bytes, bytes]:
-    """Return the first key of a watch, and its end."""
+    """Validate the arguments of a watch; return the start and the exclusive end of its key range."""
     if (key is None) == (prefix is None):
         raise InvalidRequest("a watch needs either a key or prefix=")
     if key is None and end is not None:
@@ -316,7 +317,7 @@ def _watched(key: str | bytes | None, prefix: str | bytes | None, end: str | byt
 
 
 def checked_amount(by: int) -> int:
-    """Return what an increment adds; raise `InvalidRequest` if no counter can hold it."""
+    """Return the amount of an increment; raise `InvalidRequest` unless it is a signed 64-bit integer."""
     if isinstance(by, bool) or not isinstance(by, int) or int(by) not in commands.COUNTS:
         raise InvalidRequest(f"by must be a whole number of 64 bits with a sign, not {by!r}")
     return int(by)
@@ -358,7 +359,7 @@ class _Listing:
         return self._limit - len(self._entries) if self._limit else 0
 
     def next_page(self) -> NextQuery:
-        """Return the query for the next entries as they are now."""
+        """Return the query for the next page, at the store's current revision."""
         after = self._entries[-1].key if self._entries else b""
         return NextQuery(_encode(commands.List(self._prefix, after, self._missing)))
 
@@ -379,7 +380,7 @@ class _Listing:
         return NextQuery(_encode(query), self._refused)
 
     def _refused(self, reason: str) -> NextQuery | None:
-        """Go on without revisions in a cluster of an older version; begin again if the node lacks this revision."""
+        """Handle a refused page: continue without revisions on an older cluster, or restart if the revision is gone."""
         self._read_rest = None
         if reason.startswith(commands.UNKNOWN_QUERY):
             self._has_history = False

@@ -42,7 +42,7 @@ class LeaseClient:
 
     @operation
     def view(self, number: int, *, renews: bool = False) -> Program[LeaseView | None]:
-        """Return what is known of a lease, None if there is none; with `renews`, give it its full time first."""
+        """Return a lease's TTL, remaining time and keys, or None if it does not exist; `renews` renews it first."""
         number = number_of(number)
         found = yield Call(MACHINE, encode(ListLeases(number)), commands.decode_leases, From.LEADER)
         (left_ms,) = yield Call(LEASE_TIMES, encode(KeepAlive([number], renews)), commands.decode_times, From.LEADER)
@@ -52,7 +52,7 @@ class LeaseClient:
 
     @operation
     def renew(self, number: int) -> Call[int]:
-        """Give a lease its full time again, and return that in seconds; 0 if there is no such lease."""
+        """Reset a lease to its full TTL, and return the TTL in seconds; 0 if there is no such lease."""
 
         def read(result: bytes) -> int:
             (left_ms,) = commands.decode_times(result)
@@ -75,28 +75,28 @@ class LeaseClient:
         return lease
 
     def revoke(self, lease: Lease | int) -> None:
-        """End a lease that `grant` has returned, or that of a number. It does no harm if there is none."""
+        """Revoke a lease, given as a `Lease` or by number. Does nothing if the lease does not exist."""
         if isinstance(lease, Lease):
             lease.revoke()
         else:
             self._caller.wait(self._caller.keeper.give_back(number_of(lease)))
 
-    # -- older spellings of what `Lease` and `Client.close` do -------------------------------------------------------------
+    # -- older spellings of what `Lease` and `Client.close` do ---------------------------------------------------------
 
     def is_known(self, lease: Lease) -> bool:
-        """Return `Lease.is_to_be_revoked`."""
+        """Return whether the lease may still exist and needs revoking, like `Lease.is_to_be_revoked`."""
         return lease.is_to_be_revoked
 
     def report_loss_to(self, lease: Lease, lost: threading.Event) -> None:
-        """Do the same as `Lease.report_loss_to`."""
+        """Make `lost` the event that is set when the lease is lost, like `Lease.report_loss_to`."""
         lease.report_loss_to(lost)
 
     def lose(self, lease: Lease) -> None:
-        """Do the same as `Lease.lose`."""
+        """Mark the lease as lost and stop renewing it, without revoking it, like `Lease.lose`."""
         lease.lose()
 
     def close(self) -> None:
-        """Stop keeping leases alive. They run out."""
+        """Stop renewing this client's leases, so that they expire."""
         self._caller.keeper.close()
 
 

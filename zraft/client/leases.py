@@ -1,10 +1,11 @@
-"""Leases: keys that go when the program that holds them has gone.
+"""Leases: their keys are deleted when the program that holds them stops sending keep-alives.
 
-One thread keeps all leases of a client alive. It counts their time from when it has *sent* the last keep-alive that was
-confirmed, and allows for a clock that is wrong by a tenth. The cluster counts from later. So a program learns that a lease
-is lost before anything is removed.
+One thread keeps all leases of a client alive. It counts their TTL from when it *sent* the last confirmed keep-alive,
+and allows for a clock drift of a tenth. The cluster starts counting later. So a program learns that a lease is lost
+before any key is removed.
 
-`Renewals` decides, and uses no thread, socket or clock. `keepalive` drives it with that thread, and the simulator in virtual time.
+`Renewals` has the logic, and uses no thread, socket or clock. `transport.keepalive` drives it with that thread, and the
+simulator in virtual time.
 """
 
 import threading
@@ -24,20 +25,29 @@ from zraft.system.clock import boot_ms
 from zraft.system.host import this_process, wait_hearing_signals
 
 RENEWALS = 5
-"""How often a lease is kept alive within its time to live."""
+"""How many keep-alives a lease gets within one TTL."""
 EARLY_MS_PER_S = 1_000 / RENEWALS / 2
-"""A lease that is half due comes along with one that is due. So leases fall into step, and one request renews them all."""
+"""How early a lease may be renewed, per second of its TTL, to share the keep-alive of a lease that is due.
+
+So leases fall into step, and one request renews them all.
+"""
 AGAIN_MS = 200.0
 """How long to wait after a keep-alive that has failed."""
 UNWINDING_S = 0.5
-"""How long a ``with`` block that ends by an exception waits for its lease to end. That goes on, and raises nothing: an error of
-its own would replace a cancellation or `SystemExit`, and a loop that retries errors would go on."""
+"""How long a ``with`` block that exits by an exception waits for its lease to be revoked.
+
+The revocation continues afterwards, and raises nothing: its error would replace a cancellation or `SystemExit`, and a
+loop that retries errors would go on.
+"""
 CLOCK_DRIFT_MAX = 0.1
 """How wrong the rate of a clock may be, as in `hooks.clock_drift_max`."""
 
 
 class Loss(threading.Event):
-    """The `lost` of a lease. Asked, it looks at the clock: after the process has stood still, no thread has set it yet."""
+    """The event that is set when a lease may have ended.
+
+    `is_set` also checks the clock: right after a pause of the process, no thread has set the event yet.
+    """
 
     _lease: "weakref.ref[Lease] | None" = None
     _process = 0
@@ -46,16 +56,16 @@ class Loss(threading.Event):
     def __init__(self) -> None:
         super().__init__()
         self.waiting: set[Wakeup] = set()
-        """Rung when it is set."""
+        """The wakeups of the threads and tasks that wait for this event."""
 
     def set(self) -> None:
-        """Set it, and wake those who wait."""
+        """Mark the lease as lost, and wake all waiting threads and tasks."""
         super().set()
         for each in self.waiting.copy():
             each.ring()
 
     def follow(self, lease: "Lease") -> None:
-        """Count as set from the time on at which this lease may have ended, and in every forked process."""
+        """Bind the event to `lease`: it counts as set once the lease may have expired, and in any forked child."""
         self._process, self._lease = this_process(), weakref.ref(lease)
 
     def is_set(self) -> bool:
@@ -67,12 +77,12 @@ class Loss(threading.Event):
         return self._has_expired or super().is_set()
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Wait until the lease may have ended; return False if that is not so in time."""
+        """Wait until the lease may have ended; return False on timeout."""
         return self.is_set() or wait_hearing_signals(super().wait, timeout) or self.is_set()
 
 
 class Keeper(Protocol):
-    """What a `Lease` needs of the driver of its `Renewals`."""
+    """The interface through which a `Lease` reaches the object that renews and revokes it."""
 
     def is_known(self, lease: "Lease") -> bool:
         """Return whether a lease may still exist, as far as this program knows."""
@@ -81,10 +91,10 @@ class Keeper(Protocol):
         """End a lease."""
 
     def submit_revoke(self, lease: "Lease") -> Future[None] | None:
-        """Begin to end a lease; return the future of that, or None if there is nothing to wait for."""
+        """Start revoking a lease; return a future, or None if there is nothing to wait for."""
 
     def report_loss_to(self, lease: "Lease", lost: threading.Event) -> None:
-        """Have an event stand for the loss of a lease."""
+        """Make `lost` the event that is set when the lease is lost."""
 
     def lose(self, lease: "Lease") -> None:
         """Give up a lease without revoking it."""
@@ -98,7 +108,7 @@ class Lease:
     number : int
         The number of the lease.
     ttl_s : int
-        How long it lasts without this program.
+        How long the lease lasts without a keep-alive.
     lost : threading.Event
         Set when the lease may have ended: the cluster could not be reached for its time to live, or it was revoked
         elsewhere. It is set before its keys are removed because of this.
@@ -113,41 +123,41 @@ class Lease:
         self.lost: threading.Event = Loss()
         self.on_renewal: Callable[[], None] | None = None
         self.waiter: object = None
-        """The turn of a lock that the lease stands for."""
+        """The `QueueEntry` of the lock that uses this lease, referenced here to keep its watch alive."""
         self.cause: ZraftError | None = None
-        """The `ClusterReplaced` or `AccessDenied` for which it is lost, if it is."""
+        """The `ClusterReplaced` or `AccessDenied` that caused the loss of the lease, if any."""
         self.owner: object = None
-        """What must last as long as the lease is kept alive: its client."""
+        """The lease's client, referenced so that it is not garbage-collected while the lease is kept alive."""
         self.on_news: Callable[[], None] | None = None
-        """As `on_renewal`, for that turn."""
+        """The callback of a lock's waiter, called after each keep-alive and when the lease is lost."""
         self.revision = 0
         """The store's revision at the last keep-alive."""
         self.was_given_up = False
-        """Whether it is no longer kept alive, though it was not revoked."""
+        """Whether the lease is no longer kept alive, though it was not revoked."""
         self.confirmed_ms = 0.0
         """When the last keep-alive was sent that the cluster has confirmed, on the clock of `boot_ms`."""
         self.valid_until_ms = 0.0
-        """Until when it certainly exists, on the same clock."""
+        """Until when the lease cannot have expired, on the clock of `boot_ms`."""
         self.renew_ms = 0.0
-        """When to keep it alive next."""
+        """When the next keep-alive is due."""
         self.renewed(sent_ms)
 
     def renewed(self, sent_ms: float) -> None:
-        """Note that a keep-alive of that time was confirmed."""
+        """Extend the lease's validity, because the cluster has confirmed the keep-alive sent at `sent_ms`."""
         self.confirmed_ms = sent_ms
         self.valid_until_ms = sent_ms + self.ttl_s * 1_000 * (1 - CLOCK_DRIFT_MAX) / (1 + CLOCK_DRIFT_MAX)
         self.renew_ms = sent_ms + self.ttl_s * 1_000 / RENEWALS
         self.tell()
 
     def tell(self) -> None:
-        """Call those who wait for a keep-alive or for the loss."""
+        """Run the callbacks `on_renewal` and `on_news`, after a keep-alive or the loss of the lease."""
         for call in (self.on_renewal, self.on_news):
             if call is not None:
                 call()
 
     @property
     def is_to_be_revoked(self) -> bool:
-        """Whether `revoke` has anything to do."""
+        """Whether the lease may still exist in the cluster, so that `revoke` has to send a request."""
         return self._keeper.is_known(self)
 
     def revoke(self) -> None:
@@ -159,11 +169,11 @@ class Lease:
         return self._keeper.submit_revoke(self)
 
     def report_loss_to(self, lost: threading.Event) -> None:
-        """Have this event stand for `lost`."""
+        """Make `lost` the event that is set when this lease is lost."""
         self._keeper.report_loss_to(self, lost)
 
     def lose(self) -> None:
-        """Set `lost`, because what the lease stands for has ended before it."""
+        """Mark the lease as lost and stop renewing it, without revoking it; for example if its lock's key is gone."""
         self._keeper.lose(self)
 
     def __enter__(self) -> Self:
@@ -179,9 +189,9 @@ class Lease:
 
 
 def awaiting_end(revoked: Future[None] | None, *, is_unwinding: bool = False) -> Program[None]:
-    """Wait for what `Lease.submit_revoke` has returned."""
+    """Wait for the revocation of a lease; with `is_unwinding`, only briefly and ignoring errors."""
     if revoked is not None and is_unwinding:
-        with suppress(ZraftError):  # It is logged, and repeated.
+        with suppress(ZraftError):  # The keeper logs the error, and retries.
             yield Wait(revoked, UNWINDING_S)
     elif revoked is not None:
         yield Wait(revoked)
@@ -190,21 +200,21 @@ def awaiting_end(revoked: Future[None] | None, *, is_unwinding: bool = False) ->
 class Renewals:
     """The leases that one client keeps alive: when each is renewed, and when it counts as lost.
 
-    One keep-alive is under way at a time. Times are in milliseconds, on the clock of the caller.
+    One keep-alive is in flight at a time. Times are in milliseconds, on the clock of the caller.
     """
 
     def __init__(self) -> None:
         self._leases: dict[Lease, None] = {}
-        """In the order in which they were granted."""
+        """The leases to renew, in the order in which they were granted."""
         self._asked: tuple[list[Lease], float] | None = None
-        """The leases of the keep-alive under way, and when it was sent."""
+        """The leases of the keep-alive in flight, and when it was sent."""
 
     def add(self, lease: Lease) -> None:
         """Keep a lease alive from now on."""
         self._leases[lease] = None
 
     def expire(self, now: float) -> None:
-        """Count the leases as lost that may have run out."""
+        """Mark each lease as lost that may have expired by `now`."""
         for lease in [lease for lease in self._leases if lease.valid_until_ms <= now]:
             self._lose(lease)
 
@@ -225,8 +235,8 @@ class Renewals:
         return min(times, default=None)
 
     def answered(self, left_ms: list[int] | None, now: float, revision: int = 0) -> None:
-        """Take in the answer to the keep-alive under way: how long each lease lasts, or None if it has failed."""
-        assert self._asked is not None, "no keep-alive is under way"
+        """Process the answer to the keep-alive in flight: each lease's remaining time, or None if it failed."""
+        assert self._asked is not None, "no keep-alive is in flight"
         (leases, sent_ms), self._asked = self._asked, None
         if left_ms is None:
             for lease in leases:
@@ -244,7 +254,7 @@ class Renewals:
         return lease in self._leases or lease.was_given_up
 
     def report_loss_to(self, lease: Lease, lost: threading.Event) -> None:
-        """Have an event stand for the loss of a lease."""
+        """Make `lost` the event that is set when the lease is lost."""
         if lease.lost.is_set():
             lost.set()
         lease.lost = lost
@@ -280,7 +290,7 @@ class LeaseView(NamedTuple):
 
     number: int
     ttl_s: int
-    """How long it lasts after each keep-alive."""
+    """How long the lease lasts after each keep-alive."""
     left_s: int
-    """How long it still lasts."""
+    """The time until the lease expires, unless it is renewed."""
     keys: list[bytes]

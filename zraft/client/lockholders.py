@@ -1,10 +1,11 @@
-"""Who holds each lock or leads each election, and who waits: what a program writes about itself, and the list of all.
+"""Lists the holders and waiters of locks and elections, and defines the notes that identify their processes.
 
-A program that joins a line writes a note, JSON such as ``{"host":"web1","pid":4711}``. For a lock, that is the value of its key.
-In an election the value is the user's, so the note gets a second key, with the same lease. Other clients write no note.
-A singleton, a semaphore or a once adds its kind and the time, and writes the note again when its turn begins.
+A program that joins a queue writes a note, JSON such as ``{"host":"web1","pid":4711}``. For a lock, the note is the
+value of its key. In an election the value is the user's, so the note gets a second key, with the same lease. Other
+clients write no note. A singleton, a semaphore or a once adds its kind and the time, and writes the note again when it
+acquires the lock.
 
-The lines are found through the leases, so that keys without one cost nothing.
+The queues are found through the leases, so that keys without a lease cost nothing.
 """
 
 import os
@@ -39,9 +40,9 @@ from zraft.system.identity import Identity
 from zraft.wire.requests import From
 
 VALUE_SHOWN_MAX = 1_024
-"""How many bytes of a value the list has."""
+"""How many bytes of a candidate's value `Client.locks` returns."""
 _NOTE_KEY = b"zraft.candidate.%x"
-"""It has no slash, so it is in no line."""
+"""The key for the note of an election's candidate. It has no slash, so it is in no lock's queue."""
 _IN_FLIGHT = 256
 _KIND_SHOWN_MAX = 20
 SINGLETON, SEMAPHORE, ONCE = "singleton", "semaphore", "once"
@@ -52,41 +53,44 @@ class Contender(NamedTuple):
 
     name: bytes
     behind: bytes | None
-    """The key before its own; None for the first. It may be no contender's: each key below ``name/`` keeps the lock taken."""
+    """The preceding key in the queue; None for the first contender.
+
+    It need not be a contender's key: any key below ``name/`` blocks the lock.
+    """
     host: str | None
     pid: int | None
-    """Both are None if its client has not told them."""
+    """The contender's process id. Like `host`, it is None if the contender's client wrote no note."""
     token: int
     lease: int
     left_s: float
-    """How long its lease lasts, unless it is kept alive."""
+    """The time until the contender's lease expires, unless it is renewed."""
     value: bytes
-    """The first `VALUE_SHOWN_MAX` bytes of its value in an election; empty for a lock."""
+    """The first `VALUE_SHOWN_MAX` bytes of a candidate's value in an election; empty for a lock."""
     kind: str = ""
     """``singleton``, ``semaphore`` or ``once``; empty for a lock or an election."""
     since_ms: int | None = None
-    """With a kind: since when it holds, or waits, by the wall clock of its host."""
+    """Since when the contender holds or waits, by its host's wall clock; None for a plain lock or an election."""
     slot: int | None = None
-    """The slot that it has in a semaphore."""
+    """The semaphore slot that the contender holds, if any."""
 
     @property
     def holds(self) -> bool:
-        """Whether it has its turn."""
+        """Whether the contender holds the lock or a slot, or leads the election."""
         return self.behind is None or self.slot is not None
 
     @property
     def role(self) -> str:
-        """Its kind and slot, for people."""
+        """The contender's kind and slot for display, such as ``semaphore[2]``."""
         return printable(self.kind.encode()[:_KIND_SHOWN_MAX]) + ("" if self.slot is None else f"[{self.slot}]")
 
     @property
     def key(self) -> bytes:
-        """Its key in the line."""
+        """The contender's key in the lock's queue."""
         return b"%b/%x" % (self.name, self.lease)
 
 
 class Note(msgspec.Struct, omit_defaults=True):
-    """What a program writes about itself."""
+    """The JSON record that identifies the process of a lock's holder or waiter."""
 
     host: str
     pid: Annotated[int, msgspec.Meta(ge=1)]
@@ -95,21 +99,24 @@ class Note(msgspec.Struct, omit_defaults=True):
     slots: int = 0
     slot: int | None = None
     token: int = 0
-    """In the record of a once."""
+    """The fencing token of the holder that did the work; only in the success record of a `Once`."""
     process: Identity | None = None
     witness: str = ""
-    """With these two, a standby can prove that the process of a singleton has ended; see `patterns.reaper`."""
+    """The id of a singleton's `Witness`. With `process`, it lets a standby prove that the holder has died.
+
+    See `patterns.reaper`.
+    """
 
 
 def own_note(kind: str = "", **fields: Any) -> bytes:
-    """Return the note of this process, with further fields of `Note`."""
+    """Return the encoded `Note` that identifies this process as a holder or waiter, with any further `fields`."""
     host = os.fsencode(os.uname().nodename).decode("utf-8", "replace")
     since_ms = time.clock_gettime_ns(time.CLOCK_REALTIME) // 1_000_000 if kind else None  # freezegun leaves this clock.
     return msgspec.json.encode(Note(host, os.getpid(), kind, since_ms, **fields))
 
 
 def with_note(joining: Nested, limits: Limits | None, *, is_lock: bool) -> Nested:
-    """Return the transaction that joins a line, with the note of this process; without it if the limits are too low."""
+    """Add this process's `Note` to the transaction that joins a lock's queue, unless it exceeds the size limits."""
     (own,) = joining.then
     assert isinstance(own, Put), "it writes the key of the program"
     key = own.key if is_lock else _NOTE_KEY % number_of(own.lease)
@@ -120,28 +127,28 @@ def with_note(joining: Nested, limits: Limits | None, *, is_lock: bool) -> Neste
 
 
 def contenders(caller: Caller, name: str | bytes | None) -> Program[list[Contender]]:
-    """Return the programs in one line, or in all; by name, and then in the order of their turns."""
+    """Return the holders and waiters of one lock or election, or of all; by name, and then in queue order."""
     if name is not None and not raw(name):
         raise InvalidRequest("the name is empty")
     names = [raw(name)] if name is not None else (yield from _names(caller))
     read = described(KeyValueClient(caller).read)
     ranges = (Range(each + b"/", end_of_prefix(each + b"/"), keys_only=True) for each in names)
-    lines = yield from _all(caller, map(read, ranges))
-    places = [place for each, line in zip(names, lines, strict=True) for place in _places(each, line.entries)]
-    values = yield from _all(caller, (_value(entry.key) for entry, _ in places))
+    queues = yield from _all(caller, map(read, ranges))
+    queued = [pair for each, queue in zip(names, queues, strict=True) for pair in _queue_entries(each, queue.entries)]
+    values = yield from _all(caller, (_value(entry.key) for entry, _ in queued))
     try:
-        notes = yield from _all(caller, (_value(_NOTE_KEY % entry.lease) for entry, _ in places))
-    except AccessDenied:  # They lie outside the prefix of this key.
-        notes = [b""] * len(places)
-    times = yield from _times_left(caller, [entry.lease for entry, _ in places])
+        notes = yield from _all(caller, (_value(_NOTE_KEY % entry.lease) for entry, _ in queued))
+    except AccessDenied:  # The notes lie outside the prefix that this client's key may read.
+        notes = [b""] * len(queued)
+    times = yield from _times_left(caller, [entry.lease for entry, _ in queued])
     return [
-        _contender(*place, value, note, left_ms)
-        for place, value, note, left_ms in zip(places, values, notes, times, strict=True)
+        _contender(*pair, value, note, left_ms)
+        for pair, value, note, left_ms in zip(queued, values, notes, times, strict=True)
     ]
 
 
 def _name_of(key: bytes, lease: int) -> bytes:
-    """Return the name of the line in which a key with this lease is a place; empty for an ordinary key."""
+    """Return the name of the lock to whose queue a leased key belongs; empty for an ordinary key."""
     name, _, last = key.rpartition(b"/")
     return name if lease and last == b"%x" % lease else b""
 
@@ -161,8 +168,8 @@ def _names(caller: Caller) -> Program[list[bytes]]:
     return sorted({name for some in names for name in some if name})
 
 
-def _places(name: bytes, entries: list[KeyValue]) -> Iterable[tuple[KeyValue, bytes | None]]:
-    """Yield the entries of a line that are places in it, each with the key before it."""
+def _queue_entries(name: bytes, entries: list[KeyValue]) -> Iterable[tuple[KeyValue, bytes | None]]:
+    """Yield the entries of a lock's holder and waiters in queue order, each with the preceding key."""
     before = None
     for entry in sorted(entries, key=lambda entry: entry.create_revision):
         if _name_of(entry.key, entry.lease) == name:
@@ -197,7 +204,7 @@ def _contender(entry: KeyValue, behind: bytes | None, value: bytes, second: byte
 
 
 def read_note(data: bytes) -> Note | None:
-    """Return the note in a value; None if it is none."""
+    """Decode a value as a `Note`; return None if it is not a valid note."""
     try:
         return msgspec.json.decode(data, type=Note)
     except (msgspec.MsgspecError, ValueError, RecursionError):
@@ -209,7 +216,7 @@ def _query(machine: str, query: Any, read: Callable[[bytes], Result]) -> Call[Re
 
 
 def _all(caller: Caller, calls: Iterable[Call[Result]]) -> Program[list[Result]]:
-    """Return the results of many calls, some hundred of which are under way at a time."""
+    """Run many calls, up to `_IN_FLIGHT` at a time, and return their results in order."""
     results, rest = [], iter(calls)
     while futures := [caller.submit(call) for call in islice(rest, _IN_FLIGHT)]:
         for future in futures:

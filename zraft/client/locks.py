@@ -1,13 +1,15 @@
-"""Locks and elections: programs that stand in a line, and take turns.
+"""Locks and elections, as a queue of leased keys.
 
-The line is a set of keys, one for each program that waits, which goes with the lease of the program. The oldest key has
-its turn. The others each watch the key before their own, so the end of one turn wakes one program only, and
-none asks anything meanwhile. The keys are laid out as etcd's clients do: the name, a slash, and the lease in hexadecimal.
+The queue has one key for each holder or waiter, attached to that program's lease. The oldest key holds the lock. Each
+waiter watches the key before its own, so a release wakes only one program, and nobody polls. The keys are laid out as
+by etcd's clients: the name, a slash, and the lease in hexadecimal.
 
-The revision in which a program's key was created is its token. It rises with each turn. Send it along with everything that
-the lock protects, and refuse lower ones there: then a program that has lost its lock without noticing can do no harm.
+The revision in which a program's key was created is its fencing token, which rises with each holder. Send it along with
+everything that the lock protects, and refuse lower tokens there: then a program that has lost its lock without noticing
+can do no harm.
 
-`QueueEntry` decides, and uses no thread, socket or clock. `Waiter` drives it with the steps of a program, and the simulator in virtual time.
+`QueueEntry` has the logic, and uses no thread, socket or clock. `Waiter` drives it through a client, and the simulator
+in virtual time.
 """
 
 import logging
@@ -38,20 +40,20 @@ from zraft.system.clock import boot_ms, monotonic
 from zraft.system.host import this_process
 
 LOOK_S = 0.5
-"""How often a call that waits for another one of the same object looks whether that is lost."""
+"""How often a call that waits behind another call on the same lock object checks whether the lock was lost."""
 _FOREIGN_KEY = (
-    "lock %s waits for the key %s, which is not of its line; each key below %s keeps it taken, so choose another name"
+    "lock %s waits for the key %s, which is not in its queue; each key below %s keeps it taken, so choose another name"
 )
 _log = logging.getLogger(__name__)
 
 
 def queue_key(name: bytes, lease: int) -> bytes:
-    """Return the key with which the holder of a lease stands in a line."""
+    """Return the key that represents the owner of `lease` in the queue of the lock `name`."""
     return b"%b/%x" % (name, lease)
 
 
 def predecessor_range(name: bytes, token: int) -> Range:
-    """Return the query for the key that was created in revision `token`, and the one before it in the line."""
+    """Return the query for the key created in revision `token`, and for its predecessor in the lock's queue."""
     prefix = name + b"/"
     return Range(
         prefix, end_of_prefix(prefix), limit=2, order=Field.CREATED, descending=True, keys_only=True, created=(0, token)
@@ -59,15 +61,16 @@ def predecessor_range(name: bytes, token: int) -> Range:
 
 
 class QueueEntry(ABC):
-    """A place in the line for `name`: what to ask the store, and what its answers mean.
+    """One program's entry in a lock's queue: builds the requests to the store, and interprets the answers.
 
-    A driver sends `enqueue_transaction`, and then `position_query` until `has_acquired`. Between two looks it waits for `watch_before`.
-    From the first look on, the lease counts as lost as soon as the key has gone. In the end it calls `end`, or `leave` without a turn.
+    A driver sends `enqueue_transaction`, and then `position_query` until `has_acquired`. Between two queries it waits
+    with `watch_before`. From the first query on, the lease counts as lost as soon as the key is deleted. Finally the
+    driver calls `end`, or `leave` if it has not acquired the lock.
 
     Attributes
     ----------
     token : int
-        The fencing token: higher than that of every earlier turn.
+        The fencing token: higher than that of every earlier holder.
     """
 
     def __init__(self, name: str | bytes, lease: Lease) -> None:
@@ -76,14 +79,14 @@ class QueueEntry(ABC):
         self.key = queue_key(raw(name), lease.number)
         self.token = 0
         self.behind = b""
-        """The key that was before this one last."""
+        """The preceding key in the queue, as of the last position query."""
         self._looked_at = 0
-        """The revision at which it was."""
+        """The store's revision at the last position query."""
         self._own: Watch | None = None
-        """The changes of this program's key."""
+        """The watch on this entry's own key."""
 
     def enqueue_transaction(self, value: bytes) -> Nested:
-        """Return the transaction that joins the line."""
+        """Return the transaction that adds this entry's key to the lock's queue."""
         absent = Compare(self.key, "create_revision", "=", 0)
         return Nested(when=[absent], then=[Put(self.key, value, self.lease)], otherwise=[Get(self.key)])
 
@@ -92,15 +95,15 @@ class QueueEntry(ABC):
         self.token = result.revision
         if not result.succeeded:  # This program has joined already, with the same lease.
             (known,) = result.results
-            assert isinstance(known, Read), "a transaction answers each operation in turn"
+            assert isinstance(known, Read), "a transaction answers each operation in order"
             self.token = known.found.entries[0].create_revision
 
     def position_query(self) -> Range:
-        """Return the query for this program's key and the one before it."""
+        """Return the query for this entry's key and its predecessor in the queue."""
         return predecessor_range(self.prefix[:-1], self.token)
 
     def has_acquired(self, found: Found, now_ms: float) -> bool:
-        """Return whether the answer to `position_query` gives this program its turn; if so, begin to watch its key.
+        """Return whether the answer to `position_query` shows this entry as the holder; start watching its key.
 
         Raises
         ------
@@ -117,7 +120,7 @@ class QueueEntry(ABC):
         return False
 
     def check_lease(self, now_ms: float, *, has_key: bool = True) -> None:
-        """Raise `Unavailable` if the place in the line is lost."""
+        """Raise `Unavailable` if this entry has dropped out of the queue, because its lease or its key is lost."""
         if self.lease.cause:
             raise type(self.lease.cause)(str(self.lease.cause))
         if not has_key or self.lease.lost.is_set() or self.lease.valid_until_ms <= now_ms:
@@ -127,7 +130,7 @@ class QueueEntry(ABC):
 
     @contextmanager
     def watch_before(self, wake: Callable[[], None]) -> Iterator[None]:
-        """Watch the key before this one during a block, and call `wake` when it may have gone, or when the lease is lost."""
+        """Watch the preceding key during a block; call `wake` when it may be deleted, or when the lease is lost."""
         changes = self._watch_ahead(self._looked_at + 1)
 
         def look_at_lease() -> None:
@@ -146,7 +149,7 @@ class QueueEntry(ABC):
 
         changes.on_change, self.lease.on_news = look, look_at_lease
         try:
-            look()  # Something may have come before.
+            look()  # Changes may have arrived before the callback was set.
             look_at_lease()
             yield
         finally:
@@ -160,12 +163,12 @@ class QueueEntry(ABC):
         return _shows_removal(changes)
 
     def leave(self) -> Future[None] | None:
-        """Begin to leave the line without a turn; return what `Lease.submit_revoke` returns."""
+        """Leave the queue without having acquired the lock; return the future of the lease's revocation, if any."""
         self._unwatch()
         return self.lease.submit_revoke()
 
     def end(self) -> Future[None] | None:
-        """Do the same after a turn, so that the next one comes."""
+        """Release the lock: delete the holder's key, and revoke its lease; return the revocation's future, if any."""
         self._unwatch()
         if self.lease.is_to_be_revoked:
             self._submit_delete(self.key)  # Revoking does not remove it if it was put again without the lease.
@@ -178,18 +181,18 @@ class QueueEntry(ABC):
         self.lease.waiter = None
 
     def _watch_own_key(self, revision: int) -> None:
-        """Count the lease as lost as soon as another program deletes the key, since the next turn then begins."""
+        """Watch this entry's key, and mark the lease as lost if the key is deleted: the next waiter then acquires."""
         self._own = self._watch(self.key, revision)
         self._own.on_change = self._look_at_own_key
         self.lease.waiter = self  # So that the watch lasts as long as the lease, also if the program forgets its lock.
-        self._look_at_own_key()  # Something may have come before.
+        self._look_at_own_key()  # Changes may have arrived before the callback was set.
 
     def _look_at_own_key(self) -> None:
-        assert self._own is not None, "it is watched"
+        assert self._own is not None, "the own key is watched"
         try:
             if _shows_removal(self._own):
                 self.lease.lose()
-        except Compacted:  # This program was out of touch.
+        except Compacted:  # The watch has fallen behind the store's history.
             self._read_own_key()
         except (ClusterReplaced, AccessDenied) as error:
             self.lease.cause = error
@@ -199,7 +202,10 @@ class QueueEntry(ABC):
         self._submit_read(Range(self.key, keys_only=True), self._found_own_key)
 
     def _found_own_key(self, found: Found | None) -> None:
-        """Watch the key again if it is still there. Under load a read may fail, so it is repeated while the lease lasts."""
+        """Watch this entry's key again if the read has found it; otherwise mark the lease as lost.
+
+        A read may fail under load, so it is retried while the lease lasts.
+        """
         if self.lease.lost.is_set():
             return
         if found is None:
@@ -209,7 +215,7 @@ class QueueEntry(ABC):
         else:
             self.lease.lose()
 
-    # -- what a driver adds ------------------------------------------------------------------------------------------------
+    # -- what a driver adds --------------------------------------------------------------------------------------------
 
     @abstractmethod
     def _watch(self, key: bytes, revision: int) -> Watch:
@@ -217,15 +223,15 @@ class QueueEntry(ABC):
 
     @abstractmethod
     def _submit_read(self, query: Range, then: Callable[[Found | None], None]) -> None:
-        """Return at once, and call `then` later with the answer; with None if the query has failed."""
+        """Send a range query without blocking; call `then` with the answer, or with None if the query fails."""
 
     @abstractmethod
     def _submit_delete(self, key: bytes) -> None:
-        """Have a key removed, and return at once."""
+        """Delete a key without waiting for the result."""
 
 
 def proclaim_transaction(waiter: QueueEntry, value: bytes) -> Nested:
-    """Return the transaction that replaces the value of a leader; it succeeds only while that has its key."""
+    """Return the transaction that replaces the value of a holder's key, provided that the key still exists."""
     still = Compare(waiter.key, "create_revision", "=", waiter.token)
     return Nested(when=[still], then=[Put(waiter.key, value, waiter.lease)])
 
@@ -249,38 +255,38 @@ def waiting_time(timeout_s: float | None, timeout: float | None, blocking: bool)
 
 
 class Attempt:
-    """One call that wants a turn, until `until` on the monotonic clock, or until `given_up` is set."""
+    """One call that tries to acquire a lock, until the monotonic deadline `until`, or until `given_up` is set."""
 
     def __init__(self, timeout_s: float | None, given_up: threading.Event, in_block: bool) -> None:
         self.until = inf if timeout_s is None else monotonic() + timeout_s
         self.given_up = given_up
         self.in_block = in_block
-        """Whether it is that of a ``with`` block, which will end its turn."""
+        """Whether the attempt comes from a ``with`` block, whose exit will release the lock."""
         self.woken = Wakeup()
 
     def prepare_sleep(self) -> bool:
-        """Hear every `woken` from now on; return False if it may not wait any longer."""
+        """Arm a new wakeup for the next sleep; return False if the attempt has timed out or was given up."""
         self.woken = Wakeup()
         return monotonic() < self.until and not self.given_up.is_set()
 
     def sleep(self, at_most_s: float = inf) -> Wait:
-        """Return the step that sleeps until it is woken, or its time is over."""
+        """Return a `Wait` that lasts until the attempt is woken or times out, but at most `at_most_s`."""
         seconds = min(at_most_s, self.until - monotonic())
         return Wait(self.woken, None if seconds == inf else max(0.0, seconds))
 
 
 class Waiter(QueueEntry):
-    """A place in the line that a program takes through its client, and the turn that comes of it."""
+    """A `QueueEntry` that uses a real client: it waits in a lock's queue, and then represents the holder."""
 
     def __init__(self, caller: Caller, name: str | bytes, lease: Lease) -> None:
         super().__init__(name, lease)
         self._caller, self._kv = caller, KeyValueClient(caller)
         self._foreign_key = b""
-        """The last key that it has warned of."""
+        """The last unrelated key that blocked the queue, remembered to warn of it only once."""
         self.log = _log
 
     def wait(self, attempt: Attempt) -> Program[bool]:
-        """Wait until all who came before have gone; return False if the attempt ends first.
+        """Wait until this waiter acquires the lock; return False if the attempt times out or is given up first.
 
         Raises
         ------
@@ -315,7 +321,7 @@ class Waiter(QueueEntry):
         yield from ()
 
     def _overtime_s(self) -> Program[float]:
-        """Return how long to wait for the next look although the attempt's time is over; 0 to give up."""
+        """Return how long to keep waiting for the lock although the attempt has timed out; 0 to give up."""
         yield from ()
         return 0.0
 
@@ -325,7 +331,7 @@ class Waiter(QueueEntry):
         return (yield from steps(self._kv.read)(query)).entries
 
     def note(self, kind: str, *, holds: bool) -> bytes:
-        """Return the value of its key, for a lock of a kind."""
+        """Return the encoded `Note` to store in this waiter's key, for a singleton, semaphore or once."""
         return own_note(kind)
 
     def _watch(self, key: bytes, revision: int) -> Watch:
@@ -338,11 +344,11 @@ class Waiter(QueueEntry):
             else:
                 self._caller.keeper.retry(lambda: then(None))
 
-        with suppress(Unavailable):  # The client is closed, which ends the turn.
+        with suppress(Unavailable):  # The client is closed, which releases the lock.
             self._kv.submit_read(query).add_done_callback(answered)
 
     def _submit_delete(self, key: bytes) -> None:
-        with suppress(Unavailable):  # As above.
+        with suppress(Unavailable):  # The client is closed, which releases the lock.
             self._kv.submit_delete(key)
 
 
@@ -351,17 +357,17 @@ Place, Turn = QueueEntry, Waiter
 
 
 class _Candidate:
-    """The common part of `Lock` and `Election`: joins the line, and leaves it.
+    """The base of `Lock` and `Election`: joins the queue, waits, and releases.
 
-    Threads and tasks that share one such object have one place in the line, and take turns at that, in the order in which
-    they have asked.
+    Threads and tasks that share one such object have one entry in the queue at a time. They get it in the order in
+    which they have asked.
 
     Attributes
     ----------
     token : int
-        The fencing token: higher than that of everyone who had the turn before.
+        The fencing token: higher than that of every earlier holder.
     lost : threading.Event
-        Set when the turn is over, also without `release` or `resign`: end at once what it protects.
+        Set when the lock is no longer held, also without `release` or `resign`: stop at once what it protects.
     """
 
     def __init__(self, caller: Caller, name: str | bytes, ttl_s: float, *, kind: str = "") -> None:
@@ -371,34 +377,34 @@ class _Candidate:
         self._kind = kind
         self._kv = KeyValueClient(caller)
         self._by_process: dict[int, tuple[deque[Attempt], dict[Waiter, Attempt]]] = {}
-        """A forked process has neither the turn of its parent, nor the calls that wait there."""
+        """The attempts and the holder for each process, so that a forked child inherits neither."""
         self.token = 0
         self.lost = Loss()
         self.has_joined = False
-        """Whether this program has been in the line."""
+        """Whether this object has ever joined the lock's queue."""
         self.behind = b""
-        """The key that was still before the own one when the time to wait was over."""
+        """The preceding key in the queue when an attempt last timed out or was given up."""
 
     @property
     def _attempts(self) -> deque[Attempt]:
-        """In order. The first one has the place of this object, until its turn has ended."""
+        """The attempts to acquire this lock, oldest first. Only the first is in the cluster's queue, or holds."""
         return self._by_process.setdefault(this_process(), (deque(), {}))[0]
 
     @property
     def _holders(self) -> dict[Waiter, Attempt]:
-        """The present turn, if any. Of several threads that end it, one takes it from here."""
+        """The current holder, if any, with its attempt. Of several threads that release, only one can pop it."""
         return self._by_process.setdefault(this_process(), (deque(), {}))[1]
 
     @property
     def holder(self) -> Waiter | None:
-        """The present turn; None if there is none."""
+        """The `Waiter` through which this object holds the lock; None if it is not acquired."""
         return next(iter(self._holders.copy()), None)
 
     @operation
     def join(
         self, value: bytes, timeout_s: float | None, given_up: threading.Event, *, in_block: bool = False
     ) -> Program[Waiter | None]:
-        """Wait for a turn; return None, and leave the line, if it does not come in time, or after `give_up`."""
+        """Queue for the lock, and return the `Waiter` once it holds; None after a timeout or `give_up`."""
         attempt, waiter = Attempt(timeout_s, given_up, in_block), None
         try:
             self._attempts.append(attempt)
@@ -411,7 +417,7 @@ class _Candidate:
 
     @operation
     def wait_lost(self, timeout_s: float | None = None) -> Program[bool]:
-        """Wait until `lost` is set; return False if the time is over first."""
+        """Wait until the lock or the leadership is lost or released; return False on timeout."""
         lost, woken = self.lost, Wakeup()
         lost.waiting.add(woken)
         try:
@@ -422,7 +428,7 @@ class _Candidate:
         return lost.is_set()
 
     def give_up(self, given_up: threading.Event) -> None:
-        """End the waiting of the call of `join` that has this event."""
+        """Cancel the waiting call of `join` that was passed the event `given_up`."""
         given_up.set()
         for attempt in self._attempts.copy():
             if attempt.given_up is given_up:
@@ -430,7 +436,7 @@ class _Candidate:
 
     @operation
     def end(self, waiter: Waiter | None, *, is_unwinding: bool = False) -> Program[None]:
-        """End a turn, so that the next one comes; do nothing if it has ended. For `is_unwinding`, see `UNWINDING_S`."""
+        """Release the lock if `waiter` still holds it. For `is_unwinding`, see `leases.UNWINDING_S`."""
         if waiter is None or (attempt := self._holders.pop(waiter, None)) is None:
             return
         try:
@@ -439,14 +445,14 @@ class _Candidate:
             self._end_attempt(attempt)
 
     def _wait_for_earlier_attempts(self, attempt: Attempt) -> Program[bool]:
-        """Wait until no other call has the place of this object; return False if the attempt ends first."""
+        """Wait until all earlier attempts on this object have ended; return False on timeout or `give_up`."""
         while True:
             may_wait, first = attempt.prepare_sleep(), self._attempts[0]
             if first is attempt:
                 return True
             if self._holders and self.lost.is_set() and not first.in_block:
-                # Its holder may still look at `lost` and `token`, so that no other call may replace them.
-                raise Unavailable("this object has lost its turn, and not given it back; release it first, or resign")
+                # The holder may still read `lost` and `token`, so no other call may replace them.
+                raise Unavailable("this object has lost its lock, and not released it; release it first, or resign")
             if not may_wait:
                 return False
             yield attempt.sleep(LOOK_S)
@@ -460,7 +466,7 @@ class _Candidate:
         if self.lost.is_set():
             self.lost = Loss()
         waiter = self._new_waiter((yield from steps(LeaseClient(self._caller).grant)(self._ttl_s)))
-        if self._kind:  # That logger has no `NullHandler`, so a line that is blocked for ever shows without any setup.
+        if self._kind:  # This logger has no `NullHandler`, so a queue that is blocked for ever shows without setup.
             waiter.log = logging.getLogger(f"zraft.{self._kind}")
         try:
             self._caller.keeper.before_joining(waiter.lease, raw(self._name))
@@ -496,9 +502,8 @@ class _Candidate:
         except AccessDenied:
             if isinstance(self, Lock):
                 raise
-        return (
-            yield from self._transact(enqueue_transaction)
-        )  # The note of a candidate lies outside the prefix of this key.
+        # A candidate's note lies outside the prefix that this client's key may write.
+        return (yield from self._transact(enqueue_transaction))
 
     def _transact(self, parts: Nested) -> Program[TransactionResult]:
         return steps(self._kv.transaction)(when=parts.when, then=parts.then, otherwise=parts.otherwise)
@@ -513,7 +518,7 @@ class Lock(_Candidate):
     def __init__(self, caller: Caller, name: str | bytes, ttl_s: float, *, kind: str = "") -> None:
         super().__init__(caller, name, ttl_s, kind=kind)
         self._blocks: dict[int, Waiter | None] = {}
-        """By thread: the turn of the ``with`` block that it has begun."""
+        """For each thread id, the `Waiter` that the thread's ``with`` block must release."""
 
     @operation
     def acquire(
@@ -521,7 +526,7 @@ class Lock(_Candidate):
     ) -> Program[bool]:
         """Wait for the lock; return False if it was not free in time.
 
-        It also takes the arguments of `threading.Lock`: ``acquire(False)``, ``acquire(True, 5)``, `blocking` and `timeout`.
+        The arguments of `threading.Lock` work: ``acquire(False)``, ``acquire(True, 5)``, `blocking` and `timeout`.
 
         The time does not count while no node answers: then it raises an error after the time that each call may take.
         """
@@ -529,7 +534,7 @@ class Lock(_Candidate):
 
     @operation
     def release(self) -> Program[None]:
-        """Give the lock to the next in line, also if another thread has acquired it; it does no harm to call this again."""
+        """Release the lock, even if another thread has acquired it; it does no harm to call this again."""
         return steps(self.end)(self.holder)
 
     def __enter__(self) -> Self:
@@ -548,7 +553,7 @@ class Election(_Candidate):
 
     @operation
     def campaign(self, value: bytes, timeout_s: float | None = None) -> Program[bool]:
-        """Stand for election with `value`, which the others see; return once this program leads, or False in time.
+        """Stand for election with `value`, which the others see; return True once elected, or False on timeout.
 
         To replace the value later, call `proclaim`.
         """
@@ -562,7 +567,7 @@ class Election(_Candidate):
 
     @operation
     def resign(self) -> Program[None]:
-        """Let the next one lead; it does no harm to call this again."""
+        """Give up the leadership, so that the next candidate leads; it does no harm to call this again."""
         return steps(self.end)(self.holder)
 
     @operation
@@ -583,14 +588,14 @@ class Election(_Candidate):
 
     @operation
     def changes(self, revision: int) -> Program[Watch]:
-        """Return all changes of the line from a revision on."""
+        """Return a watch on the keys of all candidates, from `revision` on."""
         return steps(self._kv.watch)(prefix=raw(self._name) + b"/", start_revision=revision)
 
     @operation
     def first(self, revision: int = 0) -> Program[tuple[KeyValue | None, int]]:
         """Return the entry of the program that led at a revision, None if none did, and that revision.
 
-        For 0, and for a revision that is compacted, it is the present one.
+        For 0, and for a revision that is compacted, the current revision is used.
         """
         prefix = raw(self._name) + b"/"
         try:

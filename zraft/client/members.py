@@ -55,7 +55,7 @@ class MembersClient:
         node
             The name of the node.
         endpoints
-            Its endpoints. Relative ipc paths are relative to the current directory.
+            The node's endpoints. Relative ipc paths are relative to the current directory.
         manual
             Whether the node stays a learner until `promote`.
         replaces

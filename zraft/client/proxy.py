@@ -1,4 +1,4 @@
-"""What `Client.machine` returns: an object with the commands and queries of a `Replicated` class, which the cluster carries out.
+"""The proxy that `Client.machine` returns: its methods call a `Replicated` class in the cluster.
 
 Type checkers see the class itself in its place; see `zraft.machines.replicated.calls`.
 """
@@ -23,7 +23,7 @@ from zraft.wire.requests import From
 
 
 class Target(NamedTuple):
-    """A machine, and the client that reaches it."""
+    """The state machine that a proxy calls: its class, its name, and the client that reaches it."""
 
     caller: Caller
     kind: type[Replicated]
@@ -31,7 +31,7 @@ class Target(NamedTuple):
 
 
 def target_of(caller: Caller, kind: object, name: str | None, mounted: Mapping[str, str]) -> Target:
-    """Return the target for the arguments of `Client.machine`; `mounted` is ``machines`` of the configuration."""
+    """Resolve the arguments of `Client.machine` to a state machine; `mounted` is the configuration's ``machines``."""
     if not (isinstance(kind, type) and issubclass(kind, Replicated)):
         raise WrongArgument(
             f"machine needs a subclass of zraft.Replicated, as in client.machine(Jobs), not {kind!r:.80}; "
@@ -55,7 +55,7 @@ def _is_path_of(kind: type, path: str) -> bool:
 
 
 class _MethodCall(Call[Any]):
-    """The exceptions that a class declares arrive as themselves, also a ValueError."""
+    """A call of a `Replicated` method. Exceptions that the class declares pass unchanged, even a ValueError."""
 
     misreadings = (msgspec.MsgspecError,)
 
@@ -95,11 +95,11 @@ class BlockingMethod(RemoteMethod):
     """A command or query of a proxy of `Client`."""
 
     def __call__(self, /, *arguments: Any, **options: Any) -> Any:
-        """Have the cluster carry it out, and wait for the result."""
+        """Execute the command or query in the cluster, and wait for the result."""
         return self._caller.perform(self._call(arguments, options))
 
     def submit(self, /, *arguments: Any, **options: Any) -> Future[Any]:
-        """Return a future at once."""
+        """Send the command or query to the cluster, and return a future at once."""
         return self._caller.submit(self._call(arguments, options))
 
     def watch(self, /, *arguments: Any, **options: Any) -> Any:
@@ -108,7 +108,7 @@ class BlockingMethod(RemoteMethod):
 
 
 class Proxy:
-    """The commands and queries of one machine. The state stays on the nodes, so it has no fields."""
+    """A client's stub with the commands and queries of one state machine. The fields stay on the nodes."""
 
     def __init__(self, target: Target, method_type: type[RemoteMethod]) -> None:
         methods = {name: method_type(target, name) for name in interface_of(target.kind).methods}

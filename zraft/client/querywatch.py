@@ -1,6 +1,6 @@
-"""Follows the answer to a query of a user's machine, without polling.
+"""Follows the answer to a query of a user's state machine, without polling.
 
-A watch takes turns: it asks the query, and then waits at the leader until the answer is another one (`zraft.wire.querywatch`).
+A watch alternates: it asks the query, and then waits at the leader until the answer changes (`zraft.wire.querywatch`).
 It does so only while the program waits for it, in that thread or task. So there is nothing to close.
 """
 
@@ -21,21 +21,21 @@ from zraft.wire.querywatch import Watched, answer_digest
 from zraft.wire.requests import QUERY_WATCHES, From
 
 ASK_AGAIN_S = 30.0
-"""After about so long a watch asks its query anyway: a leader may be too busy to let it wait."""
+"""The interval at which a watch repeats its query anyway, since a busy leader may not accept the long poll."""
 _UNKNOWN = f"no machine {QUERY_WATCHES!r}"
-"""How a node before 0.9.0 begins its answer."""
+"""The start of the error with which a node before 0.9.0 refuses a query watch."""
 _encode = msgspec.msgpack.Encoder().encode
 
 
 class Following(Generic[Result]):
-    """The work of a watch, for threads and for asyncio; the parameters are those of `Client.query`."""
+    """The base of the blocking and asyncio query watches; the parameters are those of `Client.query`."""
 
     def __init__(
         self, caller: Caller, machine: str, query: bytes, read: Callable[[bytes], Result], repeated: bytes = b""
     ) -> None:
         self._caller, self._machine, self._query, self._read = caller, machine, query, read
         self._repeated = repeated or query
-        """The query after its first answer. That of a `Replicated` class then makes no time pass."""
+        """The query to send after the first answer. For a `Replicated` class, it does not advance cluster time."""
 
     def __repr__(self) -> str:
         return f"<watch of a query of the state machine {self._machine!r}>"
@@ -44,7 +44,7 @@ class Following(Generic[Result]):
         return Call(self._machine, query or self._query, bytes, From.LEADER)
 
     def _next(self, answer: bytes) -> Program[bytes | None]:
-        """Return the next answer that is not this one; None once the client is closed."""
+        """Wait until the query's answer differs from `answer`, and return it; None once the client is closed."""
         try:
             return (yield from self._other_than(answer, inf))
         except ClusterReplaced:
@@ -63,7 +63,7 @@ class Following(Generic[Result]):
         return result
 
     def _other_than(self, answer: bytes, until: float) -> Program[bytes | None]:
-        """Return the next answer that is not this one, however long no leader is found; None if that takes too long."""
+        """Wait for an answer that differs from `answer`, retrying through outages; None at the deadline `until`."""
         watched = _encode(Watched(self._machine, self._query, answer_digest(answer)))
         while monotonic() < until:
             try:
@@ -96,17 +96,17 @@ class Following(Generic[Result]):
             call.is_wanted = False
 
     def _within(self, call: Call[Any], until: float) -> Program[Any]:
-        """Return the result of a call; None if it has none in time."""
+        """Submit a call, and return its result; None if the deadline `until` passes first."""
         if (left_s := until - monotonic()) <= 0:
             return None
         return (yield Wait(self._caller.submit(call), None if left_s == inf else left_s))
 
 
 class QueryWatch(Following[Result]):
-    """The answers to a query: a loop gets the present one, and then each that differs from the last, until the client is closed.
+    """Iterates over a query's answers: the current answer, and then each change, until the client is closed.
 
-    Each answer is linearizable. One that lasts only for a moment may be left out. If no leader is found, the first answer
-    fails as a query does; after that the watch waits for one.
+    Each answer is linearizable. An answer that lasts only for a moment may be skipped. If no leader is found, the first
+    answer fails as a query does; after that the watch waits for a leader.
     """
 
     def __iter__(self) -> Iterator[Result]:

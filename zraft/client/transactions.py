@@ -42,15 +42,15 @@ class Compare(NamedTuple):
 
     key: str | bytes
     field: str
-    """``value``, ``version``, ``create_revision``, ``mod_revision`` or ``lease``."""
+    """The field to compare: ``value``, ``version``, ``create_revision``, ``mod_revision`` or ``lease``."""
     relation: str
-    """``=``, ``!=``, ``<`` or ``>``."""
+    """The comparison operator: ``=``, ``!=``, ``<`` or ``>``."""
     operand: str | bytes | int
-    """Text or bytes for a value, a number for all others."""
+    """What the field is compared with: text or bytes for ``value``, a number for all other fields."""
     prefix: bool = False
-    """All keys that begin with this one must compare so."""
+    """Whether the condition must hold for all keys that begin with `key`."""
     end: str | bytes | None = None
-    """All keys from this one on must compare so, up to `end`, which does not belong to them."""
+    """If set, the condition must hold for all keys from `key` up to, but excluding, `end`."""
 
 
 class Put(NamedTuple):
@@ -59,7 +59,7 @@ class Put(NamedTuple):
     key: str | bytes
     value: str | bytes = b""
     lease: Numbered | int | None = None
-    """The key goes with this lease."""
+    """The lease to attach the key to: the key is deleted when the lease ends."""
     previous: bool = False
     """Return the entry as it was before."""
     keep_value: bool = False
@@ -74,9 +74,9 @@ class Delete(NamedTuple):
     key: str | bytes
     prefix: bool = False
     previous: bool = False
-    """Return the entries."""
+    """Whether to return the deleted entries."""
     end: str | bytes | None = None
-    """Remove all keys from this one on, up to `end`, which does not belong to them."""
+    """If set, remove all keys from `key` up to, but excluding, `end`."""
 
 
 class Get(NamedTuple):
@@ -99,7 +99,7 @@ Step = Put | Delete | Get | Range | Nested
 
 
 def raw(key: str | bytes) -> bytes:
-    """Return a key as bytes; raise `InvalidRequest` if it is none."""
+    """Return a key as bytes; raise `InvalidRequest` unless it is bytes or encodable text."""
     if isinstance(key, bytes):
         return key
     if not isinstance(key, str):
@@ -124,7 +124,7 @@ def stored(value: str | bytes) -> bytes:
 
 
 def number(value: int, name: str) -> int:
-    """Return a number that the store can have; raise `InvalidRequest` if it is none."""
+    """Return `value` if it is an integer from 0 to 2**63 - 1; otherwise raise `InvalidRequest` about `name`."""
     if type(value) is not int or not 0 <= value < 1 << 63:
         raise InvalidRequest(f"{name} must be a whole number from 0 to 2**63 - 1, not {value!r}")
     return value
@@ -166,7 +166,7 @@ def encoded(when: Iterable[Compare], then: Iterable[Step], otherwise: Iterable[S
 
 
 def milliseconds(seconds: float | None, name: str = "ttl_s") -> int:
-    """Return a TTL as the store takes it; 0 for None."""
+    """Validate a TTL in seconds, and convert it to whole milliseconds; 0 for None."""
     if seconds is None:
         return 0
     if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 < seconds <= commands.LEASE_S_MAX:

@@ -1,16 +1,17 @@
 """Watches: what changes in the key-value store, in order, without a gap and without a repetition.
 
-All watches of a client share one connection to one node, and one query that waits there (`replica.watches`). If the node
-vanishes or hears no leader, the query goes to another one, and begins where the last answer ended. A program that reads
-slowly costs its node nothing: while too much waits to be read, its watch is left out of the query, and gets the rest from
-the history of the store later.
+All watches of a client share one connection to one node, and one query that waits there (`replica.watches`). If the
+node vanishes or hears no leader, the query goes to another one, and begins where the last answer ended. A program that
+reads slowly costs its node nothing: while too much waits to be read, its watch is left out of the query, and gets the
+rest from the history of the store later.
 
-Watches that are behind catch up with a second connection and query (`watchlanes`).
+Watches that are behind catch up with a second connection and query (`watching.watchlanes`).
 
-A change costs by the watches that it concerns: an index finds them, and all others only share the progress of their `_Group`.
+The cost of a change depends on the watches that it concerns: an index finds them, and all others only share the
+progress of their `_Group`.
 
-`WatchQueries` decides, and uses no thread, socket or clock. `watcher` drives it with threads, and the simulator in
-virtual time. Both pass the changes on to a `Watch`, in which only a reader waits.
+`WatchQueries` has the logic, and uses no thread, socket or clock. `watching.watcher` drives it with threads, and the
+simulator in virtual time. Both pass the changes on to a `Watch`, in which only a reader waits.
 """
 
 import threading
@@ -33,36 +34,39 @@ from zraft.system.host import this_process, wait_hearing_signals
 from zraft.wire.requests import From, Outcome, Queries, Reply, denial
 
 SILENCE_S = 7.0
-"""A node answers within 5 s, also if there is nothing new. One that is silent for longer is left."""
+"""The timeout after which watches fail over to another node. A node answers within 5 s even without changes."""
 QUERY_BYTES_MAX = 1 << 20
-"""The keys of a query have so many bytes at most."""
+"""The maximum total size of the range keys in one watch query."""
 BEHIND_MAX, BEHIND_BYTES_MAX = 10_000, 16 << 20
-"""So many changes, or changes of this size, may wait to be read; then a watch pauses until half of them are."""
+"""The count and size of unread changes above which a watch pauses, until it is down to half of both limits."""
 TAKEN_BYTES_MAX = 1 << 20
 """`Watch.take_revisions` ends with the revision that reaches this size."""
 REGROUP_SHARE = 8
-"""Closed watches stay in the query until they and the changes since are an eighth of its watches: forming it costs by all."""
+"""Closed watches stay in the query until they and the changes since amount to 1/REGROUP_SHARE of its watches.
+
+Rebuilding the query takes time in proportion to all its watches.
+"""
 _encode = commands.encode
 
 
 class Driver(Protocol):
-    """What a `Watch` needs of the driver of its `WatchQueries`."""
+    """The interface through which a `Watch` reaches the object that fetches its changes."""
 
     def remove(self, watch: "Watch") -> None:
         """Forget a watch."""
 
     def wake(self) -> None:
-        """Form the query again, since a watch has begun or goes on."""
+        """Rebuild the watch query, since a watch has started or resumed."""
 
     def ask_again(self) -> None:
-        """Send the query again, so that the node says how far it has come."""
+        """Resend the watch query, so that the node reports the revision that it has reached."""
 
     def catch_up(self, watch: "Watch") -> Program[int]:
-        """Do what `Watch.progress` says."""
+        """Wait until `watch` has all changes up to the store's current revision, and return the revision reached."""
 
 
 class Revisions(NamedTuple):
-    """The result of `Watch.take_revisions`."""
+    """A batch of a watch's changes, in whole revisions: the result of `Watch.take_revisions`."""
 
     changes: list[Change]
     revision: int
@@ -70,14 +74,16 @@ class Revisions(NamedTuple):
 
 
 class Backlog:
-    """Counts what waits for one reader. Watches that share one pause together, and cost no more than one; close each of them.
+    """Counts the unread changes of one reader's watches, for backpressure.
+
+    Watches that share a backlog pause together, and buffer no more than a single watch. Close each of them.
 
     Attributes
     ----------
     changed : threading.Condition
-        Guards it, and its watches.
+        Guards the backlog and its watches.
     is_full : bool
-        Whether its watches pause.
+        Whether the watches are paused.
     """
 
     def __init__(self) -> None:
@@ -136,7 +142,7 @@ class Watch:
         self._changed = self._backlog.changed
         self._failure: Exception | None = None
         self.is_closed = False
-        """Whether nothing more will come."""
+        """Whether the watch has ended, so that no more changes arrive."""
 
     @property
     def is_full(self) -> bool:
@@ -151,9 +157,9 @@ class Watch:
 
     @operation
     def progress(self) -> Program[int]:
-        """Return the store's present revision, as soon as all changes up to it have arrived; `take` then has them at once.
+        """Wait until all changes up to the store's current revision are ready to `take`; return that revision.
 
-        It is an earlier one if the watch was closed, or if so many changes wait to be read that it pauses.
+        The result is an earlier revision if the watch was closed, or if so many changes wait to be read that it pauses.
 
         Raises
         ------
@@ -169,17 +175,17 @@ class Watch:
         return revision
 
     def ask_again(self) -> None:
-        """Have the node say how far it has come, and return at once. If it does not, the watch goes on at another node."""
+        """Request a progress report without waiting. If the node does not answer, the watch moves to another node."""
         self._watcher.ask_again()
 
     def join(self, group: "_Group | None") -> None:
-        """Share the progress of a group from now on, or of none."""
+        """Attach this watch to the group of a query, whose revision it then follows; None detaches it."""
         with self._changed:
             self._next = self.next
             self._group = None if self.is_closed else group
 
     def leave(self, group: "_Group") -> None:
-        """Share the progress of a group no longer, unless it has joined another."""
+        """Detach this watch from `group`, unless it has joined another group since."""
         if self._group is group:
             self.join(None)
 
@@ -225,7 +231,7 @@ class Watch:
         return bool(self._waiting) or self.is_closed
 
     def take_revisions(self, until: int | None = None) -> Revisions:
-        """Return at once the changes that have arrived, in whole revisions: about 1 MiB of them, and none after `until`.
+        """Take the buffered changes without blocking, in whole revisions: about 1 MiB, and none after `until`.
 
         After the last change it raises `Compacted` as ``next`` does, or `Unavailable` if the watch was closed.
         """
@@ -260,7 +266,7 @@ class Watch:
             self._watcher.wake()
 
     def begin_with(self, entries: list[KeyValue]) -> None:
-        """Return these entries first, as if they had just been written."""
+        """Queue existing entries ahead of all changes, as if they had just been written."""
         first = [Change(entry, False, None) for entry in entries if self._shows[False]]
         with self._changed:
             self._waiting.extendleft(reversed(first))
@@ -268,7 +274,7 @@ class Watch:
             self._tell()
 
     def add(self, changes: list[Change], next_revision: int) -> None:
-        """Take in what the node has told, unless this watch is closed; called by the thread of the `Watcher`."""
+        """Buffer the changes that match this watch, unless it is closed; called by the thread of the `Watcher`."""
         first = self.next
         own = [
             change
@@ -320,7 +326,7 @@ def _size(change: Change) -> int:
 
 
 class _Group:
-    """The watches of one query, which does not keep them alive.
+    """The watches that share one query, held by weak references.
 
     Attributes
     ----------
@@ -341,37 +347,34 @@ class _Group:
         return len(self._members)
 
     def watches(self) -> list[Watch]:
-        """Return those that still exist."""
+        """Return the group's watches that have not been garbage-collected."""
         return [watch for member in self._members if (watch := member()) is not None]
 
     def concerned(self, changes: list[Change]) -> Iterator[tuple[Watch, list[Change]]]:
-        """Yield each watch that some changes may concern, with those."""
+        """Yield each watch whose range may contain some of the changes, together with those changes."""
         for places, numbers in self._index.groups([change.entry.key for change in changes]):
             found = [changes[at] for at in places]
             yield from ((watch, found) for number in numbers if (watch := self._members[number]()) is not None)
 
 
 class WatchQueries:
-    """The queries for the watches of one client, and what their answers mean for each watch.
+    """Builds the long-poll queries for a client's watches, and distributes the answers to the watches.
 
-    Parameters
-    ----------
-    driver
-        Is told of each watch that a compaction ends.
+    `driver` is told of each watch that a compaction or a denial ends.
     """
 
     def __init__(self, driver: Driver) -> None:
         self._driver = driver
         self.number = 0
-        """Of the newest query."""
+        """The request id of the newest query."""
         self.is_outdated = False
-        """Set when a watch has begun, has paused or goes on."""
+        """Whether the query must be rebuilt, because a watch has started, paused or resumed."""
         self._group = _Group([])
         """The watches of the next query."""
         self._count = 0
-        """How many watches there were when that was formed, paused ones included."""
+        """The number of watches at the last `regroup`, paused ones included."""
         self._passed_on = 0
-        """How many changes have arrived since."""
+        """The number of changes that have arrived since the last `regroup`."""
         self._asked: dict[int, _Group] = {}
         """The watches of each query that is not answered yet."""
         self._parts: list[Change] = []
@@ -387,7 +390,7 @@ class WatchQueries:
         return self._group.next
 
     def watches(self) -> list[Watch]:
-        """Return those of the next query."""
+        """Return the watches that the next query covers."""
         return self._group.watches()
 
     @property
@@ -406,12 +409,15 @@ class WatchQueries:
         return len(self._asked) > self.is_waiting
 
     def must_regroup(self, count: int) -> bool:
-        """Return whether to call `regroup` before `ask`, if there are so many watches now."""
+        """Return whether the query's set of watches must be rebuilt before `ask`, given `count` open watches."""
         closed = self._count - count
         return self.is_outdated or (closed > 0 and REGROUP_SHARE * (closed + self._passed_on) >= self._count)
 
     def regroup(self, watches: list[Watch], apart: Container[Watch] = ()) -> None:
-        """Ask for these watches from now on, unless they pause or are `apart`. The caller clears `is_outdated` before it lists them."""
+        """Make future queries cover `watches`, except those that are paused or in `apart`.
+
+        The caller clears `is_outdated` before it lists the watches.
+        """
         asked = [watch for watch in watches if not (watch.is_full or watch in apart)]
         for watch in self._group.watches():
             watch.leave(self._group)
@@ -442,7 +448,7 @@ class WatchQueries:
             return None
         self._asked = {number: each for number, each in self._asked.items() if number > reply.id}  # Others are lost.
         if reply.id != self.number:
-            # It says how far the watches of a replaced query have come. Without that, a compaction would end them.
+            # The answer to a replaced query still advances its watches. Without that, a compaction would end them.
             if not news.part:
                 self._pass_on(news, group)
             return None
@@ -463,7 +469,7 @@ class WatchQueries:
         self._parts, self.is_outdated = [], True
 
     def disconnected(self) -> None:
-        """Forget the queries of a node that was left."""
+        """Discard the pending queries and any partial revision, after the connection to the node was dropped."""
         self._asked, self._parts = {}, []
 
     def _request(self, query: tuple[object, ...], group: _Group) -> Queries:
@@ -491,7 +497,7 @@ class WatchQueries:
             self._group.next = min((watch.next for watch in self._group.watches()), default=self._group.next)
 
     def _end(self, watch: Watch, first: int) -> None:
-        """End a watch whose next changes are forgotten; `first` is the oldest revision that is known."""
+        """Fail a watch with `Compacted`; `first` is the oldest revision that the store still has."""
         self._driver.remove(watch)
         watch.end_with(
             Compacted(f"the changes before revision {first} are no longer known; read the keys again", first)
@@ -515,9 +521,9 @@ def _read_news(reply: Reply) -> News:
 
 
 def widened(ranges: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-    """Return ranges that have all these keys, and are few enough for one query.
+    """Merge neighbouring key ranges until they fit into one query.
 
-    They also have keys from between. Each watch picks out its own changes.
+    The result also covers the keys between them. Each watch picks out its own changes.
     """
     while len(ranges) > commands.CHANGES_MAX or sum(len(start) + len(end) for start, end in ranges) > QUERY_BYTES_MAX:
         ranges = [

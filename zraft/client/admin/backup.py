@@ -15,9 +15,12 @@ from zraft.system.clock import monotonic
 from zraft.wire.requests import BackupPiece, BackupRequest, From, Outcome
 
 ATTEMPTS_MAX = 5
-"""How often to start a backup again after it was lost on the way."""
+"""The maximum number of attempts at a backup whose transfer breaks off."""
 PIECE_S_MAX = 600.0
-"""How long a node may work on one piece, unless the timeout is longer. Before the first, it may encode a whole machine."""
+"""How long a node may work on one piece of a backup, unless the timeout is longer.
+
+Before the first piece, the node may have to encode a whole state machine.
+"""
 
 
 class BackupLost(Unavailable):
@@ -34,25 +37,12 @@ def fetch_state(
 ) -> BackupPiece:
     """Fetch the current state from the leader or from `node`. It contains every write acknowledged before the call.
 
-    Parameters
-    ----------
-    config
-        The configuration of the cluster.
-    write
-        Writes the pieces, in order, and returns the last one, which holds the checksum. It is called again, from the
-        first piece, if the backup is lost on the way.
-    node
-        The node to fetch the state from; None for the leader. Any node that reaches the leader can serve it: it first
-        asks the leader for the index that its own state must include.
-    timeout_s
-        How long to wait for each piece, or for the node to say again that it is making that.
-    is_stale
-        Whether `node` sends its own state without a leader. That state may lack acknowledged writes.
+    `write` stores the pieces in order, and returns the last piece, which holds the checksum and is the result. It is
+    called again, from the first piece, if the transfer breaks off. `timeout_s` limits the wait for each piece, or for
+    the node's next progress report.
 
-    Returns
-    -------
-    StatePiece
-        What `write` returned.
+    Any node that reaches the leader can serve the state: it first asks the leader for the index that its state must
+    include. With `is_stale`, `node` needs no leader, and its state may lack acknowledged writes.
 
     Raises
     ------

@@ -18,7 +18,7 @@ TOKEN_MAX = (1 << 63) - 1
 
 
 class Fenced(ZraftError):
-    """A higher token was already shown."""
+    """The fencing token is out of date: the store has recorded a higher token for the same name."""
 
     def __init__(self, name: str, token: int, highest: int) -> None:
         super().__init__(
@@ -29,7 +29,7 @@ class Fenced(ZraftError):
 
 
 def show_token(client: "Client", name: str, token: int) -> None:
-    """Show `token` for `name`. Return if it is the highest one so far; lower ones are refused from then on.
+    """Record `token` as the highest fencing token of `name`, so that lower tokens are refused from now on.
 
     Raises
     ------

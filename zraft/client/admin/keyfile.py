@@ -1,9 +1,9 @@
-"""Makes a key for a client: registers its public half, and writes the one file that the client needs.
+"""Creates a key pair for a client: registers the public key, and writes the one file that the client needs.
 
-The file is written first, and removed again if the cluster refuses the key. So no key is registered without its file. If the
-outcome is unknown the file stays, and the same call with `keep` completes the work.
+The file is written first, and removed again if the cluster refuses the key. So no key is registered without its file.
+If the outcome is unknown the file stays, and the same call with `keep` completes the work.
 
-A stream cannot take a text back. So it gets the text last, and the key is revoked if that fails.
+A write to a stream cannot be undone. So a stream is written last, and the key is revoked if the write fails.
 """
 
 import json
@@ -24,12 +24,12 @@ from zraft.machines.kv.commands import printable
 
 
 def encrypted(config: Config) -> Keyring:
-    """Return the keys of a configuration; raise `ConfigError` if its cluster does not check any."""
+    """Return the keyring of a configuration; raise `ConfigError` if the cluster is not encrypted."""
     keyring = keyring_of(config)
     if keyring is None:
         raise ConfigError(
-            f"{config.path or 'the configuration'}: there is no security.secret_file, and a cluster without a secret lets"
-            " everybody in; to turn encryption on, see zraft help security"
+            f"{config.path or 'the configuration'}: there is no security.secret_file, "
+            "and a cluster without a secret lets everybody in; to turn encryption on, see zraft help security"
         )
     return keyring
 
@@ -45,10 +45,11 @@ def create_key_file(
     replace: bool = False,
     timeout_s: float = 5.0,
 ) -> tuple[Key, bool]:
-    """Make a key and its file; return the key, and whether it is new.
+    """Create and register a client key, and write its file; return the key, and whether it is new.
 
-    With `keep`, a file that has this very key keeps it, and is rewritten only if the cluster has another id, secret, member or address by now. One
-    with a key that the cluster no longer knows gets a new one. With `replace`, any other key of this name is revoked first.
+    With `keep`, a file whose key has the same name, role and prefix keeps that key, and is rewritten only if the
+    cluster has another id, secret, member or address by now. A file with a key that the cluster no longer knows gets a
+    new one. With `replace`, any other key of this name is revoked first.
 
     Raises
     ------
@@ -107,7 +108,10 @@ def send_key_file(
 
 
 def _is_outdated(earlier: Config, present: Config) -> bool:
-    """Return whether a client's file lacks something. Otherwise it stays as it is, with the changes of its user."""
+    """Return whether a key file lacks the current cluster id, a cluster key or a member's address.
+
+    Otherwise the file is left alone, which preserves its user's edits.
+    """
 
     def facts(config: Config) -> set[object]:
         members = ((each.id, each.peer, each.client, each.events) for each in config.nodes)
@@ -117,7 +121,7 @@ def _is_outdated(earlier: Config, present: Config) -> bool:
 
 
 def _earlier_file(path: Path, *, keep: bool) -> tuple[Config, Keyring] | None:
-    """Return what is in the file; None if there is no file. Raise `ConfigError` for one that must stay."""
+    """Load an existing key file, or return None; raise `ConfigError` if the file must not be overwritten."""
     if not os.path.lexists(private_file(path)):
         return None
     if not keep:
@@ -169,7 +173,7 @@ def _register(client: Client, wanted: Create, path: Path, text: str, *, replaces
 
 
 def _create_empty(path: Path) -> None:
-    """Take the name of the file, which another command may want at the same time."""
+    """Create the file exclusively, since another command may want the same path at the same time."""
     try:
         os.close(os.open(private_file(path), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
     except FileExistsError:
@@ -180,8 +184,8 @@ def _create_empty(path: Path) -> None:
         raise ConfigError(f"{path}: cannot be written: {why_unwritable(error)}") from error
 
 
-def _places(config: Config, client: Client) -> list[str]:
-    """Return the lines that say where the nodes are."""
+def _address_lines(config: Config, client: Client) -> list[str]:
+    """Return the YAML lines that locate the nodes: DNS discovery, or the members' endpoints."""
     if config.discovery.dns is not None:
         return _section("discovery", dns=config.discovery.dns, port=config.discovery.port)
     lines = ["nodes:"]
@@ -191,7 +195,8 @@ def _places(config: Config, client: Client) -> list[str]:
         fields = {"id": member.node, **msgspec.structs.asdict(member.endpoints), "http": member.http, "join": True}
         if any(fields[port].startswith("ipc://") for port in ("peer", "client", "events")):
             raise ConfigError(
-                f"{member.node} has an ipc endpoint, which asks nobody for a key; keys need tcp://HOST:PORT for all nodes"
+                f"{member.node} has an ipc endpoint, which asks nobody for a key; "
+                "keys need tcp://HOST:PORT for all nodes"
             )
         lines.append("  - {" + ", ".join(f"{key}: {json.dumps(each)}" for key, each in fields.items() if each) + "}")
     return lines
@@ -205,10 +210,10 @@ def _text(config: Config, client: Client, key: Create, pair: KeyPair, keyring: K
         ).decode(),
         *_section("cluster", name=config.cluster.name, id=f"{client.topology().cluster_id:016x}"),
         *_section("security", key=pair.secret, cluster_keys=" ".join(keyring.servers)),
-        *_places(config, client),
+        *_address_lines(config, client),
         *_section("limits", key_bytes_max=limits.key_bytes_max, value_bytes_max=limits.value_bytes_max),
     ]
-    if (config.election, config.heartbeat) != (Election(), Heartbeat()):  # They tell a client how long to wait.
+    if (config.election, config.heartbeat) != (Election(), Heartbeat()):  # A client derives its timeouts from these.
         lines += _section("election", **msgspec.structs.asdict(config.election))
         lines += _section("heartbeat", **msgspec.structs.asdict(config.heartbeat))
     return "\n".join(lines) + "\n"

@@ -1,4 +1,4 @@
-"""Measures how fast a cluster answers: keeps a number of requests under way for a while, and times each of them."""
+"""Measures throughput and latency: keeps a number of requests in flight for a while, and times each request."""
 
 import threading
 import time
@@ -11,9 +11,9 @@ from zraft.client.client import Client
 from zraft.errors import ConfigError
 
 OPERATIONS = ("put", "get", "mixed")
-"""Gets are linearizable; mixed means puts and gets in turn."""
+"""The operations of a benchmark. Gets are linearizable; ``mixed`` alternates puts and gets."""
 PREFIX = "zraft-bench/"
-"""All keys that are written begin with this."""
+"""The prefix of all keys that a benchmark writes."""
 KEYS = 1_000
 IN_FLIGHT_MAX = 10_000
 DEFAULTS = ("put:1", "put:256", "get:1", "get:256")
@@ -21,37 +21,37 @@ _BATCH = 256
 
 
 class Load(NamedTuple):
-    """What is measured."""
+    """The workload of one benchmark run."""
 
     operation: str
-    """One of `OPERATIONS`."""
+    """The kind of request: ``put``, ``get`` or ``mixed``."""
     in_flight: int
-    """How many requests are under way at any time."""
+    """How many requests are in flight at any time."""
     total: int | None = None
-    """End after so many requests, and not after a time."""
+    """The number of requests after which the run ends; None to end after a fixed time."""
 
     def __str__(self) -> str:
-        """Return operation and number, as in a table."""
+        """Return the operation and the number of requests in flight, as a label for a table."""
         return f"{self.operation}, {self.in_flight:,} at a time"
 
 
 class Speed(NamedTuple):
-    """The result of one measurement."""
+    """The throughput and latency of one benchmark run."""
 
     per_second: float
     median_ms: float
     slow_ms: float
-    """99 of 100 requests took less."""
+    """The 99th percentile of the latency."""
 
 
 def parse(text: str) -> Load:
-    """Return the load that ``OPERATION:IN_FLIGHT[:TOTAL]`` describes; raise `ConfigError` if it is none."""
+    """Parse a workload of the form ``OPERATION:IN_FLIGHT[:TOTAL]``; raise `ConfigError` if it is invalid."""
     operation, *numbers = text.split(":")
     counts = [int(number) if number.isascii() and number.isdecimal() else 0 for number in numbers]
     if operation not in OPERATIONS or len(counts) not in (1, 2) or 0 in counts or counts[0] > IN_FLIGHT_MAX:
         raise ConfigError(
-            f"{text!r} is no load; write put, get or mixed, a colon, and how many requests are in flight at a time, up to "
-            f"{IN_FLIGHT_MAX:,}: put:256"
+            f"{text!r} is no load; write put, get or mixed, a colon, and how many requests are in flight at a time, "
+            f"up to {IN_FLIGHT_MAX:,}: put:256"
         )
     return Load(operation, *counts)
 
@@ -71,7 +71,7 @@ def clean_up(client: Client) -> None:
 
 
 def compare(client: Client, loads: Sequence[Load], rounds: int, seconds: float, value: bytes) -> dict[Load, Speed]:
-    """Measure all loads in turn, so many times, and return the medians; leave no key behind."""
+    """Measure each workload `rounds` times, interleaved, and return the medians; delete the keys afterwards."""
     speeds: dict[Load, list[Speed]] = {each: [] for each in loads}
     try:
         prepare(client, value)
@@ -83,7 +83,7 @@ def compare(client: Client, loads: Sequence[Load], rounds: int, seconds: float, 
 
 
 def measure(client: Client, load: Load, seconds: float, value: bytes) -> Speed:
-    """Keep the cluster busy for so long, and return how fast it answered; raise the first failure."""
+    """Run one workload for `seconds`, and return throughput and latency; raise the first error of a request."""
     return _Run(client, load, seconds, value).speed()
 
 
@@ -111,7 +111,7 @@ class _Run:
         began = time.perf_counter()
         for _ in range(self._load.in_flight):
             self._ask()
-        self._done.wait()  # Each request has a time limit of its own.
+        self._done.wait()  # Each request has its own timeout.
         if self._failure is not None:
             raise self._failure
         took = sorted(self._took_s)

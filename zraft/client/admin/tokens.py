@@ -1,7 +1,7 @@
-"""Tokens: all that a new node needs to ask a cluster to let it in, as one word.
+"""Join tokens: all that a new node needs to join a cluster, encoded as one word.
 
-The word is ``zraft1``, then msgpack and its CRC-32 in base32, then ``0``. Base32 has neither digit, so the word can be found
-in any text. It has only letters and digits: a shell leaves it alone, and a double click selects it.
+The word is ``zraft1``, then msgpack and its CRC-32 in base32, then ``0``. Base32 has neither digit, so the word can be
+found in any text. It has only letters and digits: a shell leaves it alone, and a double click selects it.
 """
 
 import base64
@@ -28,11 +28,11 @@ from zraft.text import iso
 from zraft.wire.requests import JoinRequest, Outcome, Welcome
 
 LASTS_S = 3_600
-"""How long a token lasts, unless it is made for another time."""
+"""The default lifetime of a join token."""
 _START, _END = "zraft1", "0"
 _WORD = re.compile(f"{_START}([a-z2-7]+){_END}")
 _FILLING = re.compile(r"[\s\\\0\u00ad\u200b-\u200d\u2060\ufeff]")
-"""What terminals, shells and chats put into a long word."""
+"""Matches the whitespace and invisible characters that terminals, shells and chats insert into a long word."""
 _CRC_BYTES = 4
 _PATIENCE_S = 1.0
 _Key = Annotated[bytes, msgspec.Meta(min_length=KEY_BYTES, max_length=KEY_BYTES)]
@@ -40,7 +40,7 @@ _NEW_ONE = "make a new one on a host of the cluster: zraft token create"
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True):
-    """The content of a token."""
+    """The decoded content of a join token."""
 
     cluster: str
     """The name of the cluster."""
@@ -49,9 +49,9 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
     """The secret half of a key with the role ``join``."""
     cluster_keys: Annotated[tuple[_Key, ...], msgspec.Meta(min_length=1)]
     nodes: Annotated[dict[NodeId, str], msgspec.Meta(min_length=1)]
-    """The client endpoints of the members when it was made."""
+    """The client endpoints of the members when the token was created."""
     ends_s: Annotated[int, msgspec.Meta(ge=0, le=1 << 37)]
-    """When it expires, in seconds since 1970. Only for messages: the cluster decides."""
+    """When the token expires, in seconds since 1970. Only for messages: the cluster enforces the expiry."""
 
     def __repr__(self) -> str:
         return f"Token({self.cluster!r}, ...)"
@@ -60,23 +60,23 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
     def of(
         cls, config: Config, pair: KeyPair, cluster_keys: Iterable[str], nodes: Mapping[NodeId, str], ends_ms: int
     ) -> "Token":
-        """Return the token for a pair that the cluster knows."""
+        """Build the join token for a key pair that is registered in the cluster."""
         publics = tuple(map(as_bytes, cluster_keys))
         return cls(config.cluster.name, config.cluster_id, as_bytes(pair.secret), publics, {**nodes}, ends_ms // 1_000)
 
     @property
     def keyring(self) -> Keyring:
-        """The keys with which its holder connects."""
+        """The keys with which the token's holder connects to the cluster."""
         return Keyring(pair_of(as_text(self.key)), tuple(map(as_text, self.cluster_keys)), "the token")
 
     @property
     def name(self) -> str:
-        """Its name in ``zraft token list``."""
+        """The token's name in ``zraft token list``."""
         return name_of(self.keyring.own.public)
 
     @property
     def word(self) -> str:
-        """The token as people pass it on."""
+        """The token encoded as one word, for users to copy."""
         body = msgspec.msgpack.encode(self)
         letters = base64.b32encode(body + zlib.crc32(body).to_bytes(_CRC_BYTES)).decode().rstrip("=")
         return f"{_START}{letters.lower()}{_END}"
@@ -147,7 +147,10 @@ def ask_to_join(token: Token, names: tuple[NodeId, ...], endpoints: Endpoints, t
 def _why_refused(token: Token) -> str:
     if token.ends_s <= time.time():
         return f"the token has expired at {iso(token.ends_s * 1_000)}; {_NEW_ONE}"
-    return f"{token.cluster} refuses the token: it was revoked, or the cluster or its secret was replaced since; {_NEW_ONE}"
+    return (
+        f"{token.cluster} refuses the token: it was revoked, "
+        f"or the cluster or its secret was replaced since; {_NEW_ONE}"
+    )
 
 
 def _why_unanswered(token: Token, reasons: Mapping[NodeId, str], timeout_s: float) -> str:

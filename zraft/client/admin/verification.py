@@ -17,11 +17,11 @@ from zraft.wire.requests import Outcome, VerifyRequest
 ELECTION_S = 5.0
 """How long to wait for a leader."""
 _LEADER_SHARE = 0.9
-"""The leader gets this part of the time, so that what it has by then still arrives."""
+"""The leader's share of the timeout. The rest leaves time for its partial result to arrive."""
 
 
 def verify(config: Config, timeout_s: float) -> Verification:
-    """Compare the states of all members after one log entry, which comes after all that was acknowledged before the call.
+    """Compare the states of all members at one log index, which covers all writes acknowledged before the call.
 
     Raises
     ------

@@ -1,6 +1,7 @@
-"""Checks what a program passes for a state machine of its own, in that very call.
+"""Validates the arguments of calls to a user's state machine, before the calls are queued.
 
-Calls are encoded later, by another thread and in batches. There one wrong argument would fail them all, or look like a silent node.
+Calls are encoded later, by another thread and in batches. There one wrong argument would fail the whole batch, or look
+like a node that does not answer.
 """
 
 from collections.abc import Callable
@@ -14,17 +15,17 @@ NAME_MAX = 64
 
 
 def checked(machine: object, payload: object, read: object, what: str) -> tuple[str, bytes, Callable[[bytes], Any]]:
-    """Return the first arguments of a `Call`; `what` is the name of the parameter for `payload`."""
+    """Validate and return the first three arguments of a `Call`; `what` names `payload` in error messages."""
     if not isinstance(payload, bytes | bytearray | memoryview):
         fix = "write b'...', or text.encode()" if isinstance(payload, str) else "encode it first"
         raise WrongArgument(f"{what} must be bytes, not {type(payload).__name__}; {fix}")
     if not callable(read):
         raise WrongArgument(f"read must be a function that converts the bytes of the answer, not {type(read).__name__}")
-    return machine_name(machine), bytes(payload), read  # A copy, if the program can still change it.
+    return machine_name(machine), bytes(payload), read  # Copy a mutable payload.
 
 
 def machine_name(machine: object) -> str:
-    """Return the name of a machine as it is sent."""
+    """Validate the name of a state machine, and return it as a plain str."""
     name = machine if type(machine) is str or not isinstance(machine, Enum) else machine.value
     if not isinstance(name, str):
         raise WrongArgument(f"the name of a state machine must be a str, not {type(name).__name__}")
@@ -36,7 +37,7 @@ def machine_name(machine: object) -> str:
 
 
 def checked_source(source: Any) -> From:
-    """Return which nodes may answer a query."""
+    """Convert `source` to a `From`, which says which nodes may answer a query; raise `WrongArgument` if invalid."""
     try:
         return From(source)
     except ValueError:

@@ -31,14 +31,9 @@ Result = TypeVar("Result")
 
 
 class NextQuery:
-    """What a call's `read` returns when a result is incomplete: the call then asks for the next part.
+    """The query for the next page, which a call's `read` returns while the result is incomplete.
 
-    Parameters
-    ----------
-    payload
-        The query for the next part.
-    instead
-        Called with the reason if that query is refused; returns another query, or None to fail the call.
+    If the node refuses `payload`, `instead` gets the reason. It returns a fallback query, or None to fail the call.
     """
 
     def __init__(self, payload: bytes, instead: "Callable[[str], NextQuery | None] | None" = None) -> None:
@@ -47,18 +42,10 @@ class NextQuery:
 
 
 class Call(QuickFuture[Result]):
-    """One command or query, and the future of its result.
+    """One command or query for a state machine, and the future of its result.
 
-    Parameters
-    ----------
-    machine
-        The state machine that applies the command or answers the query.
-    payload
-        The encoded command or query.
-    read
-        Converts the bytes that the state machine returned. For a query it may return `NextQuery`.
-    source
-        For a query: which nodes may answer it. None for a command.
+    `read` decodes the bytes that the state machine returns; for a query it may return `NextQuery`. `source` says which
+    nodes may answer a query, and is None for a command.
     """
 
     deadline = inf
@@ -66,13 +53,13 @@ class Call(QuickFuture[Result]):
     page_s = 0.0
     """How long each further page of a query may take; 0 if `deadline` holds for all."""
     process: int | None = None
-    """The process that has submitted it."""
+    """The process that submitted the call, to detect a fork."""
     header: Header | None = None
     """Revision and term with which the node has answered, also for an error; None from a version before 0.6.0."""
     _instead: Callable[[str], NextQuery | None] | None = None
-    """Of the `NextQuery` under way."""
+    """The fallback of the `NextQuery` in flight, called if the node refuses that query."""
     extra_s = 0.0
-    """How much longer it may take than other calls."""
+    """Extra time that this call gets on top of the client's timeout."""
     is_wanted = True
     """False once the program no longer waits for a watched query, which is then not sent again."""
     misreadings: tuple[type[Exception], ...] = (msgspec.MsgspecError, TypeError, IndexError, ValueError, AttributeError)
@@ -89,7 +76,7 @@ class Call(QuickFuture[Result]):
 
     @property
     def _condition(self) -> Condition:  # type: ignore[override]
-        """As in the base class. A thread is about to wait, which would be for ever in a forked process."""
+        """The future's condition variable. Fails the call in a forked child, where a wait would never end."""
         if self.process not in (None, this_process()) and not self.done():
             self.process = None
             self.set_exception(OutcomeUnknown("this call was made before a fork; only the parent gets its answer"))
@@ -102,16 +89,10 @@ class Call(QuickFuture[Result]):
         return self._is_started
 
     def settle(self, answer: bytes, unreadable: type[ZraftError], node: NodeId | None = None) -> bool:
-        """Set the result or the error that `answer` holds; return False if the call must be sent again.
+        """Set the call's result or error from a node's answer; return False if the call must be sent again.
 
-        Parameters
-        ----------
-        answer
-            A `requests.Answer` as one byte, then the result or the text of the error.
-        unreadable
-            The error to set if the answer cannot be decoded.
-        node
-            The node that has answered.
+        `answer` is a `requests.Answer` as one byte, then the result or the text of the error. If it cannot be decoded,
+        the call fails with `unreadable`.
         """
         try:
             kind = answer[0]
@@ -150,10 +131,17 @@ class Call(QuickFuture[Result]):
 
 
 def _refusal_error(code: int, reason: str, node: NodeId | None) -> ZraftError:
-    """Return the error for a refusal. Newer nodes name the members that lag; an older one does not know that it does."""
+    """Return the exception for a node's refusal of a call.
+
+    An unknown request gets a note about versions: newer nodes name the outdated members, but an old node cannot know
+    that it is outdated.
+    """
     if reason in (UNKNOWN_COMMAND, UNKNOWN_QUERY) and node is not None:
         newer = "; a TTL, increment and once need 0.11" if reason == UNKNOWN_COMMAND else ""
-        reason += f", or {node} runs an older version{newer}; this needs zraft 0.2 or later on all nodes: see zraft status {node}"
+        reason += (
+            f", or {node} runs an older version{newer}; "
+            f"this needs zraft 0.2 or later on all nodes: see zraft status {node}"
+        )
     if code == Answer.COMPACTED:
         oldest = reason.rpartition(" ")[2]
         return Compacted(reason, int(oldest) if oldest.isdecimal() else 0)

@@ -1,10 +1,10 @@
-"""`Caller`: what all parts of a client share. It does the work that their operations describe.
+"""`Caller`: executes the operations of all parts of a client, over their shared connection.
 
-Each process that uses a client has a connection of its own, with its own session, leases and watches. So a forked child connects
-again at its first call, and never touches what it has inherited.
+Each process that uses a client has its own connection, session, leases and watches. So a forked child reconnects at its
+first call, and never touches what it has inherited.
 
-Everything that a program holds of a client refers to the `Caller`, and no thread of the client does. So it is freed with the last of
-these things, and then ends the threads. A lease that is kept alive counts as held.
+Every object that a client hands to the program refers to the `Caller`, and no thread of the client does. So the
+`Caller` is freed with the last such object, and then stops the threads. A lease that is kept alive counts as one.
 """
 
 import sys
@@ -28,7 +28,7 @@ from zraft.system.host import this_process
 
 
 class _Connected:
-    """What one process has of a client."""
+    """A client's connection, lease keeper and watcher in one process."""
 
     def __init__(self, connection: Connection) -> None:
         warn_of_uwsgi()
@@ -37,14 +37,14 @@ class _Connected:
         self.closing_first: list[Callable[[], None]] = []
 
     def close(self) -> None:
-        """Give back the locks, and end all threads."""
+        """Release the locks, and stop all threads."""
         last_calls = self.keeper.close()
         self.watcher.close()
         self.connection.close(last_calls)
         self.watcher.join()
 
     def abandon(self) -> None:
-        """Do the same without waiting, since the garbage collector runs in any thread."""
+        """Release the locks and stop the threads without blocking, since the garbage collector runs in any thread."""
         self.connection.abandon(self.keeper.close())
         self.watcher.close()
 
@@ -68,7 +68,7 @@ class Caller:
         self._is_open = True
 
     def _own(self) -> _Connected:
-        """Return what this process has; connect if it has nothing yet."""
+        """Return the connection, lease keeper and watcher of the current process; create them after a fork."""
         if (own := self._by_process.get(this_process())) is not None:
             return own
         if not self._is_open:
@@ -86,17 +86,17 @@ class Caller:
 
     @property
     def keeper(self) -> LeaseKeeper:
-        """Keeps the leases alive."""
+        """The `LeaseKeeper` that renews this process's leases."""
         return self._own().keeper
 
     @property
     def watcher(self) -> Watcher:
-        """Asks for the changes of the watches."""
+        """The `Watcher` that fetches the changes for this process's watches."""
         return self._own().watcher
 
     @property
     def closing_first(self) -> list[Callable[[], None]]:
-        """What `close` calls before it gives back the locks."""
+        """The callbacks that `close` runs before it releases the locks."""
         return self._own().closing_first
 
     @property
@@ -135,7 +135,7 @@ class Caller:
         return cast(Result, self.connection.wait(future))
 
     def perform(self, work: Work[Result]) -> Result:
-        """Do some work in this thread, and return its result."""
+        """Run a `Call` or a multi-step `Program` in the calling thread, and return its result."""
         connection = self.connection
         if isinstance(work, Call):
             return connection.perform(work)
@@ -156,7 +156,7 @@ class Caller:
                     go_on, outcome = work.throw, error
 
     def close(self) -> None:
-        """Give back the locks, fail all calls under way and release all resources of this process."""
+        """Release the locks, fail all calls in flight, and free the client's resources in this process."""
         own = self._by_process.get(this_process())
         for close in () if own is None else own.closing_first.copy():
             close()

@@ -1,11 +1,13 @@
 """A future that takes no lock until a thread waits for it.
 
-A future of the standard library creates a lock and a condition at once, and takes the lock at each step of its life. That doubles the time
-that the client spends on a put, and ``zraft bench`` loses a quarter. Programs with many calls under way use callbacks, or wait when all is over.
+A future of the standard library creates a lock and a condition at once, and takes the lock at each step of its life.
+That doubles the time that the client spends on a put, and ``zraft bench`` loses a quarter. Programs with many calls in
+flight use callbacks, or wait only at the end.
 
-This one creates its condition when it is first asked for, by `result`, by `concurrent.futures.wait` and the like. These rely on the state
-changing only under the condition. So the thread that finishes the future and the first one that waits race for one slot of a dictionary. If
-the waiter wins, the state changes under its condition. If it loses, the future is finished before it has a condition.
+`QuickFuture` creates its condition when it is first asked for, by `result`, by `concurrent.futures.wait` and the like.
+These rely on the state changing only under the condition. So the thread that finishes the future and the first one that
+waits race for one slot of a dictionary. If the waiter wins, the state changes under its condition. If it loses, the
+future is finished before it has a condition.
 """
 
 import logging
@@ -24,7 +26,7 @@ _DONE = frozenset((FINISHED, CANCELLED, CANCELLED_AND_NOTIFIED))
 _CONDITION, _LATE_CONDITION, _FATE = "condition", "late condition", "fate"
 _TOO_LATE = object()
 _HELD_S = 0.25
-"""How long to wait for the condition of a future. A thread that runs holds it for much less."""
+"""The timeout for acquiring a future's condition. A running thread holds it for much less."""
 _log = logging.getLogger("concurrent.futures")
 
 
@@ -39,46 +41,46 @@ class QuickFuture(Future[Result]):
         self._waiters: list[Any] = []
         self._done_callbacks: list[Callable[[Future[Result]], object]] = []
         self._once: dict[str, Any] = {}
-        """What only one thread may decide: `setdefault` of a dictionary is atomic."""
+        """Decides races between threads: the first `setdefault` of a key wins, since that method is atomic."""
 
     @property
     def _condition(self) -> Condition:  # type: ignore[override]
         """The condition that functions of the base class and of `concurrent.futures` use."""
         found: Condition = self._once.get(_CONDITION) or self._once.setdefault(_CONDITION, Condition())
         if found is _TOO_LATE:
-            self._state = FINISHED  # The other thread may not have come to that.
+            self._state = FINISHED  # The finishing thread may not have set the state yet.
             found = self._once.get(_LATE_CONDITION) or self._once.setdefault(_LATE_CONDITION, Condition())
         return found
 
-    # -- for those who wait --------------------------------------------------------------------------------------------
+    # -- for the consumer ----------------------------------------------------------------------------------------------
 
     def done(self) -> bool:
-        """Return whether it has a result or an error, or was cancelled."""
+        """Return whether the future has a result or an error, or was cancelled."""
         return self._state in _DONE
 
     def cancelled(self) -> bool:
-        """Return whether it was cancelled."""
+        """Return whether the future was cancelled."""
         return self._state in (CANCELLED, CANCELLED_AND_NOTIFIED)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        """Return the error, or None if it has a result; wait for either if need be."""
+        """Wait until the future is done; return its error, or None if it has a result."""
         return self._exception if self._state == FINISHED else super().exception(timeout)
 
     def result(self, timeout: float | None = None) -> Result:
-        """Return the result, or raise the error; wait for it if need be."""
+        """Wait until the future is done; return its result, or raise its error."""
         if self._state == FINISHED and self._exception is None:
             result: Result = self._result
             return result
         return super().result(timeout)
 
     def add_done_callback(self, fn: Callable[[Future[Result]], object]) -> None:
-        """Have `fn` called with this future when it is done; at once if it is."""
+        """Call `fn` with this future when it is done; at once if it is done already."""
         self._done_callbacks.append(fn)
         if self._state in _DONE:
             self._call_back()
 
     def cancel(self) -> bool:
-        """Cancel it unless it has been started; return whether it is cancelled."""
+        """Cancel the future unless it has started; return whether it is cancelled."""
         if self._once.setdefault(_FATE, CANCELLED) != CANCELLED:
             return False
         condition = self._condition
@@ -89,10 +91,10 @@ class QuickFuture(Future[Result]):
         self._call_back()
         return True
 
-    # -- for the one who carries it out --------------------------------------------------------------------------------
+    # -- for the producer ----------------------------------------------------------------------------------------------
 
     def set_running_or_notify_cancel(self) -> bool:
-        """Start it, so that it cannot be cancelled any more; return False if it was cancelled before."""
+        """Mark the future as running, so that it cannot be cancelled; return False if it was cancelled before."""
         if self._once.setdefault(_FATE, RUNNING) == RUNNING:
             self._state = RUNNING
             return True
@@ -122,7 +124,7 @@ class QuickFuture(Future[Result]):
         elif condition.acquire(timeout=_HELD_S):
             self._tell_waiters(condition)
         else:
-            # Its holder may be in a signal handler, and wait there for another call, which this thread must serve.
+            # The condition's holder may be waiting in a signal handler for another call, which this thread must serve.
             threading.Thread(target=self._finish_later, args=(condition,), name="zraft-future", daemon=True).start()
             return
         if self._done_callbacks:
@@ -156,10 +158,10 @@ class QuickFuture(Future[Result]):
 
 
 class Wakeup(QuickFuture[None]):
-    """Ends one sleep, of a thread or of a task."""
+    """A one-shot event that wakes a sleeping thread or task."""
 
     def ring(self) -> None:
-        """End the sleep, unless it has ended. Any thread may do this."""
+        """Wake the sleeping thread or task. Thread-safe and idempotent."""
         if self._once.setdefault("rung", own := object()) is own:
             with suppress(InvalidStateError):  # The task that slept was cancelled.
                 self.set_result(None)

@@ -1,6 +1,6 @@
-"""Brings what the threads of a client have finished to an event loop, and wakes that once for many.
+"""Passes results from a client's threads to an asyncio event loop, with one wakeup for many results.
 
-`asyncio.wrap_future` wakes it for each, which takes longer than the rest of a call.
+`asyncio.wrap_future` wakes the loop for each result, which takes longer than the rest of a call.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ Result = TypeVar("Result")
 
 
 class Mailbox:
-    """The work that other threads have for one event loop."""
+    """A queue of callbacks that other threads post to one asyncio event loop."""
 
     _of_loops: ClassVar[weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, "Mailbox"]] = weakref.WeakKeyDictionary()
 
@@ -27,27 +27,27 @@ class Mailbox:
 
     @classmethod
     def here(cls) -> "Mailbox":
-        """Return that of the running loop."""
+        """Return the mailbox of the running event loop."""
         loop = asyncio.get_running_loop()
         return cls._of_loops.get(loop) or cls._of_loops.setdefault(loop, cls(loop))
 
     def post(self, work: Callable[[], object]) -> None:
-        """Have the loop call a function that is short and does not raise. Any thread may do this."""
+        """Schedule a callback on the event loop, from any thread. The callback must be short, and must not raise."""
         self._waiting.append(work)
-        if (loop := self._loop()) is None or loop.is_closed():  # So nobody waits.
+        if (loop := self._loop()) is None or loop.is_closed():  # No task can be waiting.
             self._waiting.clear()
         elif not self._is_rung:
             self._is_rung = True
-            with suppress(RuntimeError):  # It was closed just now.
+            with suppress(RuntimeError):  # The loop was closed just now.
                 loop.call_soon_threadsafe(self._empty)
 
     def _empty(self) -> None:
-        self._is_rung = False  # First, or what is posted just now could stay.
+        self._is_rung = False  # Reset first, or a callback posted just now could be left in the queue.
         while self._waiting:
             self._waiting.popleft()()
 
     def awaitable(self, future: Future[Result]) -> "asyncio.Future[Result]":
-        """Return a future of the loop with the same outcome. Cancelling one cancels the other."""
+        """Wrap a concurrent future in an asyncio future. Cancelling either cancels the other."""
         made: _Twin[Result] = _Twin()
         made.original = future
         future.add_done_callback(lambda _: self.post(partial(_copy, future, made)))

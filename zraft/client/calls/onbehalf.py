@@ -1,7 +1,7 @@
-"""Lets a gateway call the store for one of its users. The nodes then hold each call against the prefixes of that user.
+"""Lets a gateway call the store for one of its users. The nodes then check each call against that user's prefixes.
 
-It is a variable of the task, so that no route of a gateway can forget to pass it on. `AsyncClient` reads it. Changes reach a watch
-unchecked, so read its range first.
+The user is a context variable, so that no route of a gateway can forget to pass it on. `AsyncClient` reads it. The
+changes of a watch are not checked, so read the watched range first.
 """
 
 from collections.abc import Iterator

@@ -1,8 +1,8 @@
-"""Each operation is built once. Its blocking form, its future and its form for asyncio only wait differently.
+"""Derives the blocking, future and asyncio forms of a client method from one definition.
 
-A method marked with `operation` describes the work, and does none. Most work is one `Call`. Work of several steps, such as waiting for a
-lock, is a `Program`: a generator that yields calls and waits, and gets their results and errors. It runs in the thread or task that wants
-its result, so no work needs a thread of its own.
+A method marked with `operation` describes the work, and does none. Most work is one `Call`. Work of several steps, such
+as waiting for a lock, is a `Program`: a generator that yields calls and waits, and gets their results and errors. It
+runs in the thread or task that wants its result, so no work needs a thread of its own.
 """
 
 import functools
@@ -20,7 +20,7 @@ Parameters = ParamSpec("Parameters")
 
 
 class Wait(NamedTuple):
-    """A step of a program: wait for a future that is under way. It gets the result, or None if the time is over first."""
+    """A step of a `Program` that waits for a future. The program gets the result, or None on timeout."""
 
     future: Future[Any]
     seconds: float | None = None
@@ -33,7 +33,7 @@ Work = Call[Result] | Program[Result]
 def operation(
     build: Callable[Concatenate[Part, Parameters], Work[Result]],
 ) -> Callable[Concatenate[Part, Parameters], Result]:
-    """Turn a method that describes work into one that does it, and waits for the result."""
+    """Turn a method that returns a `Call` or `Program` into a blocking method that runs it and returns the result."""
 
     @functools.wraps(build)
     def blocking(self: Any, /, *arguments: Any, **options: Any) -> Any:
@@ -48,7 +48,7 @@ def operation(
 def submitting(
     blocking: Callable[Concatenate[Part, Parameters], Result],
 ) -> Callable[Concatenate[Part, Parameters], Future[Result]]:
-    """Return the twin of an `operation` of one call, which returns a future at once."""
+    """Return the ``submit_`` variant of a single-call `operation`, which returns a future instead of blocking."""
     build, shown = vars(blocking)["build"], inspect.signature(blocking)
 
     def submit(self: Any, /, *arguments: Any, **options: Any) -> Any:
@@ -61,12 +61,12 @@ def submitting(
 
 
 def described(method: Callable[Parameters, Result]) -> Callable[Parameters, Any]:
-    """Return the function that describes the `Work` of an `operation`, which is bound to its part."""
+    """Return the undecorated form of a bound `operation`, which builds its `Call` or `Program` without running it."""
     return functools.partial(method.build, method.__self__)  # type: ignore[attr-defined]
 
 
 def steps(method: Callable[Parameters, Result]) -> Callable[Parameters, Program[Result]]:
-    """Return an `operation` of some part as steps of another program: ``yield from steps(kv.get)("a")``."""
+    """Wrap a bound `operation` for use inside another `Program`: ``yield from steps(kv.get)("a")``."""
 
     def program(*arguments: Any, **options: Any) -> Program[Any]:
         work = described(method)(*arguments, **options)
@@ -76,4 +76,4 @@ def steps(method: Callable[Parameters, Result]) -> Callable[Parameters, Program[
 
 
 def read_nothing(result: bytes) -> None:
-    """Read the result of a command that says no more than that it was carried out."""
+    """Ignore a command's result: the `read` function for commands that return nothing."""

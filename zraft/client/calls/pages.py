@@ -1,4 +1,4 @@
-"""Reads a range of the store page by page, all as of the revision of the first. No I/O."""
+"""Reads a range of the store page by page, all as of the first page's revision. No I/O."""
 
 import msgspec
 
@@ -7,19 +7,19 @@ from zraft.machines.kv.commands import Field, Found, KeyValue, Range
 
 
 class Pages:
-    """The pages of one range. A node sorts only what fits on one page; more is read by key, and sorted here.
+    """Paginates one range query. A node sorts only what fits on one page; more is read by key, and sorted here.
 
     Attributes
     ----------
     next : Range or None
         The query for the next page; None after the last.
     is_unsorted : bool
-        Whether `found` needs all entries, to sort them. Otherwise `add` returns them as the result has them.
+        Whether `found` needs all entries, to sort them. Otherwise `add` returns them in their final order.
     """
 
     def __init__(self, query: Range, expired_ms: int = 0) -> None:
         self._expired_ms = expired_ms
-        """That of the first page; see `Found`."""
+        """Keys with a TTL deadline up to this time count as expired. Taken from the first page; see `Found`."""
         self._total: int | None = None
         """The `count` of the first page."""
         self._wanted = self._query = query
@@ -29,16 +29,16 @@ class Pages:
         self._count = 0
         self._more = False
         self._following: bytes | None = None
-        """Where the entries go on after the limit, if there are more."""
+        """The key at which the range continues after the limit, if there are more entries."""
 
     @property
     def count_max(self) -> int:
-        """How many entries all pages have at most; 0 before the first."""
+        """An upper bound on the number of entries in all pages; 0 before the first page."""
         count = 0 if self._first is None else self._first.count
         return min(count, self._query.limit or count)
 
     def add(self, page: Found) -> list[KeyValue]:
-        """Take the answer to `next`; return those of its entries that count."""
+        """Process the answer to the query `next`; return the page's entries that belong to the result."""
         query, page = self._query, self._as_of_first(page)
         if query.order != Field.KEY and page.more and not 0 < query.limit <= len(page.entries):
             changes = {"order": Field.KEY, "descending": False, "limit": 0, "keys_only": False}
@@ -76,7 +76,7 @@ class Pages:
         return msgspec.structs.replace(query, revision=revision, uncounted=True, limit=limit, **rest)
 
     def found(self, entries: list[KeyValue]) -> Found:
-        """Return all pages as one, with these entries."""
+        """Return the combined result of all pages, given the `entries` that `add` has returned."""
         assert self._first is not None, "called before the last page"
         if not self.is_unsorted:
             following = self._following if self._more else None

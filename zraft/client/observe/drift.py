@@ -33,7 +33,7 @@ def reports(answers: Answers) -> dict[NodeId, Report]:
 
 
 def local_reports(config: Config, answers: Answers) -> dict[NodeId, Report]:
-    """Return the settings of the nodes that this host has started with this file. Other hosts may have the same path."""
+    """Return the settings of the nodes started on this host with this file. Other hosts may have the same path."""
     found = {}
     for name, report in reports(answers).items():
         status, data = answers[name], os.path.join(report.settings["storage.directory"].value, name)
@@ -45,9 +45,9 @@ def local_reports(config: Config, answers: Answers) -> dict[NodeId, Report]:
 
 
 def file_warnings(config: Config, answers: Answers, *, shown: str | None = None) -> dict[NodeId, list[str]]:
-    """Return, for each node of this host, the keys in which it differs from its file.
+    """Return, for each node on this host, warnings about running settings that differ from its configuration file.
 
-    A variable that only replaces a default is no difference, unless the command shows another value for that section, `shown`.
+    A variable that only replaces a default is no difference, unless the command shows another value in section `shown`.
     """
     found, own = {}, settings_of(config) if shown else {}
     for name, report in local_reports(config, answers).items():
@@ -80,7 +80,7 @@ def _describe(key: str, runs: Setting, wanted: Setting, report: Report) -> str:
 
 
 def disagreements(answers: Answers) -> Iterator[str]:
-    """Yield a line for each setting that must agree, and in which members differ."""
+    """Yield a warning for each setting that must be equal on all members, but is not."""
     members = reports({name: each for name, each in answers.items() if each and not is_removed(each, answers.values())})
     for key in MUST_AGREE:
         values = by_text({name: [str(each.settings[key])] for name, each in members.items() if key in each.settings})
@@ -90,7 +90,10 @@ def disagreements(answers: Answers) -> Iterator[str]:
     cleans = {name: _has_script(each, "follower") for name, each in members.items() if _has_script(each, "leader")}
     if len({*cleans.values()}) > 1:
         lacking = " ".join(name for name in cleans if not cleans[name])
-        yield f"hooks.follower is missing on {lacking}, so nothing undoes the leader script there; set it as on the others"
+        yield (
+            f"hooks.follower is missing on {lacking}, so nothing undoes the leader script there; "
+            "set it as on the others"
+        )
 
 
 def _has_script(report: Report, event: str) -> bool:
@@ -99,7 +102,7 @@ def _has_script(report: Report, event: str) -> bool:
 
 
 def with_warnings(config: Config, answers: Answers) -> dict[NodeId, Status | None]:
-    """Return the statuses with all drift among their warnings."""
+    """Return the nodes' statuses, with warnings about configuration drift added."""
     own, common = file_warnings(config, answers), list(disagreements(answers))
     return {
         name: each and msgspec.structs.replace(each, warnings=[*each.warnings, *own.get(name, ()), *common])

@@ -1,8 +1,8 @@
 """The elections of a cluster, merged from the log and from what the nodes have recorded.
 
-The log has every election whose winner could commit an entry. The event file of a node has all its own candidacies, and its votes for other
-nodes. Only there are candidacies that were lost, or whose winner could commit nothing. The result depends only on the events found, not on
-their order.
+The log has every election whose winner could commit an entry. The event file of a node has all its own candidacies, and
+its votes for other nodes. Only these files have the candidacies that were lost, or whose winner could commit nothing.
+The result depends only on the events found, not on their order.
 """
 
 from collections.abc import Iterable
@@ -25,8 +25,10 @@ class Candidacy(msgspec.Struct, frozen=True):
 
     node: NodeId
     outcome: str
-    """won; timeout (no majority answered in time), refused, another_leads or higher_term; unknown if the node did not
-    report it."""
+    """How the candidacy ended: won, timeout, refused, another_leads, higher_term or unknown.
+
+    ``timeout`` means that no majority answered in time, and ``unknown`` that the node did not report the end.
+    """
     votes_for: tuple[NodeId, ...] = ()
     """The nodes that had granted their vote when the candidacy ended. If the end is unknown, as the voters report."""
     votes_against: tuple[NodeId, ...] = ()
@@ -47,19 +49,11 @@ class ElectionRecord(msgspec.Struct, frozen=True):
     leader: NodeId | None
     """The winner; None if no winner is known."""
     candidacies: tuple[Candidacy, ...]
-    """Ordered by the names of the candidates."""
+    """The candidacies of the term, ordered by the names of the candidates."""
 
 
 def merged_elections(won: Iterable[commands.Election], events: Iterable[Event]) -> list[ElectionRecord]:
-    """Return the elections of all terms with any record, oldest first.
-
-    Parameters
-    ----------
-    won
-        The elections in the log.
-    events
-        Events of the nodes, in any order.
-    """
+    """Merge the elections in the log (`won`) with the nodes' unordered events; return one per term, oldest first."""
     terms: dict[Term, dict[NodeId, Candidacy]] = {}
     votes: list[tuple[_VoteAnswered, Event]] = []
     for event in events:

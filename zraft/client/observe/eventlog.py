@@ -34,25 +34,25 @@ CONNECT_S = 0.8
 BUSY_S = 0.05
 """The pause before a node that was too busy to answer is asked again."""
 REPEAT_S = 2.0
-"""`follow` repeats a question that is not answered within this time."""
+"""The timeout after which `follow` repeats an unanswered request for events."""
 Show = Callable[[list[Event]], None]
 
 
 class Records(Protocol):
-    """What this machine has recorded, for when a node cannot be asked."""
+    """Reads the event files on this host, as a fallback for nodes that cannot be asked."""
 
     def former(self, nodes: Iterable[NodeId]) -> list[NodeId]:
-        """Return the removed nodes of which something is recorded: those among `nodes`, or all if these are all present ones."""
+        """Return the removed nodes that have records: those in `nodes`, or all if `nodes` has every current node."""
 
     def of_processes(self, nodes: Iterable[NodeId]) -> list[Event]:
         """Return what the supervisor has recorded about the processes of these nodes."""
 
     def of_node(self, node: NodeId, kinds: Sequence[str], since_ms: int) -> list[Event] | None:
-        """Return the events that a node has recorded; None if they are not on this machine."""
+        """Return the events that a node has recorded; None if its files are not on this host."""
 
 
 class Past(NamedTuple):
-    """The result of `read_past`."""
+    """The recorded events that `read_past` has collected, and the nodes that did not answer."""
 
     streams: list[list[Event]]
     """The events of each reading that found any, in the order in which the node recorded them."""
@@ -82,22 +82,10 @@ def read_past(
     timeout_s: float = 5.0,
     keyring: Keyring | None = None,
 ) -> Past:
-    """Read the events that nodes have recorded so far.
+    """Read the events that nodes have recorded so far, from their client `endpoints`.
 
-    Parameters
-    ----------
-    cluster_id
-        The id of the cluster.
-    endpoints
-        The client endpoint of each node to ask.
-    kinds
-        Only events of these kinds; empty for all.
-    since_ms
-        Only events from this time on, in milliseconds since 1970.
-    timeout_s
-        How long to wait for each answer of a connected node.
-    keyring
-        The keys with which to connect.
+    Empty `kinds` means all kinds. `since_ms` is in milliseconds since 1970. `timeout_s` applies to each answer of a
+    connected node.
 
     Raises
     ------
@@ -126,7 +114,7 @@ def read_past(
 
 
 def completed(past: Past, records: Records, nodes: Iterable[NodeId], kinds: Sequence[str], since_ms: int) -> Past:
-    """Add what this machine has recorded: the events of silent and removed nodes, and what the supervisor says of all nodes."""
+    """Return `past` with this host's records added: the events of silent and removed nodes, and of the supervisor."""
     streams, silent, former = list(past.streams), [], records.former(nodes)
     for node in [*past.silent, *former]:
         found = records.of_node(node, kinds, since_ms)
@@ -149,18 +137,10 @@ def follow(
     show: Show,
     of_joined: "Callable[[NodeId], list[Reading]]" = lambda node: [],
 ) -> None:
-    """Show new events, starting from the positions of `readings`. Returns only by an exception, such as `ClusterReplaced`.
+    """Pass new events to `show` for ever, like ``tail -f``, starting at the positions of `readings`, which advance.
 
-    Parameters
-    ----------
-    config
-        The configuration with the nodes' endpoints.
-    readings
-        The files to follow, as in `Past.readings`. Their positions advance.
-    show
-        Called with new events of one node, in order.
-    of_joined
-        Returns the files to follow of a node that joins later.
+    Each call of `show` gets events of one node, in order. `of_joined` returns the readings for a node that joins later.
+    The function ends only by an exception, such as `ClusterReplaced`.
     """
     files: dict[NodeId, list[FollowedFile]] = {}
     for reading in readings:
@@ -202,18 +182,9 @@ def _with_sort_key(stream: Iterable[Event]) -> Iterator[tuple[tuple[int, NodeId,
 
 
 class Reading:
-    """A position in one of the two event files of a node: the heartbeats, or all other events.
+    """A cursor in one of the two event files of a node: the heartbeats, or all other events.
 
-    Parameters
-    ----------
-    node
-        The node that recorded the events.
-    heartbeats
-        Whether to read the file of heartbeats.
-    kinds
-        Only events of these kinds; empty for all.
-    since_ms
-        Only events from this time on, in milliseconds since 1970.
+    It returns only events of `kinds` (empty for all), from `since_ms` on, in milliseconds since 1970.
     """
 
     def __init__(self, node: NodeId, *, heartbeats: bool, kinds: Sequence[str] = (), since_ms: int = 0) -> None:
@@ -251,7 +222,7 @@ class Reading:
         return [event for line in page.events if (event := self._decode_new(line)) is not None]
 
     def selects(self, event: Event) -> bool:
-        """Whether this file contains such an event, and this reading would return it."""
+        """Return whether an event belongs in this reading's file, and passes its filters."""
         if event.node != self.node or (event.kind == "heartbeat") is not self.heartbeats:
             return False
         return (
@@ -290,7 +261,7 @@ def readings(node: NodeId, kinds: Sequence[str], since_ms: int) -> list[Reading]
 
 
 class _PastReader:
-    """Reads the files of one node to the end, one question at a time."""
+    """Reads the event files of one node to the end, one request at a time."""
 
     def __init__(self, channel: Channel, readings: list[Reading], timeout_s: float) -> None:
         self.channel = channel
@@ -299,9 +270,9 @@ class _PastReader:
         self.streams: list[list[Event]] = [[] for _ in readings]
         """The events found by each reading."""
         self._at = 0
-        """Index of the reading under way; the number of readings when all are complete."""
+        """Index of the current reading; the number of readings when all are complete."""
         self._id: int | None = None
-        """Id of the question under way; None if the node was too busy to answer, and the question is to be repeated."""
+        """Id of the request in flight; None if the node was too busy to answer, and the request must be repeated."""
         self.deadline = 0.0
         """When to give up the node, or to repeat the question."""
         self.is_silent = False
@@ -339,7 +310,7 @@ class _PastReader:
 
 
 class FollowedFile:
-    """A reading that is repeated whenever its file may have new events."""
+    """Tails one event file of a node: reads on whenever the file may have new events."""
 
     def __init__(self, reading: Reading) -> None:
         self.reading = reading
@@ -348,9 +319,9 @@ class FollowedFile:
         self._may_have_more = True
         """Whether the file may have new events since the last question."""
         self.question_id: int | None = None
-        """The question under way."""
+        """The id of the request in flight, if any."""
         self.deadline = math.inf
-        """When to repeat the question; infinite if none is under way."""
+        """When to repeat the request; infinite if none is in flight."""
         self._unread_when_asked: list[tuple[str, int]] = []
         """Events that were in `unread` before the question. If the answer lacks one, no file has it."""
 
@@ -369,16 +340,16 @@ class FollowedFile:
         found = [
             event for reply in heard.replies if reply.id == self.question_id for event in self.answered(reply, now)
         ]
-        if heard.has_connected:  # The question under way may be lost.
+        if heard.has_connected:  # The request in flight may be lost.
             self.question_id, self.deadline = None, math.inf
         return found
 
     def is_due(self, now: float) -> bool:
-        """Whether to send a question now."""
+        """Return whether to ask the node for new events now."""
         return now >= self.deadline or (self._may_have_more and self.deadline == math.inf)
 
     def asked(self, id: int | None, now: float) -> None:
-        """Record that a question was sent, or with None that it could not be."""
+        """Record that the request `id` was sent, and start its timeout; `id` is None if sending failed."""
         if self.question_id is None:
             self._unread_when_asked = list(self.unread)
         self.question_id, self._may_have_more, self.deadline = id, False, now + REPEAT_S

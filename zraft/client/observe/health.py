@@ -1,4 +1,4 @@
-"""Asks the node of this machine whether it works, and whether it can serve a read. Other nodes and the name are not asked."""
+"""Liveness and readiness probes for the node on this host. They use neither other nodes nor DNS discovery."""
 
 import time
 from collections.abc import Callable
@@ -17,15 +17,15 @@ from zraft.wire.requests import From, Hello, Outcome, Queries, Reply, Request, S
 from zraft.wire.splitbrain import SPLIT_BRAIN
 
 AGAIN_S = 0.1
-"""Pause before a question is repeated."""
+"""The pause before a failed probe is retried."""
 ATTEMPT_MAX_S = 2.0
-"""A node that has been restarted meanwhile has lost the question."""
+"""The longest wait for one answer before a retry, since a node that has restarted has lost the request."""
 EMPTY_READ = partial(Queries, machine="kv", queries=[], source=From.ANY)
 """Makes a read without queries, which still has to be confirmed by a quorum."""
 
 
 def trouble(status: Status) -> str:
-    """Return why a node does not work; empty if it does."""
+    """Return why a node is unhealthy; empty if it is healthy."""
     return "" if status.healthy else f"{status.node}: its event loop, its disk or its guard does not answer in time"
 
 
@@ -37,7 +37,7 @@ def why_not_ready(status: Status) -> str:
 
 
 def node_here(config: Config) -> NodeId:
-    """Return which listed node has its data, or else its address, on this machine; raise `ConfigError` unless it is just one."""
+    """Return the configured node with its data, or else its address, on this host; `ConfigError` unless unique."""
     known = [each.id for each in config.nodes]
     found = [node for node in known if config.data_directory(node).is_dir()]
     if len(found) != 1:
@@ -49,7 +49,7 @@ def node_here(config: Config) -> NodeId:
 
 
 def _is_here(node: Node) -> bool:
-    """Return whether this machine has the address of a node."""
+    """Return whether a node's peer address belongs to this host."""
     if not sockets.is_tcp(node.peer):
         return True
     endpoint = names.numeric(node.peer)
@@ -57,9 +57,9 @@ def _is_here(node: Node) -> bool:
 
 
 def check(config: Config, node: NodeId | None, *, ready: bool, timeout_s: float) -> str:
-    """Wait until a node works, or with `ready` until a linearizable read through it succeeds; return a line that says so.
+    """Wait until a node is healthy, or with `ready` until it serves a linearizable read; return a line to print.
 
-    `node` is None for a replica that is found by a name.
+    `node` is None for a replica that is found by DNS discovery.
 
     Raises
     ------
@@ -77,7 +77,7 @@ def check(config: Config, node: NodeId | None, *, ready: bool, timeout_s: float)
 
 
 class _Probe:
-    """The questions to one node; each raises `Unavailable` for a bad answer, or for none."""
+    """The health checks of one node; each raises `Unavailable` for a bad answer or a timeout."""
 
     def __init__(self, config: Config, node: NodeId | None, until: float) -> None:
         self.until = until

@@ -26,7 +26,7 @@ ELECTION_S = 1.0
 SETTLING_MS = 300
 """How long `Leadership` waits at first for all nodes to answer. The first answer may name an older leader."""
 SILENT_MS = 2_500
-"""A node publishes its status every second. After this long without one, it is asked, and again as often."""
+"""How long a node may be silent before it is polled, and the polling interval. Nodes publish a status every second."""
 _PAUSE_S = 0.02
 
 
@@ -36,20 +36,13 @@ class Leader(NamedTuple):
     node: NodeId
     term: int
     endpoint: str
-    """Its client endpoint; empty if the configuration does not have the node."""
+    """The leader's client endpoint; empty if the configuration does not have the node."""
 
 
 def find_leader(config: Config, within_s: float = ELECTION_S, *, newer_than: int = 0) -> Leader | None:
     """Return the leader that has committed an entry and is followed by a majority; None if there is none in time.
 
-    Parameters
-    ----------
-    config
-        The configuration with the nodes' endpoints.
-    within_s
-        How long to ask again while there is no leader.
-    newer_than
-        Ignore leaders of this term and older ones.
+    Polls for up to `within_s`, and ignores leaders of terms up to `newer_than`.
 
     Raises
     ------
@@ -115,24 +108,17 @@ def _ask_all(config: Config) -> tuple[Config, Mapping[NodeId, Status | None]]:
     config, answers = ask_all(config)
     if not any(answers.values()):
         raise Unavailable(
-            f"no node of {config.cluster.name} answers ({config.source}); start the cluster with zraft cluster up, or see"
-            " zraft cluster status"
+            f"no node of {config.cluster.name} answers ({config.source}); "
+            "start the cluster with zraft cluster up, or see zraft cluster status"
         )
     return config, answers
 
 
 class Leadership(Subscriptions):
-    """Watches all nodes, and reports each new leader.
+    """Watches all nodes, including those that join later, and reports each new leader.
 
     Nodes may start and stop at any time. All sockets reconnect without limit. A node is asked for its status after each
-    new connection, and when it has been silent for a while.
-
-    Parameters
-    ----------
-    config
-        The configuration with the nodes' endpoints. Nodes that join later are watched too.
-    now_ms
-        The time on a monotonic clock.
+    new connection, and when it has been silent for a while. Times are on a monotonic clock.
     """
 
     def __init__(self, config: Config, now_ms: float) -> None:
@@ -145,19 +131,19 @@ class Leadership(Subscriptions):
         """The highest term of each node that has reported one."""
         self._terms_when_asked: dict[NodeId, int] = {}
         self._forgetful: set[NodeId] = set()
-        """Nodes that contradict what was reported before, as only those do that have lost their data."""
+        """Nodes whose term or leader contradicts earlier reports, which shows that they have lost their data."""
         self._settled_at = now_ms + SETTLING_MS
         """When to report a leader even if not all nodes have answered."""
         self._newest: tuple[int, NodeId] = (0, "")
         """The newest term that has a leader, and the leader."""
         self._named_at = now_ms
-        """When that became known."""
+        """When a node first reported the newest leader."""
         self._reported_term = 0
 
     def deadline(self, now_ms: float) -> float:
         """Return when to call `take` even if no socket is readable."""
         ask_at = min(self._ask_at.get(node, now_ms) for node in self.nodes)
-        if self.config.discovery.dns is not None:  # A survey wakes nobody.
+        if self.config.discovery.dns is not None:  # A finished lookup does not wake the poller.
             ask_at = min(ask_at, now_ms + SETTLING_MS)
         if any(each.is_failing for each in self.nodes.values()):
             ask_at = min(ask_at, now_ms + RENEW_S * 1_000)
@@ -198,13 +184,13 @@ class Leadership(Subscriptions):
         return Leader(leader, term, endpoint_of(self.config, leader))
 
     def _may_have_moved(self, now_ms: float) -> bool:
-        """Return whether to wait for a word from a leader that is found by a name. Until then its address may be an old one."""
+        """Return whether to wait until the new leader itself reports: with DNS discovery, its address may be stale."""
         term, leader = self._newest
         is_unheard = self._terms.get(leader, 0) < term and now_ms < self._named_at + SILENT_MS
         return is_unheard and self.config.discovery.dns is not None
 
     def _note(self, node: NodeId, data: object, lowest_term: int, now_ms: float) -> None:
-        """Take in a status or a `role` event. The node was in `lowest_term` before it made that."""
+        """Record the term and leader in a status or `role` event. A term below `lowest_term` indicates data loss."""
         try:
             report = msgspec.convert(data, _Report)
         except msgspec.ValidationError:

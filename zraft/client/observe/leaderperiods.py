@@ -1,7 +1,7 @@
 """When each leadership really ended, and why, from what nodes and supervisor have recorded.
 
-The log has every leader, and when the next one was elected. Between the two there may have been no leader for a long time. The events tell more:
-those of the leader, of its successor, and of the supervisor about the leader's process.
+The log has every leader, and when the next one was elected. Between the two there may have been no leader for a long
+time. The events tell more: those of the leader, of its successor, and of the supervisor about the leader's process.
 """
 
 from bisect import bisect_right
@@ -18,7 +18,7 @@ from zraft.wire.events import Event
 PERIOD_KINDS = ["candidacy", "vote", "role", "hook", "transfer", "stopping", "started", "fault", "process"]
 """The kinds of events from which `leader_periods` learns."""
 SLACK_MS = 1_000
-"""Clocks of different machines may differ by so much."""
+"""The assumed maximum clock skew between hosts."""
 AT_ONCE_MS = 2_000
 """A leader that was paused finds out within this time that it no longer leads."""
 STOPPING_MS = 60_000
@@ -41,13 +41,13 @@ class LeaderPeriod(NamedTuple):
     term: Term
     node: NodeId
     from_ms: int
-    """When it was elected, in milliseconds since 1970."""
+    """When the node was elected, in milliseconds since 1970."""
     to_ms: int | None
-    """When it ceased to lead; None while it leads."""
+    """When the node ceased to lead; None while it leads."""
     why: str
-    """Why it ended, as text; empty while it leads."""
+    """Why the leadership ended, as text; empty while the node leads."""
     confirmed: Leadership | None = None
-    """What the log says of it; None if that could not be read."""
+    """The replicated log's record of this leadership; None if the log could not be read."""
 
 
 class _Won(NamedTuple):
@@ -71,12 +71,8 @@ class _Clue(NamedTuple):
 def leader_periods(leaders: Sequence[Leadership], events: Iterable[Event]) -> list[LeaderPeriod]:
     """Return when each leader led, oldest first.
 
-    Parameters
-    ----------
-    leaders
-        The leaders in the log, oldest first; empty if it cannot be read.
-    events
-        What nodes and supervisor have recorded, in any order.
+    `leaders` come from the log, oldest first, and are empty if it cannot be read. `events` are those of nodes and
+    supervisor, in any order.
     """
     ordered = sorted(events, key=lambda event: event.wall_ms)
     won = _winners(leaders, ordered)
@@ -169,14 +165,7 @@ def _period(won: _Won, following: _Won | None, clues: Sequence[_Clue]) -> Leader
 def _end(clues: Sequence[_Clue], until: float, following: _Won | None) -> _Clue | None:
     """Return when and why a leadership ended; None if it has not.
 
-    Parameters
-    ----------
-    clues
-        What is known, the earliest first.
-    until
-        When the next leader was elected; infinite if there is none.
-    following
-        The next leader.
+    `clues` are ordered by time. `until` is when the next leader, `following`, was elected; infinite if there is none.
     """
     timely = [clue for clue in clues if clue.at_ms <= until + SLACK_MS]
     newest = {clue.kind: clue for clue in timely}

@@ -1,7 +1,8 @@
 """Subscribes to the events of the nodes of a cluster, also of those that join later.
 
-`Sources`, for ``zraft monitor``, delivers each event once, in order, and past ones first. After each connection it asks the
-node for its recent events. These include the events published before the subscription was in place. `Feed` merges the two.
+`Sources`, for ``zraft monitor``, delivers each event once, in order, and past ones first. After each connection it asks
+the node for its recent events. These include the events published before the subscription was in place. `Feed` merges
+the two.
 """
 
 import math
@@ -34,37 +35,30 @@ if TYPE_CHECKING:
 PATIENCE_MS = 100
 """How long to hold back events while waiting for past ones: each event should be shown within 200 ms."""
 ASK_EVERY_MS = 1_000
-"""The shortest time between questions about gaps, so that a slow subscriber does not put load on the node."""
+"""The minimum interval between requests for missed events, so that a slow subscriber does not load the node."""
 
 
 class Subscriptions:
-    """The subscriptions to several nodes.
+    """The subscriptions to the events of several nodes, limited to `kinds` unless that is empty.
 
-    Parameters
-    ----------
-    config
-        The configuration with the nodes' endpoints.
-    nodes
-        The nodes to subscribe to. If they are all nodes of `config`, those that join later are added.
-    kinds
-        Only events of these kinds; empty for all. Nodes that join are named in `status` events.
+    If `nodes` are all nodes of `config`, nodes that join later are added. They are learned from `status` events.
     """
 
     def __init__(self, config: Config, nodes: Iterable[NodeId], kinds: Collection[str]) -> None:
         self.config = config
-        """With the nodes that have joined."""
+        """The cluster's configuration, extended by the nodes that have joined since."""
         use_own_nodes(config)
         self._connector = Connector("subscriber", config.cluster_id, keyring_of(config))
         self._kinds = set(kinds)
         self.nodes: dict[NodeId, Subscription] = {}
         self._announced: dict[NodeId, Node] = {}
-        """The members as statuses named them when their subscriptions began; the configuration may have other ways to them."""
+        """Each member's announced endpoints when its subscription began. The configuration may have other addresses."""
         self.poller = zmq.Poller()
         """Polls all sockets. The user may register others."""
         wanted = [config.node(name) for name in nodes]
         self._adds_joined = len(wanted) == len(config.nodes)
         self._lookups: LookupReader | None = None
-        """None unless the nodes are found by a name."""
+        """The reader of DNS discovery's results; None if the configuration lists the nodes."""
         if config.discovery.dns is not None:
             from zraft.discovery.finding import lookups_for  # noqa: PLC0415 - most clusters list their nodes
 
@@ -94,7 +88,7 @@ class Subscriptions:
         return found
 
     def check_cluster(self) -> None:
-        """Raise `ClusterReplaced` if another cluster answers in place of this one, and `KeyRefused` if none lets it in."""
+        """Raise `ClusterReplaced` if another cluster answers, and `KeyRefused` if the nodes refuse the client's key."""
         if self._lookups is not None and isinstance(self._lookups.trouble, ClusterReplaced | KeyRefused):
             raise self._lookups.trouble.with_traceback(None)
         check_cluster([each.questions for each in self.nodes.values()])
@@ -107,7 +101,7 @@ class Subscriptions:
             raise KeyRefused(why) from error
 
     def meet(self, statuses: Iterable[object]) -> None:
-        """Subscribe to the members in these undecoded statuses that are new, have moved, or have joined again at other endpoints."""
+        """Subscribe to the members in these undecoded statuses that are new, or have changed their endpoints."""
         for status in statuses if self._adds_joined else ():
             with suppress(msgspec.ValidationError):  # From another version of zraft.
                 told = msgspec.convert(status, _Members)
@@ -129,10 +123,10 @@ class Subscriptions:
         self._subscribe(node)
 
     def _follow_lookups(self, lookups: "LookupReader") -> None:
-        """Subscribe to the members that a new survey shows, and leave those that have left."""
+        """Subscribe to the members that a new DNS lookup has found, and unsubscribe from those that have left."""
         lookups.resolver.look()
         if (found := lookups.read()) is not None and self._adds_joined:
-            from zraft.discovery.members import node_of  # noqa: PLC0415 - as above
+            from zraft.discovery.members import node_of  # noqa: PLC0415 - most clusters list their nodes
 
             self._meet_nodes([node_of(self.config, node) for node in found.members])
             for node in found.gone(self.nodes):
@@ -166,18 +160,18 @@ class _Members(msgspec.Struct):
 
 
 class Delivery(NamedTuple):
-    """Events to process now."""
+    """A batch of one node's events that a `Feed` has put in order and released."""
 
     events: list[Event]
-    """Oldest first."""
+    """The delivered events, oldest first."""
     hidden: int
     """How many of the first events are older than the requested tail. They update the table and are not shown."""
     lost: int
-    """How many events are missing before or between these, for good."""
+    """How many events before or within this batch are lost for good."""
 
 
 class News(NamedTuple):
-    """A delivery, and the node that it comes from."""
+    """A batch of events, and the node that it comes from."""
 
     node: NodeId
     delivery: Delivery
@@ -200,7 +194,7 @@ class Sources(Subscriptions):
 
     @property
     def misdirected(self) -> dict[NodeId, NodeId]:
-        """For each node at whose address another one answers: that other one."""
+        """Maps each node at whose address the wrong node answers to the id of that wrong node."""
         mistakes = {node: each.questions.mistake for node, each in self.nodes.items()}
         return {node: each.reached for node, each in mistakes.items() if isinstance(each, Misdirected)}
 
@@ -266,7 +260,7 @@ class Feed:
         self.wants_recent = False
         """Whether to ask the node for its recent events. The user of the feed does so and clears this."""
         self.deadline: float | None = None
-        """When to stop waiting for the answer."""
+        """When to stop waiting for the node's recent events, and deliver the events held back."""
         self._asked_at = -float("inf")
         self._boot: str | None = None
         """The current process of the node. Its sequence numbers start from 1."""
@@ -343,10 +337,7 @@ class Feed:
     def _release(self, answered: Sequence[int] = ()) -> Delivery:
         """Deliver all events that are held back.
 
-        Parameters
-        ----------
-        answered
-            The sequence numbers in the node's answer, if an answer caused this delivery.
+        `answered` has the sequence numbers in the node's answer, if an answer caused this delivery.
         """
         numbers = sorted(self._held)
         events = [self._held[number] for number in numbers]

@@ -1,7 +1,7 @@
-"""How a cluster is, in one or two sentences: who leads, how many nodes may still fail, and what to do now.
+"""Summarizes a cluster's health in one or two sentences: who leads, how many nodes may still fail, and what to do.
 
-Every place that says so calls `judge`. It knows only its arguments: what the nodes say of themselves, and what the supervisor says of their
-processes.
+Every display of the cluster's health calls `judge`. That is a pure function of the nodes' statuses, and of the
+supervisor's view of their processes.
 """
 
 import math
@@ -23,20 +23,24 @@ from zraft.wire.scriptlease import ScriptRun
 
 _DIRECTORIES = re.compile(r"(?<![\w/])/(?:[^\s/:;]+/)+")
 _CANNOT_RUN = ("cannot be run", "exit code 126", "exit code 127")
-"""The endings by which a node up to 0.10 shows `ScriptRun.is_broken`."""
+"""The values of `ScriptRun.ending` that mean "cannot be run" on nodes up to 0.10, which lack `ScriptRun.is_broken`."""
 
 
 class Level(StrEnum):
-    """How good the state of a cluster is."""
+    """The overall health level of a cluster."""
 
     OK = "OK"
     """All voters are up, and the leader script does its work."""
     DEGRADED = "DEGRADED"
-    """The cluster serves, but a voter is not up or not healthy, nodes differ, addresses conflict, or only others have a leader script."""
+    """The cluster serves, but needs attention.
+
+    A voter is not up or not healthy, nodes differ, addresses conflict, or only other nodes than the leader have a
+    leader script.
+    """
     FAILING = "FAILING"
     """The cluster serves, but its leader script fails."""
     NO_LEADER = "NO LEADER"
-    """Nothing can be written."""
+    """The cluster has no leader with a quorum, so nothing can be written."""
     SPLIT_BRAIN = splitbrain.SPLIT_BRAIN
     """Two generations of the cluster serve, so two leader scripts run, and the data diverges."""
 
@@ -45,16 +49,16 @@ class ProcessState(NamedTuple):
     """What the supervisor says of the process of a node."""
 
     state: str
-    """running, paused, stopped, backoff or failed; in the monitor also restarting."""
+    """The process's state: running, paused, stopped, backoff or failed; in the monitor also restarting."""
     reason: str = ""
-    """Why it does not run."""
+    """Why the node's process is not running."""
 
 
 Processes = Mapping[NodeId, ProcessState]
 
 
 class Verdict(NamedTuple):
-    """How a cluster is."""
+    """The summary of a cluster's health: a level, a description and advice."""
 
     level: Level
     text: str
@@ -68,7 +72,7 @@ class Verdict(NamedTuple):
         return self.level not in (Level.NO_LEADER, Level.SPLIT_BRAIN)
 
     def lines(self) -> list[str]:
-        """Return one line, or two."""
+        """Format the verdict for display: a line with level and text, and a second line if there is advice."""
         return [f"{self.level}  {self.text}", *([f"    {self.advice}"] if self.advice else [])]
 
 
@@ -80,20 +84,11 @@ def judge(
     before: NodeId | None = None,
     leaderless_s: float | None = None,
 ) -> Verdict:
-    """Return how a cluster is.
+    """Summarize the health of a cluster from its nodes' statuses, which are None for nodes that do not answer.
 
-    Parameters
-    ----------
-    statuses
-        What each node says; None for a node that does not answer.
-    processes
-        What the supervisor says of the processes of the nodes, if there is one.
-    members
-        The members of the cluster, if they are known from elsewhere; else those that the most advanced node reports.
-    before
-        The leader before the present one, if that is news.
-    leaderless_s
-        For how long there has been no leader, if that is known.
+    `processes` is the supervisor's view, if there is a supervisor. `members` defaults to those that the most advanced
+    node reports. `before` is the previous leader, if the change is worth showing. `leaderless_s` is how long there has
+    been no leader, if that is known.
     """
     if sides := split_brain(statuses):
         return Verdict(Level.SPLIT_BRAIN, splitbrain.summary(sides), splitbrain.advice(sides))
@@ -138,7 +133,7 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
 
 
 def _about_stalled(nodes: VoterCount, names: Iterable[NodeId]) -> str:
-    """Return why the first of these nodes that answers is not up, and what to do; empty if all are up."""
+    """Return the stall reason of the first stalled node among `names`, with advice; empty if none is stalled."""
     name = next((name for name in names if name in nodes.stalled), None)
     if name is None:
         return ""
@@ -160,7 +155,7 @@ def _about_learners(nodes: VoterCount) -> str:
 
 
 def _with_conflicts(verdict: Verdict, nodes: VoterCount) -> Verdict:
-    """Return the verdict with the first conflict as its advice, if there is one: that is the cause."""
+    """Return the verdict with the first address conflict, if any, as its advice: a conflict is the root cause."""
     known = nodes.known.values()
     first = next((each.conflicts[0] for each in known if each.conflicts and not is_removed(each, known)), None)
     if first is None:
@@ -169,7 +164,10 @@ def _with_conflicts(verdict: Verdict, nodes: VoterCount) -> Verdict:
 
 
 def _with_nodes_out(verdict: Verdict, nodes: VoterCount) -> Verdict:
-    """Return the verdict with advice for the first node that stays out, unless another side needs advice more."""
+    """Add the nodes that refuse to take part (`Status.stays_out`) to the verdict.
+
+    The first such node's advice replaces the verdict's, unless there is another problem and none of them is a voter.
+    """
     out = [each for each in nodes.known.values() if each.stays_out]
     if not out:
         return verdict
@@ -180,13 +178,13 @@ def _with_nodes_out(verdict: Verdict, nodes: VoterCount) -> Verdict:
 
 
 def _with_strangers(verdict: Verdict, statuses: Iterable[Status | None]) -> Verdict:
-    """Return the verdict with other advice if sides serve that are not known to be related, as after a second bootstrap."""
+    """Add a warning to the verdict if unrelated clusters with one id have leaders, as after a second bootstrap."""
     leaders = {each.generation: each.node for each in statuses if each is not None and each.leader == each.node}
     if len(leaders) <= 1:
         return verdict
     advice = (
-        f"{' and '.join(leaders.values())} lead different clusters with one id, and each runs the leader script; stop the"
-        " nodes of the wrong one, and join them again: see zraft help backup"
+        f"{' and '.join(leaders.values())} lead different clusters with one id, and each runs the leader script; "
+        "stop the nodes of the wrong one, and join them again: see zraft help backup"
     )
     return Verdict(Level.DEGRADED if verdict.level is Level.OK else verdict.level, verdict.text, advice)
 
@@ -204,7 +202,7 @@ def _with_differences(verdict: Verdict, nodes: VoterCount) -> Verdict:
 
 
 def _with_addresses(verdict: Verdict, nodes: VoterCount) -> Verdict:
-    """Return the verdict with other advice if something is wrong, and nodes get each other's messages: that is the cause."""
+    """Replace the advice of a bad verdict if nodes get each other's messages: wrong addresses are the root cause."""
     mistakes = [f"{other} leads to {name}" for name, status in nodes.known.items() for other in status.mistaken_for]
     if not mistakes or verdict.level is Level.OK:
         return verdict
@@ -258,7 +256,7 @@ def _failing(nodes: VoterCount, processes: Processes, leader: Status) -> Verdict
 
 
 def _is_broken(run: ScriptRun) -> bool:
-    """Whether the node of this run does not try again until it is restarted."""
+    """Return whether the leader script cannot be run at all, so that its node does not retry until a restart."""
     return run.state == "failed" and (run.ending.startswith(_CANNOT_RUN) if run.is_broken is None else run.is_broken)
 
 
@@ -284,12 +282,15 @@ def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float
         if nodes.spare < 0 and not _is_deposed_soon(nodes):
             advice = _joined(_about_stalled(nodes, answering), _to_start(nodes, processes))
         elif not processes and (unseen := _unseen_leader(nodes)):
-            advice = f"the others follow {unseen}, which does not answer here; if this lasts, check its client endpoint and firewall"
+            advice = (
+                f"the others follow {unseen}, which does not answer here; "
+                "if this lasts, check its client endpoint and firewall"
+            )
     return Verdict(Level.NO_LEADER, f"{since}Nothing can be written.  {text}", advice)
 
 
 def _is_deposed_soon(nodes: VoterCount) -> bool:
-    """Whether a majority answers that is only cut off from a leader. It elects another one."""
+    """Return whether a majority answers and is at worst cut off from the leader, so that it will elect another."""
     able = [
         name for name in nodes.answering if nodes.stalled.get(name) in (None, ARRIVING, CUT_OFF, StallReason.UNHEARD)
     ]
@@ -330,13 +331,13 @@ def _to_start(nodes: VoterCount, processes: Processes) -> str:
 
 
 def _needed(nodes: VoterCount, down: list[NodeId]) -> list[NodeId]:
-    """Return as many of these nodes as a majority needs; all, if they are too few."""
+    """Return as many of the `down` nodes as must start to restore a quorum; all, if they are too few."""
     enough = (down[:count] for count in range(1, len(down)) if nodes.voters.has_majority([*nodes.up, *down[:count]]))
     return next(enough, down)
 
 
 def _enough(nodes: VoterCount, down: list[NodeId], commands: Mapping[NodeId, str]) -> str:
-    """Return the nodes that a majority needs, each after its command, and the others as alternatives."""
+    """Format the commands that start enough `down` nodes for a quorum, with the other nodes as alternatives."""
     needed = _needed(nodes, down)
     return " and ".join(commands[name] + name for name in needed) + _or(down[len(needed) :])
 
@@ -368,13 +369,7 @@ def _starts_by_itself(process: ProcessState | None) -> bool:
 
 
 def groups_of(lost: Mapping[NodeId, frozenset[NodeId]]) -> list[list[NodeId]]:
-    """Return the nodes in groups that reach each other.
-
-    Parameters
-    ----------
-    lost
-        For each node, the nodes that it does not reach.
-    """
+    """Return the sides of a network partition; `lost` maps each node to the nodes that it cannot reach."""
     left = sorted({*lost, *(node for nodes in lost.values() for node in nodes)})
     groups = []
     while left:
@@ -393,7 +388,7 @@ def brief(reason: str) -> str:
 
 
 def _script(leader: Status) -> str:
-    """Return what the leader script does."""
+    """Describe the leader script's run in the current term; empty if there is none, or the script is bundled."""
     run: ScriptRun | None = leader.script
     if run is None or run.term != leader.term or run.is_bundled:
         return ""

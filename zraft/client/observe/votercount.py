@@ -1,4 +1,4 @@
-"""Which voters are up. The verdict, the rows of monitor and page, and the metrics all take it from here.
+"""Determines which voters are up, for the verdict, the monitor, the web page and the metrics.
 
 An answer to a status request is not enough to be up. The process may be a copy that the leader does not count, or its
 log may not grow. So the leader says which members do not help it to commit (`Status.hindered`).
@@ -14,9 +14,9 @@ from zraft.raft.types import NodeId, Role
 from zraft.wire.requests import StallReason, Status
 
 CUT_OFF_S = 1.0
-"""A node that has asked for votes for so long does not hear the leader."""
+"""A node that has been a pre-candidate for this long counts as cut off from the leader."""
 ARRIVING_S = 2.0
-"""How long it is no fault that the leader has not heard from a node that has started, or whose link is back."""
+"""The grace period for a node to reach the leader, after the node has started or its link is back."""
 CUT_OFF = "is cut off from the leader"
 ARRIVING = "has not reached the leader yet"
 BLANK = "has no data"
@@ -25,13 +25,13 @@ OTHER_GENERATION = "belongs to another generation"
 
 
 class VoterCount(NamedTuple):
-    """The voters of a cluster, and what they say."""
+    """The voters of a cluster, classified as up, stalled or down by their statuses."""
 
     voters: Voters
     known: Mapping[NodeId, Status]
-    """The nodes that answer."""
+    """The status of each node that answers."""
     stalled: Mapping[NodeId, str]
-    """The members that answer and are not up, each with the words that follow its name."""
+    """The members that answer but do not help to commit, each with its stall reason as a phrase after its name."""
 
     @property
     def answering(self) -> list[NodeId]:
@@ -65,14 +65,14 @@ def voter_count(statuses: Mapping[NodeId, Status | None], members: Iterable[Node
     if leader is None:
         return VoterCount(voters, known, outside | _blank(present, voters))
     if any(each.term > leader.term and each.leader for each in present.values()):
-        return VoterCount(voters, known, outside)  # It is deposed, and does not know it yet.
+        return VoterCount(voters, known, outside)  # The leader is deposed, and does not know it yet.
     stalled = {name: why for name, status in present.items() if (why := _stall_reason(status, leader))}
     rest = [present[name] for name in voters.names if name in present and name not in stalled]
     return VoterCount(voters, known, outside | stalled | _partitioned(rest))
 
 
 def _outside(present: Mapping[NodeId, Status], side: list[Status]) -> dict[NodeId, str]:
-    """Return the members that stay out, or have the data of another generation than `side`."""
+    """Return the members that refuse to take part, or have data of another generation than `side`, with the reason."""
     return {
         name: STAYS_OUT if each.stays_out else OTHER_GENERATION
         for name, each in present.items()
@@ -81,7 +81,7 @@ def _outside(present: Mapping[NodeId, Status], side: list[Status]) -> dict[NodeI
 
 
 def _blank(present: Mapping[NodeId, Status], voters: Voters) -> dict[NodeId, str]:
-    """Return the voters without a log if others have one: they vote for none of these."""
+    """Return the voters with an empty log if other nodes have entries: they do not vote for such nodes."""
     blank = [
         name for name, each in present.items() if name in voters.names and each.last_index == each.commit_index == 0
     ]
@@ -101,7 +101,7 @@ def _stall_reason(status: Status, leader: Status) -> str:
 
 
 def _partitioned(voters: list[Status]) -> dict[NodeId, str]:
-    """Return voters without which all others reach each other. They must, to elect the next leader."""
+    """Return the voters to discount so that the rest all reach each other, as they must to elect the next leader."""
     together: list[Status] = []
     apart = {}
     for status in voters:

@@ -1,4 +1,4 @@
-"""Singleton, once and semaphore for asyncio. The blocking classes decide; these only wait differently."""
+"""Singleton, once and semaphore for asyncio, as thin wrappers around the blocking classes."""
 
 import asyncio
 import inspect
@@ -26,7 +26,7 @@ from zraft.errors import ZraftError
 class _TaskRun(Run):
     """Runs `on_start` or `run` as a task. A stop cancels the task, waits for its end, and then calls `on_stop`.
 
-    A plain function as `run` gets a thread, which cannot be cancelled. So `on_stop` comes before the end of that thread.
+    A plain function as `run` gets a thread, which cannot be cancelled. So `on_stop` comes before that thread ends.
     """
 
     def __init__(self, owner: "AsyncSingleton", callbacks: Callbacks, name: str, wake: Callable[[], None]) -> None:
@@ -35,12 +35,12 @@ class _TaskRun(Run):
         self._owner, self._loop, self._stopped = owner, owner.loop, asyncio.Event()
         self.tasks: list[asyncio.Task[None]] = []
         self._blocking: asyncio.Future[object] | None = None
-        """The call of a plain `run` in its thread."""
+        """The future of a non-async `run` callback, which executes in a separate thread."""
         self._needs_stop = True
 
     @property
     def is_caller(self) -> bool:
-        """Whether its event loop calls."""
+        """Whether the calling code runs on this run's event loop, and so must not block until the run ends."""
         try:
             return asyncio.get_running_loop() is self._loop
         except RuntimeError:
@@ -135,14 +135,17 @@ class _TaskRun(Run):
             if not self._is_stopping:
                 self._log_failure(what, error)
             raise
-        except Exception as error:  # noqa: BLE001 - it is logged, and another gets its turn
+        except Exception as error:  # noqa: BLE001 - it is logged, and another process takes over
             self._log_failure(what, error)
             return False
         return True
 
 
 class AsyncSingleton:
-    """A task that runs in one process at a time; see `AsyncClient.singleton`. Outside a loop, it begins when it is awaited."""
+    """A task that runs in one process at a time; see `AsyncClient.singleton`.
+
+    If it is created outside an event loop, it starts when it is awaited.
+    """
 
     def __init__(self, caller: Caller, name: str | bytes, ttl_s: float, times: LockTimes, callbacks: Callbacks) -> None:
         self._callbacks = callbacks
@@ -164,12 +167,12 @@ class AsyncSingleton:
 
     @property
     def is_active(self) -> bool:
-        """Whether the task may run here now."""
+        """Whether this process holds the singleton's lock now, and may run the task."""
         return self._part.is_active
 
     @property
     def token(self) -> int:
-        """The fencing token of the present or the last turn; 0 before the first."""
+        """The fencing token of this process's current or last run; 0 before the first."""
         return self._part.token
 
     @property
@@ -179,16 +182,16 @@ class AsyncSingleton:
 
     @property
     def was_standby(self) -> bool:
-        """Whether this process has waited for another."""
+        """Whether this process has ever waited as a standby for another holder."""
         return self._part.was_standby
 
     def begin_closing(self) -> None:
-        """Do what `close` does, and return at once."""
+        """Start cancelling the task and releasing the lock, without waiting for either."""
         self._is_closed = True
         self._part.begin_closing()
 
     async def close(self) -> None:
-        """Cancel the task, and hand over to the next in line. The task may call this too, and then does not wait."""
+        """Cancel the task, and hand over to the next standby. The task may call this too, and then does not wait."""
         self.begin_closing()
         if self._run is None or asyncio.current_task() not in self._run.tasks:
             await asyncio.shield(asyncio.to_thread(self._part.close))
@@ -209,7 +212,7 @@ class AsyncSingleton:
 
 
 class _Holder:
-    """What has a turn."""
+    """The base of the asyncio wrappers of once, semaphore and slot: exposes `token` and `lost`."""
 
     def __init__(self, part: Once | Semaphore | Slot) -> None:
         self._part = part
@@ -221,7 +224,7 @@ class _Holder:
 
     @property
     def lost(self) -> threading.Event:
-        """Set when the turn may be over: end at once what it protects."""
+        """The event that is set when the lock or slot may be lost: stop at once what it protects."""
         return self._part.lost
 
 
@@ -251,12 +254,12 @@ class AsyncSlot(_Holder):
 
     @property
     def slot(self) -> int:
-        """Its number, from 0."""
+        """The slot's number, from 0."""
         return self._part.slot
 
 
 class AsyncSemaphore(_Holder):
-    """Lets some holders in at a time, for ``async with``; see `Semaphore`."""
+    """A distributed semaphore for ``async with``; see `Semaphore`."""
 
     _part: Semaphore
 
@@ -268,16 +271,16 @@ class AsyncSemaphore(_Holder):
         return perform(self._part._caller, described(self._part.acquire)(timeout_s, timeout, blocking=blocking))
 
     def release(self) -> Coroutine[Any, Any, None]:
-        """Give a slot to the next in line; it does no harm if none is held."""
+        """Release the caller's slot to the next waiter; it does no harm if none is held."""
         return perform(self._part._caller, described(self._part.release)())
 
     @property
     def slot(self) -> int:
-        """The number of the slot, from 0."""
+        """The number of the calling task's slot, from 0."""
         return self._part.slot
 
     async def wait_lost(self, timeout_s: float | None = None) -> bool:
-        """Wait until `lost` is set; return False if the time is over first."""
+        """Wait until the caller's slot is lost or released; return False on timeout."""
         return await call(self._part.own_slot.wait_lost, timeout_s)
 
     async def __aenter__(self) -> AsyncSlot:

@@ -1,4 +1,4 @@
-"""The ``with`` blocks that each thread or task is in, for objects that several of them share."""
+"""Tracks what each open ``with`` block holds, per thread or task, for context managers that several of them share."""
 
 from contextvars import ContextVar
 from typing import Any, TypeVar, cast
@@ -8,12 +8,15 @@ _OPEN: ContextVar[tuple[tuple[object, Any], ...]] = ContextVar("blocks", default
 
 
 def begin(owner: object, held: object) -> None:
-    """Note what a block of an object holds."""
+    """Record that the current thread or task has entered a ``with`` block of `owner`, which holds `held`."""
     _OPEN.set((*_OPEN.get(), (owner, held)))
 
 
 def end(owner: object, otherwise: Held) -> Held:
-    """Return what the innermost block of an object holds. A generator may be closed by a thread or task that has none."""
+    """Pop the caller's innermost ``with`` block of `owner`, and return what it holds.
+
+    Return `otherwise` if the caller has no such block: a generator may be closed by another thread or task.
+    """
     blocks = _OPEN.get()
     own = next((each for each in reversed(blocks) if each[0] is owner), (owner, otherwise))
     _OPEN.set(tuple(each for each in blocks if each is not own))

@@ -1,4 +1,7 @@
-"""Finds an endless wait for a name that a singleton of the same process holds. All kinds of locks share a queue."""
+"""Detects a deadlock: waiting without a timeout for a lock that a singleton of the same process holds.
+
+All kinds of locks with the same name share one queue.
+"""
 
 import logging
 from collections.abc import Callable
@@ -9,18 +12,21 @@ from zraft.machines.kv.commands import printable
 from zraft.system.host import this_process
 
 held: dict[tuple[int, int, bytes], Callable[[], bool]] = {}
-"""By `identity`: whether the calling thread or task is part of that singleton's work."""
+"""For each held singleton, by `identity`: a test of whether the calling thread or task is part of its work."""
 _log = logging.getLogger("zraft.singleton")
 
 
 def identity(caller: Caller, name: bytes) -> tuple[int, int, bytes]:
-    """Return this process, the cluster and the name."""
+    """Return the key of a lock in `held`: the current process, the cluster id and the lock's name."""
     topology = caller.connection.topology
     return this_process(), 0 if topology is None else topology.cluster_id, name
 
 
 def check_endless_wait(caller: Caller, name: bytes) -> None:
-    """Raise `InvalidRequest` inside the work of the singleton `name`, and warn elsewhere in its process."""
+    """Detect a deadlock before waiting for a lock that this process holds as a singleton.
+
+    Raise `InvalidRequest` inside the singleton's own work, and log a warning elsewhere in the process.
+    """
     if (is_its_work := held.get(identity(caller, name))) is None:
         return
     if is_its_work():

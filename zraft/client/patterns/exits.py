@@ -1,7 +1,7 @@
-"""Calls a function when the program ends, before Python joins its pools.
+"""Runs a callback at interpreter exit, before Python joins its thread and process pools.
 
-`atexit` comes after that join, so a pool's job that waits for `on_stop` would wait for ever. The pools use an earlier hook of
-`threading`, which calls the newest function first.
+`atexit` comes after that join, so a pool's job that waits for `on_stop` would wait for ever. The pools use an earlier
+hook of `threading`, which calls the newest function first.
 """
 
 import atexit
@@ -16,7 +16,7 @@ from zraft.system.threads import lives_in_threads
 
 _hooked: set[int] = set()
 _without_main_thread: set[int] = set()
-"""Both have processes, since a fork copies them."""
+"""The processes whose main thread has ended. Like `_hooked`, a set and not a flag, since a fork copies it."""
 
 
 def call_at_end(close: Callable[[], None]) -> None:

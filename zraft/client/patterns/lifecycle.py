@@ -16,16 +16,16 @@ from math import inf
 from typing import NamedTuple
 
 DELAY_MIN_MS, DELAY_MAX_MS = 1_000, 60_000
-"""The delay after a failure doubles from the first to the second. A turn that has lasted the longer time resets it."""
+"""The bounds of the exponential backoff after a singleton's failure. A run as long as the maximum resets it."""
 RETRY_MS = 500
-"""The delay during an outage."""
+"""How long a singleton waits before it queues again while the cluster is unavailable."""
 
 
 class State(Enum):
-    """The states. The driver acts once when it enters each."""
+    """The lifecycle states of a singleton. `Singleton` acts once on entering each state."""
 
     QUEUED = auto()
-    """The driver waits for the lock."""
+    """The singleton waits for its lock."""
     GRANTED = auto()
     """The lock is held, but its lease may be too old for a start."""
     RUNNING = auto()
@@ -34,17 +34,17 @@ class State(Enum):
     OVERDUE = auto()
     """The work has outlasted the grace period."""
     RELEASED = auto()
-    """The lock is given back. The singleton queues again after a delay, and after the end of its callbacks."""
+    """The lock is released. The singleton queues again after a delay, and after the end of its callbacks."""
     CLOSED = auto()
 
 
 class Facts(NamedTuple):
-    """What the driver sees at a moment."""
+    """The inputs of a singleton's state machine: the current state of its lock and of its work."""
 
     now_ms: float
     is_closing: bool = False
     is_refused: bool = False
-    """Whether the cluster has refused a place in the queue."""
+    """Whether the cluster has refused to add the singleton to the lock's queue."""
     has_lock: bool = False
     may_run_until_ms: float = -inf
     """When the work must be told to stop, unless the lease is renewed."""
@@ -53,7 +53,7 @@ class Facts(NamedTuple):
     has_callbacks: bool = False
     """Whether a callback runs, or is still to come."""
     has_threads: bool = False
-    """Whether threads or pools are busy with work that has begun in this turn."""
+    """Whether threads or pools are still busy with work that began during this run of the singleton."""
 
 
 class Lifecycle:
@@ -62,7 +62,7 @@ class Lifecycle:
     def __init__(self, grace_ms: float) -> None:
         self.state = State.QUEUED
         self.due_ms = inf
-        """When the time alone may change the state."""
+        """The deadline of the current state, at which a timeout may cause a transition."""
         self._grace_ms, self._started_ms, self._delay_ms = grace_ms, 0.0, 0
 
     def advance(self, facts: Facts) -> bool:

@@ -1,7 +1,7 @@
 """`Mirror`: the entries under a prefix, in memory, for a cached `DistDict`.
 
-A thread follows a watch. What this process writes or reads by itself is noted at once, with its revision; the watch then skips what
-is older for that key. So a key never goes back to an earlier value.
+A thread follows a watch. What this process writes or reads by itself is noted at once, with its revision; the watch
+then skips what is older for that key. So a key never goes back to an earlier value.
 """
 
 import logging
@@ -21,22 +21,22 @@ _log = logging.getLogger(__name__)
 
 
 class Mirror:
-    """Reads the entries, and follows them from then on. A forked process does the same at its first read."""
+    """An in-memory cache of the entries under a prefix, updated by a watch. A forked child reloads at first use."""
 
     def __init__(self, caller: Caller, prefix: bytes) -> None:
         self._caller, self._kv, self._prefix = caller, KeyValueClient(caller), prefix
         self._entries: dict[bytes, KeyValue] = {}
         self._ahead: dict[bytes, int] = {}
-        """The keys of which more is known than the watch has told, each with that revision."""
+        """The keys whose cached state is newer than the watch's position, each with its revision."""
         self._process = 0
-        """The one that follows."""
+        """The process in which the watch thread runs, to detect a fork."""
         self._revision = 0
-        """All changes up to here are known."""
+        """The revision up to which the cache has all changes."""
         self._failure: ZraftError | None = None
-        """Why it follows no more."""
+        """The error that has stopped the cache, raised by later reads."""
         self._lock = threading.RLock()
         self._locks = {this_process(): self._lock}
-        """A thread of the parent may have held its lock at a fork."""
+        """One lock per process, since a thread of the parent may have held its lock at a fork."""
         self._load()
         self._begin()
 
@@ -60,7 +60,7 @@ class Mirror:
         return len(self._entries)
 
     def note(self, key: bytes, value: bytes | None, revision: int) -> None:
-        """Note that a key had this value at a revision; None if it was missing."""
+        """Cache the value of `key` at `revision`, unless the cache is newer. None means that the key was missing."""
         if self._process != this_process():
             self._check()
         with self._lock:
@@ -69,12 +69,12 @@ class Mirror:
                 self._set(key, None if value is None else KeyValue(key, value, 0, revision, 0))
 
     def note_empty(self, revision: int) -> None:
-        """Note that there was no entry at a revision."""
+        """Record that no key under the prefix existed at `revision`; newer entries stay cached."""
         self._check()
         self._replace([], revision)
 
     def close(self) -> None:
-        """Stop following."""
+        """Stop the watch that updates the cache; later reads fail."""
         self._failure = self._failure or Unavailable("this dict or its client is closed")
         if self._process == this_process():
             self._closed.set()
@@ -109,7 +109,7 @@ class Mirror:
             self._take(((key, entries.get(key)) for key in {*self._entries, *entries}), revision)
 
     def _take(self, changes: Iterable[tuple[bytes, KeyValue | None]], revision: int) -> None:
-        """Take what keys are at a revision, unless more is known."""
+        """Apply changes as of `revision` to the cache, except to keys whose cached state is newer."""
         if revision <= self._revision:
             return
         for key, entry in changes:

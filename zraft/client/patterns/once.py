@@ -1,6 +1,7 @@
 """`Once`: work that succeeds a single time for each name.
 
-Whoever has the lock of that name, and finds no record, does the work. The record is written by a transaction that needs the lock.
+Whoever has the lock of that name, and finds no record, does the work. The record is written by a transaction that needs
+the lock.
 """
 
 import threading
@@ -52,7 +53,7 @@ class Once:
 
     @property
     def lost(self) -> threading.Event:
-        """Set when another may have begun the work."""
+        """The event that is set when the lock may be lost, so that another program may have begun the work."""
         return self.lock.lost
 
     def __bool__(self) -> NoReturn:
@@ -68,7 +69,7 @@ class Once:
 
     @operation
     def is_done(self) -> Program[bool]:
-        """Return whether a success is recorded. If none could be, the error comes here, before the work."""
+        """Return whether the work has already succeeded. Raises now, before the work, if recording would be refused."""
         if (limits := self._caller.limits) is not None:
             commands.check_entry(self._key, own_note(ONCE), limits.key_bytes_max, limits.value_bytes_max)
         if (yield from steps(KeyValueClient(self._caller).get)(self._key)) is not None:
@@ -77,7 +78,7 @@ class Once:
 
     @operation
     def enter(self) -> Program[bool]:
-        """Begin a block; return whether it is to do the work."""
+        """Enter the block: acquire the lock unless the work is done; return whether the caller must do the work."""
         waiter = None
         if not (yield from steps(self.is_done)()):
             waiter = yield from steps(self.lock.join)(b"", self._wait_s, threading.Event(), in_block=True)
@@ -95,7 +96,10 @@ class Once:
 
     @operation
     def exit(self, *, has_failed: bool) -> Program[None]:
-        """End a block. The outcome of the work does not depend on whether the lock can be given back just now."""
+        """Leave the block: record the success unless `has_failed`, and release the lock.
+
+        A failure to release raises nothing, since the outcome of the work does not depend on it.
+        """
         waiter = blocks.end(self, self.lock.holder)
         try:
             if waiter is not None and not has_failed:
@@ -112,7 +116,7 @@ class Once:
         LockLost
             The lock was lost, and nothing is recorded.
         OutcomeUnknown
-            It was lost, and the record may have been written before.
+            The lock was lost, and the record may have been written before.
         """
         value = own_note(ONCE, token=waiter.token)
         holds = Compare(waiter.key, "create_revision", "=", waiter.token)

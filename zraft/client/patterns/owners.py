@@ -9,7 +9,7 @@ from weakref import WeakKeyDictionary, ref
 
 
 class _Owner(NamedTuple):
-    """A thread or task. A new task sees the `_Owner` of its creator until it acquires something itself."""
+    """The semaphore slots of one thread or task. A new task sees its creator's until it acquires a slot itself."""
 
     identity: object
     own: "WeakKeyDictionary[object, list[Any]]"
@@ -21,7 +21,7 @@ _OWNER: ContextVar[_Owner | None] = ContextVar("owner", default=None)
 
 
 def own_slots(semaphore: object) -> list[Any]:
-    """Note that the caller acquires from a semaphore; return the list for its slots."""
+    """Register the calling thread or task as a user of `semaphore`; return the mutable list of its slots."""
     owner, identity = _OWNER.get(), _identity()
     if owner is None or owner.identity != identity:
         inherited = WeakKeyDictionary() if owner is None else owner.inherited | owner.own

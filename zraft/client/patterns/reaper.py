@@ -23,7 +23,7 @@ from zraft.wire.waiting import readable
 _WATCHED_MAX = 32
 """How many processes a standby watches at a time; each takes a descriptor."""
 _POLL_S, _RETRY_S = 0.05, 0.5
-"""How often to look at a process without a descriptor, and to repeat a removal."""
+"""The polling interval for a process that has no descriptor, and the delay before retrying a key's deletion."""
 
 
 class _Ahead(NamedTuple):
@@ -33,7 +33,10 @@ class _Ahead(NamedTuple):
 
 
 class Reaper:
-    """Watches the processes of some entries, in a thread, until `close`. Other hosts' entries cost no thread."""
+    """Deletes the queue keys of a singleton's dead processes on this host, in a thread that runs until `close`.
+
+    No thread is started if all `entries` belong to other hosts.
+    """
 
     def __init__(self, kv: KeyValueClient, own: Identity, entries: list[KeyValue]) -> None:
         self._kv, self._process, self._is_closed, self._bell = kv, this_process(), False, Bell()
@@ -47,7 +50,7 @@ class Reaper:
             threading.Thread(target=self._run, name="zraft-singleton-reaper", daemon=True).start()
 
     def close(self) -> None:
-        """Have the thread end."""
+        """Tell the reaper's thread to stop, without waiting."""
         self._is_closed = True
         self._bell.ring()
 
@@ -69,7 +72,7 @@ class Reaper:
         opened = [(each, each.process.open()) for each in islice(self._ahead, _WATCHED_MAX)]
         descriptors = [descriptor for _, descriptor in opened if descriptor is not None]
         try:
-            # After the opening: a descriptor may be that of a later process with the same pid.
+            # Check after opening, since a descriptor may refer to a later process with the same pid.
             if ended := [each for each, _ in opened if each.process.has_ended()]:
                 return ended
             ready = readable(
@@ -83,7 +86,8 @@ class Reaper:
 
     def _remove(self, ended: list[_Ahead]) -> None:
         for entry, process, name in ended:
-            if witness.is_unmarked(name):  # Only now, since the process may have started a child at its last moment.
+            # Check after the process has ended, since it may have started a child at its last moment.
+            if witness.is_unmarked(name):
                 same = Compare(entry.key, "create_revision", "=", entry.create_revision)
                 if self._kv.transaction(when=[same], then=[Delete(entry.key)]).succeeded:
                     log.info("pid %d has ended, so its key %s is removed", process.pid, printable(entry.key))

@@ -11,15 +11,18 @@ from zraft.errors import WrongArgument
 from zraft.system.clock import boot_ms
 
 log = logging.getLogger("zraft.singleton")
-"""It has no `NullHandler`: nobody waits for a singleton, so its failures must show even without a setup of `logging`."""
+"""The logger of singletons, without a `NullHandler`.
+
+Nobody waits for a singleton, so its failures must show even without a setup of `logging`.
+"""
 Callback = Callable[[], object] | None
 AT_ONCE_MS = 500
-"""A `run` that returns within this time may have met the `on_stop` of the turn before."""
+"""A `run` callback that returns within this time may have been ended by the previous run's late `on_stop`."""
 _CURRENT: ContextVar["Run | None"] = ContextVar("run", default=None)
 
 
 class Callbacks:
-    """The functions of a singleton. The constructor refuses those that could only fail later, in another thread."""
+    """The user's callbacks of a singleton, validated at once so that they do not fail later in another thread."""
 
     def __init__(self, on_start: Callback, on_stop: Callback, run: Callback, *, takes_coroutines: bool) -> None:
         for name, each in {"on_start": on_start, "on_stop": on_stop, "run": run}.items():
@@ -31,11 +34,11 @@ class Callbacks:
             raise WrongArgument("give either on_start, which returns, or run, which blocks until on_stop")
         self.on_start, self.on_stop, self.run = on_start, on_stop, run
         self.was_stopped_late = False
-        """Whether the last turn's `on_stop` came after the end of `run`."""
+        """Whether the previous run's `on_stop` was called after its `run` callback had ended."""
 
 
 class Run(ABC):
-    """The common part of runs in a thread and in a task. `wake` is called when the work has quit or ended."""
+    """One execution of a singleton's callbacks, in a thread or a task. Calls `wake` when the work quits or ends."""
 
     def __init__(self, callbacks: Callbacks, name: str, wake: Callable[[], None]) -> None:
         self._callbacks, self._name, self._wake = callbacks, name, wake
@@ -46,12 +49,12 @@ class Run(ABC):
         self._began_ms = boot_ms()
         self._follows_late_stop, callbacks.was_stopped_late = callbacks.was_stopped_late, False
         self._spawned: set[threading.Thread] = set()
-        """The threads that `on_start` has started. Other than tasks, threads inherit no context."""
+        """The threads that `on_start` has started. Unlike tasks, threads inherit no context."""
 
     @property
     @abstractmethod
     def is_caller(self) -> bool:
-        """Whether the calling thread is part of it, and so cannot wait for its end."""
+        """Whether the calling thread executes this run, and so cannot wait for its end."""
 
     @abstractmethod
     def begin(self) -> None:
@@ -59,7 +62,7 @@ class Run(ABC):
 
     @abstractmethod
     def stop(self) -> None:
-        """Have the work end."""
+        """Tell the singleton's work to stop."""
 
     def is_current(self) -> bool:
         """Return whether the calling thread or task is known to do this work."""
@@ -72,13 +75,13 @@ class Run(ABC):
         log.error("singleton %s: %s has failed", self._name, what, exc_info=error)
 
     def _quit(self, *, has_returned: bool, blocks: bool) -> bool:
-        """End the turn because the work has ended by itself; return whether `on_stop` is to follow.
+        """Report that the work has ended by itself, to give up the lock; return whether to call `on_stop`.
 
-        A stop that comes too late may stay pending, as in `socketserver`, and end the next blocking `run` at once. That run
-        has had its stop. Another would spoil each later turn.
+        A stop that comes too late may stay pending, as in `socketserver`, and end the next blocking `run` at once. That
+        run has had its stop. Another stop would spoil each later run.
         """
         if has_returned:
-            log.warning("singleton %s: run has returned, so this process gives up its turn", self._name)
+            log.warning("singleton %s: run has returned, so this process gives up its lock", self._name)
         has_had_stop = has_returned and self._follows_late_stop and boot_ms() < self._began_ms + AT_ONCE_MS
         self._callbacks.was_stopped_late, self.has_quit = blocks and not has_had_stop, True
         self._wake()
@@ -100,16 +103,16 @@ class ThreadRun(Run):
         target = self._start if callbacks.run is None else self._block
         self._thread = threading.Thread(target=target, name=f"zraft-singleton {name}", daemon=True)
         self._lock = threading.Lock()
-        """Held during `stop`."""
+        """The mutex that `stop` holds while it calls `on_stop`."""
         self._is_working, self._is_stopped = True, False
 
     @property
     def is_caller(self) -> bool:
-        """Whether `on_start` or `run` calls."""
+        """Whether the calling thread is the one that executes `on_start` or `run`."""
         return threading.current_thread() is self._thread
 
     def begin(self) -> None:
-        """Call `on_start` or `run`."""
+        """Start the thread that calls `on_start` or `run`."""
         self._thread.start()
 
     def stop(self) -> None:
@@ -132,7 +135,8 @@ class ThreadRun(Run):
         if is_late:
             if self._callbacks.on_start is not None and self._callbacks.on_stop is not None:
                 log.warning(
-                    "singleton %s: on_start has outlasted on_stop, which is called again; pass work that blocks as run=",
+                    "singleton %s: on_start has outlasted on_stop, which is called again; "
+                    "pass work that blocks as run=",
                     self._name,
                 )
             self._call("on_stop", self._callbacks.on_stop)
@@ -153,7 +157,7 @@ class ThreadRun(Run):
             if callback is not None and inspect.iscoroutine(result := callback()):
                 result.close()
                 raise TypeError(f"{what} returns a coroutine, which nothing awaits; use AsyncClient.singleton")
-        except BaseException as error:  # noqa: BLE001 - it is logged, and another process gets its turn
+        except BaseException as error:  # noqa: BLE001 - it is logged, and another process takes over
             self._log_failure(what, error)
             return False
         return True

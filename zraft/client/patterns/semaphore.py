@@ -1,7 +1,7 @@
 """`Semaphore`: a lock with several slots.
 
-Programs stand in the line of a lock. Each takes a slot only after the one before it has, and writes the number into its key. So all
-holders are at the front of the line, and the next program sees which slots are free.
+Programs wait in the queue of a lock. Each takes a slot only after its predecessor has, and writes the slot's number
+into its key. So all holders are at the front of the queue, and the next waiter sees which slots are free.
 """
 
 import logging
@@ -26,18 +26,18 @@ from zraft.system.host import this_process
 
 SLOTS_MAX = 10_000
 SETTLE_MS = 2_000
-"""How long an attempt without time waits for a program ahead that does not take its free slot."""
+"""How long a non-blocking or timed-out acquire still waits for an earlier waiter to take its free slot."""
 _LOOK_S = 0.2
 
 
 class _SlotWaiter(Waiter):
-    """A place in the line of a semaphore."""
+    """An entry in the queue of a semaphore, which waits for a free slot and then holds it."""
 
     def __init__(self, caller: Caller, name: str | bytes, lease: Lease, slots: int) -> None:
         super().__init__(caller, name, lease)
         self._slots, self.slot = slots, 0
         self._is_next = False
-        """Whether all before it are holders."""
+        """Whether all entries ahead of this waiter hold slots, so that it gets the next free slot."""
         self._seen: tuple[list[int], float] = [], 0.0
         """The revisions at the front of the queue, and since when they are the same."""
 
@@ -57,11 +57,11 @@ class _SlotWaiter(Waiter):
         return True
 
     def note(self, kind: str, *, holds: bool) -> bytes:
-        """Return the value of its key."""
+        """Return the encoded `Note` for this waiter's key, with the slot count and, if it holds, its slot."""
         return own_note(kind, slots=self._slots, slot=self.slot if holds else None)
 
     def _overtime_s(self) -> Program[float]:
-        """Go on waiting while a slot is free: the programs ahead are about to take their slots, or to leave."""
+        """Return how long to wait past the timeout while a slot is free: earlier waiters will take theirs, or leave."""
         if self._is_next:
             return 0.0
         front = yield from self._front(self._slots)
@@ -94,7 +94,7 @@ class Slot(Lock):
     Attributes
     ----------
     slot : int
-        Its number, from 0. No other holder has the same.
+        The slot's number, from 0. No other holder has the same.
     """
 
     def __init__(self, caller: Caller, name: str | bytes, slots: int, ttl_s: float) -> None:
@@ -104,7 +104,7 @@ class Slot(Lock):
 
     @property
     def slot(self) -> int:
-        """Its number."""
+        """The slot's number, from 0."""
         if self._newest is None:
             raise InvalidRequest("this semaphore has not been acquired, so it has no slot")
         return self._newest.slot
@@ -115,10 +115,10 @@ class Slot(Lock):
 
 
 class Semaphore:
-    """Lets `slots` holders in at a time, in the order in which they have asked; see `Client.semaphore`.
+    """A distributed semaphore for `slots` holders, first come, first served; see `Client.semaphore`.
 
-    Threads and tasks may share it, and each takes a slot of its own. `slot`, `token`, `lost` and `release` are those of the caller's
-    newest slot. Only a caller that has never called `acquire` means the newest slot of this object.
+    Threads and tasks may share it, and each takes its own slot. `slot`, `token`, `lost` and `release` refer to the
+    caller's newest slot. For a caller that has never called `acquire`, they refer to the newest slot of this object.
     """
 
     def __init__(self, caller: Caller, name: str | bytes, slots: int, ttl_s: float) -> None:
@@ -135,19 +135,19 @@ class Semaphore:
 
     @property
     def own_slot(self) -> Slot:
-        """The slot that the caller means."""
+        """The newest slot of the calling thread or task; of this object, if the caller has never acquired."""
         known, is_owner = owners.known_slots(self)
         last = known[-1] if is_owner and known else self._last
         return next(self._releasable(known, is_owner), last)
 
     def _releasable(self, known: list[Slot], is_owner: bool) -> Iterator[Slot]:
-        """Yield the held slots that a caller may mean, the likeliest first."""
+        """Yield the held slots that the calling thread or task may release, its own newest first."""
         slots = [*known] if is_owner else [*self._held.copy(), *known]
         return (each for each in reversed(slots) if each in self._held and each.holder is not None)
 
     @property
     def slot(self) -> int:
-        """The number of the slot, from 0."""
+        """The number of the caller's slot, from 0."""
         return self.own_slot.slot
 
     @property
@@ -157,7 +157,7 @@ class Semaphore:
 
     @property
     def lost(self) -> threading.Event:
-        """Set when the slot may have passed on."""
+        """The event that is set when the caller's slot may have passed to another holder."""
         return self.own_slot.lost
 
     @operation
@@ -174,7 +174,7 @@ class Semaphore:
 
     @operation
     def release(self) -> Program[None]:
-        """Give a slot to the next in line; it does no harm if none is held."""
+        """Release the caller's slot to the next waiter; it does no harm if none is held."""
         return self._release(*owners.known_slots(self))
 
     def _release(self, known: list[Slot], is_owner: bool) -> Program[None]:
@@ -185,14 +185,14 @@ class Semaphore:
         if is_owner and self._held and not self._has_warned:
             self._has_warned = True
             logging.getLogger(f"zraft.{SEMAPHORE}").warning(
-                "semaphore %s: release() has freed nothing, since this thread or task has no slot left; in a pool, acquire and"
-                " release in the same job",
+                "semaphore %s: release() has freed nothing, since this thread or task has no slot left; "
+                "in a pool, acquire and release in the same job",
                 printable(raw(self._name)),
             )
 
     @operation
     def take(self, timeout_s: float | None) -> Program[Slot | None]:
-        """Return a slot; None if none was free in time."""
+        """Acquire a slot, and return it; None on timeout."""
         return self._take(owners.own_slots(self), timeout_s)
 
     def _take(self, own: list[Slot], timeout_s: float | None) -> Program[Slot | None]:
@@ -205,7 +205,7 @@ class Semaphore:
 
     @operation
     def release_slot(self, slot: Slot, *, is_unwinding: bool = False) -> Program[None]:
-        """Give back a slot that `take` has returned."""
+        """Release a slot that `take` has returned."""
         self._held.pop(slot, None)
         return steps(slot.end)(slot.holder, is_unwinding=is_unwinding)
 

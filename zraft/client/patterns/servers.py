@@ -13,7 +13,7 @@ _RELOADERS = {
     " werkzeug.serving.is_running_from_reloader()",
     "django.utils.autoreload": "use runserver --noreload, or create the singleton in wsgi.py",
 }
-"""The fix, by the module of the reloader."""
+"""Maps the module of each web framework's auto-reloader to the fix that the warning suggests."""
 _log = logging.getLogger("zraft.servers")
 """This logger has no `NullHandler`, so its warnings show without a setup of `logging`."""
 
@@ -33,7 +33,7 @@ def warn_of_uwsgi() -> None:
 
 
 def warn_of_reloader(name: str) -> None:
-    """Warn if this process, which holds a singleton, only restarts a development server."""
+    """Warn if the singleton `name` runs in the parent process of a development server's auto-reloader."""
     for module, fix in _RELOADERS.items():
         if module in sys.modules:
             main = sys._current_frames().get(threading.main_thread().ident or 0)

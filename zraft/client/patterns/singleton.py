@@ -1,7 +1,8 @@
-"""`Singleton`: work that runs in one process at a time, and moves when that process goes.
+"""`Singleton`: work that runs in one process at a time, with failover when that process ends.
 
-A thread drives the state machine of `lifecycle`: it waits for a lock, starts the work, and stops it `grace_s` before the lease can
-have run out. Python does not tell for whom a thread works. So a handover waits for all background work that has begun in the turn.
+A thread drives the state machine of `lifecycle`: it waits for a lock, starts the work, and stops it `grace_s` before
+the lease can expire. Python does not tell for whom a thread works. So a handover waits for all background work that
+began while the lock was held.
 """
 
 import threading
@@ -37,14 +38,14 @@ from zraft.system.clock import boot_ms
 from zraft.system.host import halt_unless, this_process, wait_hearing_signals
 
 _LOOK_MS = 10
-"""How often a singleton that stops looks at the program's threads, which signal nothing."""
+"""How often a stopping singleton polls the program's threads, which do not signal when they are idle."""
 _CLOSING = (__name__, "close")
-"""A thread inside this function waits for a handover, so no handover waits for that thread."""
+"""Identifies `Singleton.close` in a stack. A thread in it waits for a handover, so no handover waits for the thread."""
 _SLEEP_MAX_MS = 500
-"""A sleep does not count the time in which the host is suspended."""
+"""The longest sleep of a singleton's thread, since a sleep does not count the time in which the host is suspended."""
 _OVERDUE = "singleton %s has not stopped within grace_s, so it may overlap with the next"
 running: set["Singleton"] = set()
-"""Those that have started, and are not closed."""
+"""The singletons that have started and are not closed yet."""
 
 
 def _close_all() -> None:
@@ -60,10 +61,10 @@ class Singleton:
     Attributes
     ----------
     token : int
-        The fencing token of the present or the last turn; 0 before the first.
+        The fencing token of this process's current or last run; 0 before the first.
     error : ZraftError or None
-        Why the work cannot start, such as `AccessDenied`; None for a standby, and during an outage. The singleton goes on
-        trying. The end of its ``with`` block raises this error.
+        Why the work cannot start, such as `AccessDenied`; None for a standby, and during an outage. The singleton goes
+        on trying. The end of its ``with`` block raises this error.
     was_standby : bool
         Whether this process has waited for another.
     """
@@ -90,12 +91,12 @@ class Singleton:
         self._holder: StandbyWaiter | None = None
         self._is_in_outage = self._has_named_holder = False
         self._older_work: set[object] = set()
-        """What the program's threads were doing before this turn."""
+        """The background work that was already running when this run began; a handover does not wait for it."""
         self._run: Run | None = None
         self._thread = threading.Thread(target=self._main, name=f"zraft-singleton-lock {self._name}", daemon=True)
 
     def start(self) -> Self:
-        """Begin to stand in line."""
+        """Start the thread that queues for the lock and runs the work; return at once."""
         self._caller.connection.check_open()
         self._caller.closing_first.insert(0, self.begin_closing)  # So that the singletons of a client stop together.
         self._caller.closing_first.append(self.close)
@@ -106,17 +107,17 @@ class Singleton:
 
     @property
     def is_active(self) -> bool:
-        """Whether the work may run here now. It looks at the clock, so it is right also after the process has stood still."""
+        """Whether this process may run the work now. Checks the clock, so it is right even after a process pause."""
         lease = self._active
         return lease is not None and not lease.lost.is_set() and boot_ms() < self._stops_ms(lease)
 
     def uses(self, endpoint: str) -> bool:
-        """Return whether its cluster has a node with this client endpoint."""
+        """Return whether the singleton's cluster has a node with this client endpoint."""
         topology = self._caller.connection.topology
         return topology is not None and endpoint in topology.endpoints.values()
 
     def close(self) -> None:
-        """Stop the work, and hand over to the next in line. A callback may call this too, and then does not wait."""
+        """Stop the work, and hand over to the next standby. A callback may call this too, and then does not wait."""
         if self._process != this_process():
             return
         self.begin_closing()
@@ -125,7 +126,7 @@ class Singleton:
             wait_hearing_signals(self._closed.wait, None)
 
     def begin_closing(self) -> None:
-        """Do what `close` does, and return at once."""
+        """Start stopping the work and releasing the lock, without waiting for either."""
         if self._process == this_process():
             self._lock.give_up(self._closing)
             self._woken.set()
@@ -140,7 +141,7 @@ class Singleton:
         if error is None and self.error is not None:
             raise self.error
 
-    # -- its thread --------------------------------------------------------------------------------------------------------
+    # -- the singleton's thread ----------------------------------------------------------------------------------------
 
     def _main(self) -> None:
         life = self._life
@@ -197,7 +198,7 @@ class Singleton:
             return
         halt_unless(self._process)
         if waiter is not None:
-            assert isinstance(waiter, StandbyWaiter), "the lock makes no other turns"
+            assert isinstance(waiter, StandbyWaiter), "a StandbyLock makes no other waiters"
             waiter.on_renewal = self._woken.set
             self._holder, self.error = waiter, None
             self._is_in_outage = self._has_named_holder = False
@@ -245,7 +246,8 @@ class Singleton:
             log.error(_OVERDUE, self._name)
         elif busy := self._busy_threads():
             log.warning(
-                "singleton %s hands over after grace_s; these threads are still busy, and may overlap with the next: %s",
+                "singleton %s hands over after grace_s; "
+                "these threads are still busy, and may overlap with the next: %s",
                 self._name,
                 ", ".join(sorted(busy)),
             )
@@ -269,7 +271,7 @@ class Singleton:
         return bool(self._busy_threads())
 
     def _busy_threads(self) -> set[str]:
-        """Return the names of the threads whose work has begun in this turn."""
+        """Return the names of the threads that are busy with work begun during this run."""
         return {name for job, name in threads.background_work(_CLOSING).items() if job not in self._older_work}
 
     def _stops_ms(self, lease: Lease) -> float:

@@ -13,12 +13,12 @@ from zraft.machines.kv.commands import KeyValue
 from zraft.system import spawns
 
 Report = Callable[[KeyValue, bool], None]
-"""Takes the holder's entry, and whether this program is next."""
+"""A standby's callback, which gets the holder's entry, and whether the standby is next in the queue."""
 _AHEAD_MAX = 1_000
 
 
 class StandbyWaiter(Waiter):
-    """A place in the queue of a singleton."""
+    """An entry in the queue of a singleton's lock, which also watches for dead processes ahead of it."""
 
     def __init__(self, caller: Caller, name: str | bytes, lease: Lease, report: Report) -> None:
         super().__init__(caller, name, lease)
@@ -28,12 +28,12 @@ class StandbyWaiter(Waiter):
         lease.on_renewal = self._renewed
 
     def note(self, kind: str, *, holds: bool) -> bytes:
-        """Return the value of the key; without the identity of the process if the cluster's limit is too low."""
+        """Return the encoded `Note` for this waiter's key, with the process's identity if the size limit allows."""
         note, limits = own_note(kind, process=self.witness.identity, witness=self.witness.name), self._caller.limits
         return note if limits is None or len(note) <= limits.value_bytes_max else own_note(kind)
 
     def wait(self, attempt: Attempt) -> Program[bool]:
-        """Wait as `Waiter.wait` does, and remove the keys of ended processes meanwhile."""
+        """Wait for the lock, and meanwhile delete the keys of dead processes ahead in the queue."""
         try:
             return (yield from super().wait(attempt))
         finally:

@@ -1,8 +1,9 @@
-"""A witness: an empty object of POSIX shared memory, with a random name, for one key of a singleton.
+"""Witnesses: markers in shared memory that let a standby take over at once from a dead singleton on its host.
 
-A standby that finds the witness runs on the same host. The boot id cannot show that, since clones of a running virtual
-machine share it. Before a holder starts a child, the holder marks its witness by a size of 1. That needs no cluster, so a
-fork never waits. With a marked or missing witness, the TTL applies.
+A witness is an empty object of POSIX shared memory, with a random name, for one key of a singleton. A standby that
+finds the witness runs on the same host. The boot id cannot show that, since clones of a running virtual machine share
+it. Before a holder starts a child, the holder marks its witness by a size of 1. That needs no cluster, so a fork never
+waits. With a marked or missing witness, the TTL applies.
 """
 
 import importlib
@@ -23,7 +24,10 @@ _ABANDONED_S = 86_400
 
 
 class Witness:
-    """The witness of this process. `name` is empty, and `identity` None, where the system allows no proof."""
+    """A marker in shared memory that tells standbys on this host whether this process has had child processes.
+
+    `name` is empty, and `identity` None, where the system cannot prove that a process has ended.
+    """
 
     def __init__(self) -> None:
         self.identity, self.name = own_identity(), ""
@@ -42,13 +46,13 @@ class Witness:
             _remove_abandoned()
 
     def begin_work(self) -> None:
-        """Mark the witness if this process has children, and from now on before the start of any child."""
+        """Start tracking child processes: mark the witness if there are any, and before any child starts later."""
         if self._descriptor is not None:
             spawns.listeners.add(self._mark)
             self.renew()
 
     def renew(self) -> None:
-        """Keep the witness from looking abandoned, and notice the children of C libraries."""
+        """Touch the witness so that it does not look abandoned; mark it if a C library has started a child process."""
         if self._mark in spawns.listeners and spawns.may_have_children():
             self._mark()
         with self._lock, suppress(PermissionError):  # The process has changed its user.
@@ -73,12 +77,12 @@ class Witness:
 
 
 def exists(name: str) -> bool:
-    """Return whether this host has a witness."""
+    """Return whether the shared-memory witness `name` exists on this host."""
     return name.isalnum() and os.path.lexists(f"{_LISTED_IN}/{_PREFIX}{name}")
 
 
 def is_unmarked(name: str) -> bool:
-    """Return whether this host has a witness, without a mark."""
+    """Return whether the witness `name` exists on this host, and shows that its process has had no child process."""
     try:
         return os.lstat(f"{_LISTED_IN}/{_PREFIX}{name}").st_size == 0
     except OSError:

@@ -13,12 +13,12 @@ from zraft.wire.requests import (
 
 BATCH_COUNT_MAX = 1_024
 BATCH_BYTES_MAX = 1 << 20
-"""Limits of a batch. A single call may be larger."""
+"""The maximum payload size of a batch. A single call may be larger."""
 DEFERRED = bytes([Answer.DEFERRED])
 
 
 class Lane:
-    """Queries that wait for each other: one request of them is under way at a time."""
+    """A queue of queries, of which one batch is in flight at a time."""
 
     def __init__(self) -> None:
         self.queue: deque[Call[Any]] = deque()

@@ -1,7 +1,7 @@
 """Chooses the thread that runs the event loop of a client.
 
 A client has one I/O thread. If only that thread ran the loop, each blocking call would cost two thread switches. That
-is a tenth of the time of a write. So if nothing else is under way, a thread that makes a blocking call runs the loop
+is a tenth of the time of a write. So if nothing else is in flight, a thread that makes a blocking call runs the loop
 itself, until its call is answered. It does not if a signal handler may interrupt it: the handler's own calls, and those
 of other threads, would wait for the handler's end.
 
@@ -31,25 +31,16 @@ from zraft.wire import names, requests
 CLOSE_S = 0.2
 """How long `Connection.close` waits for the cluster to close the session."""
 LAST_CALLS_S = 2.0
-"""How long it waits before that for its last calls: long enough for an election."""
+"""How long `Connection.close` waits for its last calls, which release the locks: long enough for an election."""
 _BATCH_OVERHEAD_BYTES = 64
 
 
 class Connection:
     """The connection of one client to its cluster.
 
-    Parameters
-    ----------
-    topology
-        The cluster, or None to learn it from `seeds`. If it has no endpoints, its surveyor finds them.
-    seeds
-        Endpoints to learn the cluster from.
-    patience_s
-        How long an attempt may stay unanswered before another node is asked.
-    timeout_s
-        How long each call may take before it fails.
-    keyring
-        The keys with which to connect to `seeds`.
+    Without a `topology`, it learns the cluster from the endpoints `seeds`, connecting with `keyring`. If the topology
+    has no endpoints, its resolver finds them. `patience_s` is the timeout of one attempt, after which another node is
+    asked; `timeout_s` is that of a whole call.
     """
 
     def __init__(
@@ -65,9 +56,9 @@ class Connection:
         self.timeout_s = timeout_s
         self.process = this_process()
         self.topology = topology if topology is not None and topology.endpoints else None
-        """The cluster; None until it is known."""
+        """The cluster's id, endpoints and limits; None until they are known."""
         self.known = threading.Event()
-        """Set once `topology` is."""
+        """The event that is set once the cluster's topology is known."""
         self._targets = topology or seeds
         self._patience_s = patience_s
         self._session = ClientSession(patience_s, sequence_base=int.from_bytes(os.urandom(4)))
@@ -77,11 +68,11 @@ class Connection:
         self._loop_lock = threading.Lock()
         """Held by the thread that runs the loop."""
         self._loop_thread: int | None = None
-        """The id of that thread."""
+        """The id of the thread that runs the event loop now, if any."""
         self._is_broken = False
         """Whether an interrupt left an iteration unfinished. The loop must then be created again."""
         self._idle = threading.Lock()
-        """The I/O thread sleeps by taking it twice. Other than an event, a lock can be released in a signal handler."""
+        """The lock on which the idle I/O thread sleeps. Unlike an event, a lock is safe to use in a signal handler."""
         self._last_calls: Iterable[Call[Any]] = ()
         self._is_abandoned = False
         """Whether to close as soon as no call is left."""
@@ -93,17 +84,17 @@ class Connection:
 
     @property
     def header(self) -> requests.Header | None:
-        """That of the newest answer."""
+        """The store's revision and the term in the newest answer from a node."""
         return self._session.header
 
     @property
     def exclusion(self) -> ZraftError | None:
-        """Why the cluster has last shut this client out, if it has."""
+        """The last error that shut this client out, such as a refused key or a replaced cluster; None if none has."""
         return self._session.exclusion
 
     @property
     def absence(self) -> str:
-        """Why the cluster is not found at its name; empty if it is, or has none."""
+        """Why DNS discovery has not found the cluster; empty if it has, or is not used."""
         return self._session.route.absence
 
     def start(self) -> None:
@@ -126,7 +117,7 @@ class Connection:
         return call
 
     def _admit(self, call: Call[Any]) -> deque[Call[Any]]:
-        """Begin the time of a call, and return its queue."""
+        """Check that a call can be sent, set its deadline, and return the queue to which it belongs."""
         if self._is_stopping:
             raise closed_error()
         if len(call.payload) > requests.BATCH_BYTES_MAX - _BATCH_OVERHEAD_BYTES:
@@ -162,7 +153,7 @@ class Connection:
         return (call if runs_here else self.submit(call)).result()
 
     def wait(self, future: Future[Result], timeout_s: float | None = None) -> Result | None:
-        """Return the result of a future; None if it has none in time."""
+        """Wait for a future, and return its result; None on timeout."""
         self._check_outside_loop()
         return future.result() if wait_hearing_signals(partial(_has_ended, future), timeout_s) else None
 
@@ -199,7 +190,7 @@ class Connection:
             self._io_thread.join()
 
     def abandon(self, last_calls: Iterable[Call[Any]]) -> None:
-        """Have the I/O thread do the same once the calls under way have ended, and return at once."""
+        """Have the I/O thread send `last_calls` and close once the calls in flight have ended; return at once."""
         self._last_calls, self._is_abandoned = last_calls, True
         self._interrupt()
 
@@ -209,7 +200,7 @@ class Connection:
         self._wake()
 
     def _wake(self) -> None:
-        with suppress(RuntimeError):  # It is awake.
+        with suppress(RuntimeError):  # The I/O thread is already awake.
             self._idle.release()
 
     # The I/O thread
@@ -261,7 +252,7 @@ class Connection:
             self._loop.run_once(until)
 
     def _restart(self) -> None:
-        """Create loop and session again after an interrupt. The outcome of the calls under way is unknown."""
+        """Create loop and session again after an interrupt. The outcome of the calls in flight is unknown."""
         self._session = self._session.restart()
         if self._loop is not None:
             self._loop.close()

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 LEARN_EVERY_S = 1.0
 """How often a busy client asks for the list of nodes. Over time, all nodes that it knew may leave the cluster."""
 PROBE_AFTER, PROBE_EVERY = 0.2, 0.04
-"""After which share of the patience a client asks the other nodes who leads, and how often it asks the next of them."""
+"""When a client starts to probe other nodes for a new leader, and how often, as fractions of an attempt's timeout."""
 PROBE_EVERY_MIN_S = 0.02
 LINGER_MS = 500
 """How long ZeroMQ may still send messages after the loop is closed."""
@@ -38,7 +38,7 @@ class Interrupted(BaseException):
 
 
 class Alarm(Bell):
-    """Wakes the thread that sleeps in the event loop. It is never closed: a thread may ring as the last iteration ends."""
+    """Wakes the thread that sleeps in the event loop. Never closed, as a thread may ring during the last iteration."""
 
     is_needed = False
     """Whether a thread sleeps or is about to. That thread sets it; the thread that rings clears it."""
@@ -50,22 +50,11 @@ class Alarm(Bell):
 
 
 class EventLoop:
-    """Sends what a `ClientSession` has due, and passes it the answers. One thread at a time may run it.
+    """Sends a `ClientSession`'s due requests, and passes it the answers. One thread at a time may run the loop.
 
-    Parameters
-    ----------
-    targets
-        The cluster, or endpoints to learn it from. A topology without endpoints gets them from its surveyor.
-    session
-        Decides what is sent, and processes the answers.
-    alarm
-        Wakes the loop.
-    patience_s
-        How long an endpoint may stay silent before the next hello.
-    on_topology
-        Called with the cluster once it is known, and again when nodes have joined.
-    keyring
-        The keys with which to connect, if `targets` are endpoints.
+    `targets` is the cluster's topology, or seed endpoints to learn it from, connecting with `keyring`. A topology
+    without endpoints gets them from its resolver. `patience_s` is how long an endpoint may stay silent before the next
+    hello. `on_topology` is called once the cluster is known, and again when its nodes change.
 
     Raises
     ------
@@ -93,9 +82,9 @@ class EventLoop:
         self._hello_at: dict[str, float] = {}
         """While the cluster is not known: when the next hello is due at each endpoint that has got one."""
         self._try_others_at = monotonic() + FIRST_ANSWER_MAX_S
-        """And when to try other addresses of their names: the one in use may be that of a paused node."""
+        """When to try other addresses of the seeds' host names, since the address in use may be a paused node's."""
         self._topology: Topology | None = None
-        """None until the cluster is known."""
+        """The cluster's id, endpoints and limits; None until they are known."""
         self._learn_at = monotonic() + LEARN_EVERY_S
         """When to ask for the list of nodes next. An answer that names an unknown leader triggers it earlier."""
         self._probe_at, self._probes = inf, 0
@@ -103,17 +92,17 @@ class EventLoop:
         self._asked_for_nodes: dict[str, int] = {}
         """Links with an unanswered question for the list of nodes, and its id."""
         self._links: dict[str, Channel] = {}
-        """By node, or by endpoint while the cluster is not known."""
+        """The connections, by node id, or by endpoint while the cluster is not known."""
         self._readable: set[str] = set()
         """Links to poll for messages. Polling links without a request would slow down every iteration."""
         self._writable: set[str] = set()
         """Links that refused a message, to poll until one of them accepts it."""
         self._sources: list[tuple[Socket | int, int]] = []
-        """What the loop polls, with flags: the alarm and the links above."""
+        """The sockets and descriptors that the loop polls, each with its poll flags."""
         self._lookups: LookupReader | None = None
-        """None unless the nodes are found by a name."""
+        """The reader of DNS discovery's results; None if the nodes are listed."""
         self._sought: Topology | None = None
-        """What is known of a cluster that has not been found yet."""
+        """The incomplete topology of a cluster that DNS discovery has not found yet."""
         try:
             if isinstance(targets, Topology):
                 self._set_cluster(targets)
@@ -125,7 +114,7 @@ class EventLoop:
 
     @property
     def knows_cluster(self) -> bool:
-        """Whether the cluster is known."""
+        """Whether the cluster's id and endpoints are known, so that requests can be sent."""
         return self._topology is not None
 
     def close(self) -> None:
@@ -137,10 +126,7 @@ class EventLoop:
     def run_once(self, until: float | None = None) -> None:
         """Send what is due, sleep until something happens, process it, and fail calls whose deadline has passed.
 
-        Parameters
-        ----------
-        until
-            When to wake at the latest, on the monotonic clock.
+        The loop wakes at the latest at `until`, on the monotonic clock.
 
         Raises
         ------
@@ -171,7 +157,7 @@ class EventLoop:
             self._probe(now)
 
     def _probe(self, now: float) -> None:
-        """While the leader is silent, ask the other nodes in turn who leads. Each has one question at a time."""
+        """While the leader is silent, ask the other nodes round-robin who leads, with one request per node at most."""
         sent_at, silent = self._session.oldest_attempt() or (inf, "")
         self._probe_at = sent_at + PROBE_AFTER * self._patience_s
         if now < self._probe_at:
@@ -320,7 +306,7 @@ class EventLoop:
         return node in self._links and not self._session.route.is_unreachable(node, now)
 
     def _may_serve(self, leader: NodeId, now: float) -> bool:
-        """Return whether the link to the leader may be right. If that has refused, it may lead to a copy that was left behind."""
+        """Return whether the leader's link seems usable. A node there that knows no leader may be a stale copy."""
         return self._reaches(leader, now) and not self._session.route.knows_no_leader(leader)
 
     def _ask_for_nodes(self, name: str) -> None:
@@ -352,7 +338,7 @@ class EventLoop:
         self._on_topology(self._topology)
 
     def _follow_lookups(self, lookups: "LookupReader", now: float) -> None:
-        """Act on a new survey, if there is one."""
+        """Update the topology and the connections from a new result of DNS discovery, if there is one."""
         if self._sought is not None:
             lookups.resolver.look()
             self._session.route.absence = str(
@@ -430,7 +416,7 @@ class EventLoop:
         """Poll the link to `node`, and the links to the nodes that have not answered yet."""
         if node in self._readable:
             return
-        self._links[node].take_reports()  # Earlier ones do not concern the request that is about to be sent.
+        self._links[node].take_reports()  # Discard earlier reports: they do not concern the next request.
         self._poll_awaited(node)
 
     def _poll_awaited(self, *more: str) -> None:

@@ -1,7 +1,8 @@
-"""The thread that keeps the leases of a client alive, and ends those that it gives back.
+"""The thread that keeps the leases of a client alive, and revokes those that the program releases.
 
-A lease that is given back must end even if no node answers just then. Otherwise its key would stay in a line for another time to live
-after the outage, ahead of the same program's next one. So the request is repeated until it succeeds, and is the last one of a client.
+A released lease must end even if no node answers just then. Otherwise its key would stay in a lock's queue for another
+TTL after the outage, ahead of the same program's next key. So the revocation is retried until it succeeds, and is a
+closing client's last request.
 """
 
 import atexit
@@ -29,7 +30,7 @@ from zraft.system.host import halt_unless
 from zraft.wire.requests import From
 
 SLEEP_MAX_MS = 1_000.0
-"""The thread looks at its leases so often, since a sleep does not count the time in which the machine is suspended."""
+"""The longest sleep of the keep-alive thread, since a sleep does not count the time in which the host is suspended."""
 _log = logging.getLogger("zraft.client")
 _keepers: "weakref.WeakSet[LeaseKeeper]" = weakref.WeakSet()
 
@@ -40,7 +41,7 @@ class _ReportedRenewals(Renewals):
     def __init__(self) -> None:
         super().__init__()
         self.names: weakref.WeakKeyDictionary[Lease, bytes | None] = weakref.WeakKeyDictionary()
-        """The leases that were not given back, lost ones included; for each, the name of its lock or election."""
+        """The leases that were not released, lost ones included; for each, the name of its lock or election."""
         self.lost: weakref.WeakSet[Lease] = weakref.WeakSet()
 
     def _lose(self, lease: Lease) -> None:
@@ -53,7 +54,7 @@ class _ReportedRenewals(Renewals):
 
 
 class LeaseKeeper:
-    """The leases that a client keeps alive in one process. In a forked one, it does nothing to them."""
+    """Renews and revokes a client's leases in a background thread. A forked child leaves its parent's leases alone."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -62,20 +63,20 @@ class LeaseKeeper:
         self._thread: threading.Thread | None = None
         self._woken = Wakeup()
         self._wakes_ms = inf
-        """When that thread looks at the leases next."""
+        """When the keep-alive thread next checks the leases."""
         self._answers: deque[Call[list[int]]] = deque()
-        """The keep-alive that has ended. The event loop leaves it here, so that it never waits for the lock."""
+        """Finished keep-alive calls. The event loop queues them here, so that it never waits for the mutex."""
         self._retries: deque[tuple[float, Callable[[], object]]] = deque()
-        """What to call, and when."""
+        """The scheduled retries, as pairs of due time and callback."""
         self._given_back: dict[int, Future[None]] = {}
-        """The leases that were given back and may still exist, each with the outcome of the first attempt to end it."""
+        """The released leases that may still exist, each with the future of the first attempt to revoke it."""
         self._unrevoked: deque[int] = deque()
-        """Those of them for which no attempt is under way."""
+        """The released leases whose revocation has failed, and has no retry in flight."""
         self._is_closed = False
         _keepers.add(self)
 
     def keep(self, number: int, ttl_s: int, sent_ms: float) -> Lease:
-        """Return a lease that was granted on a request of that time, and keep it alive."""
+        """Start keeping a newly granted lease alive, and return it; `sent_ms` is when the grant was requested."""
         lease = Lease(self, number, ttl_s, sent_ms)
         self.report_loss_to(lease, lease.lost)
         with self._lock:
@@ -87,9 +88,10 @@ class LeaseKeeper:
         return lease
 
     def before_joining(self, lease: Lease, name: bytes) -> None:
-        """Note that a lease is for a place in a line, which `close` gives back.
+        """Register `lease` as belonging to the lock `name`, so that `close` revokes it.
 
-        First end the earlier leases in that line that were given back or lost, so that it does not wait behind them.
+        First revoke this client's earlier released or lost leases in the lock's queue, so that the new waiter does not
+        wait behind them.
         """
         with self._lock:
             if self._is_closed:
@@ -100,7 +102,7 @@ class LeaseKeeper:
         self._revoke_again()
 
     def retry(self, call: Callable[[], object]) -> None:
-        """Have the thread call a function after a pause, since its request has failed, perhaps at once."""
+        """Schedule `call` on the keep-alive thread after a delay, so that a request that fails at once cannot spin."""
         self._retries.append((boot_ms() + AGAIN_MS, call))
         self._woken.ring()
 
@@ -109,12 +111,12 @@ class LeaseKeeper:
         return self._renewals.is_known(lease)
 
     def revoke(self, lease: Lease) -> None:
-        """End a lease."""
+        """Revoke a lease, and wait for the result."""
         if (revoked := self.submit_revoke(lease)) is not None:
             self._connection.wait(revoked)
 
     def submit_revoke(self, lease: Lease) -> Future[None] | None:
-        """Begin to end a lease; return the future of that. For one that is lost there is none: no node may answer."""
+        """Start revoking a lease, and return the future; None for a lost lease, since perhaps no node answers."""
         if self._connection.is_inherited:
             return None
         with self._lock:
@@ -126,7 +128,7 @@ class LeaseKeeper:
         return revoked if is_known else None
 
     def give_back(self, number: int) -> Future[None]:
-        """Begin to end the lease of that number, if there is one. Return the future of the first attempt; it cannot be cancelled."""
+        """Start revoking the lease `number`, with retries; return the first attempt's uncancellable future."""
         revoked: Future[None] = QuickFuture()
         revoked.set_running_or_notify_cancel()
         with self._lock:
@@ -136,7 +138,7 @@ class LeaseKeeper:
         return revoked
 
     def report_loss_to(self, lease: Lease, lost: threading.Event) -> None:
-        """Have an event stand for the loss of a lease."""
+        """Make `lost` the event that is set when the lease is lost."""
         with self._lock:
             self._renewals.report_loss_to(lease, lost)
             if isinstance(lost, Loss):
@@ -148,7 +150,7 @@ class LeaseKeeper:
             self._renewals.lose(lease)
 
     def close(self) -> list[Call[None]]:
-        """Stop keeping leases alive; return the calls that end those of locks, and those that were given back."""
+        """Stop keeping leases alive; return the calls that revoke the leases of locks, and the released leases."""
         with self._lock:
             self._is_closed = True
             self._renewals.clear()
@@ -157,7 +159,7 @@ class LeaseKeeper:
         return [revoking(number) for number in numbers]
 
     def in_flight(self) -> list[Future[None]]:
-        """Return the futures of the leases that this process is giving back."""
+        """Return the futures of this process's pending lease revocations."""
         return [] if self._connection.is_inherited else [*self._given_back.values()]
 
     def _wake_at(self, due_ms: float) -> None:
@@ -182,9 +184,7 @@ class LeaseKeeper:
                 self._submit(revoking(number), partial(self._revoked, number, None))
 
     def _revoked(self, number: int, first: Future[None] | None, call: Call[None]) -> None:
-        is_gone = isinstance(
-            call.exception(), InvalidRequest | ClusterReplaced
-        )  # It has run out, or gone with its cluster.
+        is_gone = isinstance(call.exception(), InvalidRequest | ClusterReplaced)  # Expired, or gone with its cluster.
         error = None if is_gone else call.exception()
         if error is None or isinstance(error, AccessDenied):
             self._given_back.pop(number, None)
@@ -212,7 +212,7 @@ class LeaseKeeper:
             woken = self._woken = Wakeup()
 
     def _renew(self, now: float) -> float:
-        """Do what is due; return when to look again."""
+        """Process a keep-alive's answer, expire leases, and send a keep-alive if due; return when to wake next."""
         if self._answers:
             self._take_answer(self._answers.popleft(), now)
         self._renewals.expire(now)
@@ -240,5 +240,5 @@ def revoking(number: int) -> Call[None]:
 
 @atexit.register
 def _finish_giving_back() -> None:
-    """Let a program that ends without closing its clients leave the lines in which it has given up waiting."""
+    """At exit, wait briefly for pending revocations, so that unclosed clients leave the queues they gave up on."""
     wait([future for keeper in [*_keepers] for future in keeper.in_flight()], LAST_CALLS_S)

@@ -1,4 +1,4 @@
-"""Connections for the questions of `status`. A command opens them for one question; a gateway keeps them.
+"""Connections for status requests. A CLI command opens them for one request; a gateway pools them.
 
 On a busy host, the handshake of an encrypted connection can take longer than a status may.
 """
@@ -15,15 +15,18 @@ from zraft.system.clock import monotonic
 from zraft.wire.link import Channel, Connector
 
 PATIENCE_S = 2.0
-"""How long a kept connection waits for a node that has answered the question before."""
+"""The minimum timeout on a pooled connection, unless its node left the previous request unanswered."""
 UNANSWERED_S = 10.0
-"""After how long without an answer a kept connection is replaced."""
+"""How long a pooled connection may go without an answer before it is replaced."""
 UNUSED_S = 600.0
-"""After how long without a question it is closed: its node may have left the cluster."""
+"""The idle timeout of a pooled connection, whose node may have left the cluster."""
 
 
 class Channels:
-    """The connections of one asker at a time. With `patience_s`, a node that is not known to be silent gets so long."""
+    """A set of connections to nodes, for one thread at a time.
+
+    `patience_s` is the minimum timeout for a node that is not known to be silent.
+    """
 
     def __init__(self, cluster_id: int, keyring: Keyring | None, patience_s: float = 0.0) -> None:
         self.purpose = _purpose(cluster_id, keyring)
@@ -33,11 +36,11 @@ class Channels:
         self._silent_since: dict[tuple[NodeId, str], float] = {}
 
     def to(self, node: NodeId, endpoint: str) -> tuple[Channel, float]:
-        """Return a connection that is about to be asked, and for how long at least to wait for its answer."""
+        """Return a connection for a request to `node`, reopened if broken, and the minimum timeout for the answer."""
         key, now = (node, endpoint), monotonic()
         if (channel := self._open.get(key)) is not None:
             channel.read_reports()
-            if [*channel.replies()]:  # It was only late.
+            if [*channel.replies()]:  # The node's answer was only late.
                 self._silent_since.pop(key, None)
             is_dead = now > self._silent_since.get(key, inf) + UNANSWERED_S
             if is_dead or channel.absent_since is not None or channel.mistake is not None:
@@ -56,7 +59,7 @@ class Channels:
         self._silent_since.pop((node, endpoint), None)
 
     def close_unused(self) -> None:
-        """Close the connections that nobody has asked for long."""
+        """Close the connections that have been idle for `UNUSED_S`."""
         for key in [key for key, at in self._asked_at.items() if monotonic() > at + UNUSED_S]:
             del self._asked_at[key]
             self._silent_since.pop(key, None)
@@ -64,7 +67,7 @@ class Channels:
             self._open.pop(key).close()
 
     def close(self) -> None:
-        """Close all."""
+        """Close all connections."""
         for channel in self._open.values():
             channel.read_reports()  # ZeroMQ's thread may wait for room to report.
         self._connector.close()
@@ -75,18 +78,18 @@ def _purpose(cluster_id: int, keyring: Keyring | None) -> object:
 
 
 class Kept:
-    """The connections of all threads that have called `use`."""
+    """A pool of connections for status requests, shared by all threads that have called `use`."""
 
     def __init__(self) -> None:
         self._idle: deque[Channels] = deque()
 
     def use(self) -> None:
-        """Let the questions of this thread use these connections."""
+        """Make the calling thread's status requests use this connection pool."""
         _KEPT.set(self)
 
     @contextmanager
     def lent(self, cluster_id: int, keyring: Keyring | None) -> Iterator[Channels]:
-        """Give those that were used last. An error may be due to them, so it closes them."""
+        """Borrow the most recently used connections. An error closes them, since they may be its cause."""
         channels = self._take()
         if channels is not None and channels.purpose != _purpose(cluster_id, keyring):
             channels.close()
@@ -107,7 +110,7 @@ class Kept:
             return None
 
     def close(self) -> None:
-        """Close those that are not in use."""
+        """Close the pool's idle connections."""
         while (channels := self._take()) is not None:
             channels.close()
 
@@ -117,7 +120,7 @@ _KEPT: ContextVar[Kept | None] = ContextVar("kept", default=None)
 
 @contextmanager
 def channels_for(cluster_id: int, keyring: Keyring | None) -> Iterator[Channels]:
-    """Give the connections for one question."""
+    """Provide connections for one request to the nodes: from the thread's pool, or else temporary ones."""
     kept = _KEPT.get()
     with closing(Channels(cluster_id, keyring)) if kept is None else kept.lent(cluster_id, keyring) as channels:
         yield channels

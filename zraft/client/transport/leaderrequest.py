@@ -24,7 +24,7 @@ Result = TypeVar("Result")
 PAUSE_S = 0.05
 """The pause before the next attempt with a node that refused or was not connected."""
 IN_PROGRESS_PAUSE_S = 0.01
-"""The same with a node that is working on the answer."""
+"""The pause before polling a node again that is still working on the answer."""
 NOT_CONNECTED = "not connected"
 _log = logging.getLogger("zraft.client")
 
@@ -41,18 +41,13 @@ class _Link(Channel):
         self.reason = NOT_CONNECTED
         """Why the node has not served the request."""
         self.was_silent = False
-        """Whether it has ever left a request unanswered."""
+        """Whether the node has ever left a request unanswered, so that the warning is logged only once."""
 
 
 class LeaderClient:
-    """Connections to all nodes, for one request after the other.
+    """Sends idempotent requests to the leader, one at a time, by trying all nodes.
 
-    Parameters
-    ----------
-    topology
-        The nodes and their endpoints.
-    patience_s
-        How long a node may stay silent before it is asked again.
+    `patience_s` is how long a node may stay silent before it is asked again.
     """
 
     def __init__(self, topology: Topology, patience_s: float) -> None:
@@ -93,24 +88,15 @@ class LeaderClient:
     ) -> Reply:
         """Send a request until the leader answers; return a reply whose outcome is DONE or INVALID.
 
-        Parameters
-        ----------
-        make_request
-            Makes the request from its id.
-        until
-            When to give up, on the monotonic clock.
-        changes
-            Whether the request changes something, so that a lost answer leaves its outcome unknown.
-        check_with
-            The command that shows whether it was carried out, for the error message.
-        on_progress
-            Called each time a node says that it is working on the answer; returns the new `until`. The client then
-            stays with that node.
+        `make_request` builds the request from its id, and `until` is the monotonic deadline. If the request `changes`
+        something, a lost answer leaves its outcome unknown; the error then suggests the command `check_with`.
+        `on_progress` is called each time a node says that it is working on the answer, and returns the new deadline.
+        The client then stays with that node.
 
         Raises
         ------
         AccessDenied
-            The client's key does not allow it.
+            The client's key does not allow the request.
         Unavailable
             No leader answered in time, or another cluster did (`ClusterReplaced`). Nothing happened.
         OutcomeUnknown

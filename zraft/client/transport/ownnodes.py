@@ -1,4 +1,4 @@
-"""Has this process reach the nodes of its own machine where they listen. Behind NAT, their endpoints lead nowhere from here."""
+"""Connects to this host's nodes at their listen addresses: behind NAT, their advertised endpoints fail from here."""
 
 import os
 from collections import Counter
@@ -10,10 +10,10 @@ from zraft.wire import names, sockets
 
 
 def use_own_nodes(config: Config) -> dict[str, str]:
-    """Add the nodes of this machine to `names.shortcuts`, and return what was added.
+    """Add the listen addresses of this host's nodes to `names.shortcuts`, and return what was added.
 
-    A node is on this machine if its data is. Machines may share the data directory too. So nodes that would listen at the same
-    place are left out: at most one of them is here.
+    A node is on this host if its data is. But hosts may share the data directory. So nodes that would listen at the
+    same address are left out: at most one of them is here.
     """
     has_port = bool(os.environ.get(CONTAINER_PORT))
     if not has_port and not any(node.listen for node in config.nodes):

@@ -12,30 +12,22 @@ from zraft.raft.types import NodeId
 from zraft.wire import requests
 
 BACKOFF_LOWER_S, BACKOFF_UPPER_S = 0.005, 0.1
-"""The first and the longest pause after a refusal. It keeps clients from flooding a cluster without a leader."""
+"""The bounds of the backoff after a refusal, which keeps clients from flooding a cluster without a leader."""
 RANDOM = Random()  # noqa: S311 - only for the length of pauses
 
 
 _HINTS_MAX = 2
-"""How many hints to follow in a row without a pause. Two nodes may name each other as leader for a while."""
+"""How many leader hints to follow in a row without backoff. Two nodes may name each other as leader for a while."""
 
 
 class PendingRequest:
     """A request that is sent to one node after the other until one answers it.
 
-    Each attempt has a request id of its own. `unresolved` decides how the calls fail if no attempt is answered: at 0
-    nothing happened, above 0 the outcome is unknown.
+    The `id` of `message` is 0: the sender numbers each attempt, to match answers to attempts. `unresolved` decides how
+    the calls fail if no attempt is answered: at 0 nothing happened, above 0 the outcome is unknown.
 
-    Parameters
-    ----------
-    message
-        The request. Its `id` is 0: the sender numbers each attempt, so that each answer can be assigned to its attempt.
-    batch
-        For commands, the third frame: the same bytes in every attempt.
-    calls
-        The calls that the request answers, in the order of their deadlines.
-    random
-        Draws the length of pauses.
+    For commands, `batch` is the third frame, with the same bytes in every attempt. `calls` are in the order of their
+    deadlines. `random` draws the jitter of the backoff.
     """
 
     def __init__(
@@ -57,7 +49,7 @@ class PendingRequest:
         self.unresolved = 0
         """Attempts that were handed to ZeroMQ and not refused."""
         self.current: int | None = None
-        """The attempt under way; None while the next one is due at `retry_at`."""
+        """The id of the attempt in flight; None while the next attempt waits for `retry_at`."""
         self.sent_at = 0.0
         self.silent_at = 0.0
         """When the current attempt is given up."""
@@ -68,7 +60,7 @@ class PendingRequest:
         """The node of the last attempt: the next attempt prefers others."""
         self._backoff_s = BACKOFF_LOWER_S
         self._hints = 0
-        """Hints followed since the last pause."""
+        """The number of leader hints followed since the last backoff."""
 
     def sent(self, id: int, node: NodeId, silent_at: float) -> None:
         """Record that an attempt was handed to ZeroMQ."""

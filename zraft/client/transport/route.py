@@ -12,28 +12,22 @@ _log = logging.getLogger("zraft.client")
 
 
 class Route:
-    """What a client knows about the nodes of its cluster.
+    """Tracks the leader and each node's recent failures, to choose the node for a client's next request.
 
-    Parameters
-    ----------
-    nodes
-        All nodes of the cluster.
-    suspicion_s
-        How long to avoid a node that did not answer, even if others name it as leader: they may not know yet.
-    cluster
-        The name of the cluster, for error messages.
+    A node that did not answer is avoided for `suspicion_s`, even if others name it as leader: they may not know yet.
+    `cluster` is the cluster's name, for error messages.
     """
 
     def __init__(self, nodes: Iterable[NodeId], suspicion_s: float, cluster: str = "") -> None:
         self._nodes = list(nodes)
-        """Ordered by when each was last asked, the most recent last."""
+        """All nodes, the least recently asked first."""
         self.of_cluster = f" of {cluster}" if cluster else ""
-        """Follows the word "node" in error messages."""
+        """The text " of CLUSTER" to put after a node in messages; empty if the cluster's name is unknown."""
         self._suspicion_s = suspicion_s
         self.leader: NodeId | None = None
         """The leader, according to the newest answer."""
         self.absence = ""
-        """Why the cluster is not found at its name; empty if it is, or has none."""
+        """Why DNS discovery has not found the cluster; empty if it has, or is not used."""
         self._suspected_until: dict[NodeId, float] = {}
         self._unreachable_since: dict[NodeId, float] = {}
         """For each node that was not connected when last tried: since when."""
@@ -47,7 +41,7 @@ class Route:
         self._led_in: dict[NodeId, int] = {}
         """The last term in which each node is known to have led."""
         self._busy: tuple[NodeId, float] | None = None
-        """The leader that has left calls of this client waiting with its last answer, and until when that explains a timeout."""
+        """The leader whose last answer left this client's calls queued, and until when that explains a timeout."""
 
     def order(self, now: float, avoid: NodeId | None) -> list[NodeId]:
         """Return all nodes, best first: the leader, then the others in turn, then `avoid`, then suspected nodes."""
@@ -75,7 +69,7 @@ class Route:
             table.pop(node, None)
 
     def asked(self, node: NodeId) -> None:
-        """Record that `node` was asked: its next turn comes after all others."""
+        """Record that `node` was asked, which moves it to the end of the round-robin order."""
         self._nodes.remove(node)
         self._nodes.append(node)
 

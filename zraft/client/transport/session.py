@@ -2,10 +2,10 @@
 
 It uses no socket, thread or clock. `connection` passes in times and replies, and sends what is due.
 
-A client has at most one batch of commands under way. Commands submitted in the meantime form the next batch. Reads are
-batched in the same way, next to the commands; so are reads that any node may answer, apart from the other reads. Keep-alives have a lane of their own
-too, so that no other call of a program can cost it a lease. So have watched queries, which wait at the leader: a new one
-replaces the request under way by one with all of them.
+A client has at most one batch of commands in flight. Commands submitted in the meantime form the next batch. Reads are
+batched in the same way, next to the commands; so are reads that any node may answer, apart from the other reads.
+Keep-alives have a lane of their own too, so that no other call of a program can cost it a lease. Watched queries, which
+wait at the leader, also have a lane: a new query replaces the request in flight by one with all of them.
 
 A node may defer the rest of a batch, without carrying it out. These calls go first into the next batch.
 
@@ -14,9 +14,9 @@ state never applies a batch older than the newest of its session. So the abandon
 next one, or never will be. Waiting for its outcome first would delay later calls for a result that no caller wants any
 more.
 
-A cluster that begins anew with the same id gives out the same session numbers again, so an old client may meet a new one in
-its session. Clients begin their sequence numbers at random. So neither gets the answers of the other, and the one with the
-lower numbers notices it and opens another session.
+A cluster that begins anew with the same id gives out the same session numbers again, so an old client may meet a new
+one in its session. Clients begin their sequence numbers at random. So neither gets the answers of the other, and the
+one with the lower numbers notices it and opens another session.
 """
 
 import logging
@@ -76,16 +76,10 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 class ClientSession:
-    """All calls of one client: those in queues, and those in requests under way.
+    """Batches, retries and times out all calls of one client, whether queued or in flight. Does no I/O.
 
-    Parameters
-    ----------
-    patience_s
-        How long an attempt may stay unanswered before another node is asked.
-    random
-        Draws the length of pauses.
-    sequence_base
-        The sequence numbers of a session follow this one.
+    `patience_s` is how long an attempt may stay unanswered before another node is asked. `random` draws the jitter of
+    the backoff. The sequence numbers of a session start after `sequence_base`.
     """
 
     def __init__(self, patience_s: float, random: Random | None = None, sequence_base: int = 0) -> None:
@@ -98,18 +92,20 @@ class ClientSession:
         """Commands that wait for a batch. Any thread appends; only the thread that runs the event loop removes."""
         self._lanes = Lane(), Lane(), Lane(), Lane()
         self._keep_alives, self._reading, self._reading_any, self._reading_stale = self._lanes
-        """For keep-alives, for other queries to the leader, for those that any node may answer, and for stale reads,
-        which must not wait behind a read that needs a quorum. Used as `writes` is."""
+        """Separate queues for keep-alives, other leader queries, queries for any node, and stale reads.
+
+        Stale reads must not wait behind a read that needs a quorum. Threads use the queues as they use `writes`.
+        """
         self._watching = Lane()
-        """For watched queries."""
+        """The queue and the long-poll request of the watched queries."""
         self._replace_at = 0.0
-        """When new ones may replace its request."""
+        """The earliest time at which new watched queries may replace the long-poll request in flight."""
         self._renewed_by: NodeId | None = None
         """The node that has answered the last keep-alive."""
         self.header: Header | None = None
-        """That of the newest answer."""
+        """The store's revision and the term in the newest answer from a node."""
         self._batch_count_max = BATCH_COUNT_MAX
-        """Lower after commands were deferred, since each batch is written to the log whole."""
+        """The most commands per batch. Lowered after a node defers some, since each batch is logged whole."""
         self._session: int | None = None
         """The id of the replicated session, once it is open."""
         self._sequence = 0
@@ -118,9 +114,9 @@ class ClientSession:
         self._writing: PendingRequest | None = None
         self._closing: PendingRequest | None = None
         self.exclusion: ZraftError | None = None
-        """The last error of `shut_out`."""
+        """The last `ClusterReplaced` or `KeyRefused` that failed this client's calls, if any."""
         self._answered: list[Call[Any]] = []
-        """The calls of a batch that are being settled while the next one is under way."""
+        """The calls of an answered batch whose results are being set while the next batch is in flight."""
         self._taken: list[Call[Any]] = []
         """Calls that have left a queue and may not be in a request yet."""
         self._attempts: dict[int, PendingRequest] = {}
@@ -236,7 +232,7 @@ class ClientSession:
         return PendingRequest(queries, None, calls, random=self._random)
 
     def _replace_watched(self, now: float) -> None:
-        """Form one request of the watched queries under way and the new ones; fail those beyond the limits."""
+        """Form one request of the watched queries in flight and the new ones; fail those beyond the limits."""
         lane = self._watching
         if (previous := lane.request) is not None:
             lane.queue.extendleft(reversed(previous.waiting()))
@@ -264,7 +260,8 @@ class ClientSession:
         if self._is_for_any(request):
             self._received_any(request, node, reply, now)
             return
-        if reply.outcome == Outcome.UNKNOWN and reply.message.endswith(OVERTAKEN):  # By another client, then.
+        # Another client is using this session.
+        if reply.outcome == Outcome.UNKNOWN and reply.message.endswith(OVERTAKEN):
             reply = msgspec.structs.replace(reply, outcome=Outcome.SESSION_EXPIRED)
         if reply.outcome in (Outcome.REFUSED, Outcome.UNKNOWN):
             self._try_elsewhere(request, node, reply, now)
@@ -292,7 +289,7 @@ class ClientSession:
             self._opened(request, reply, now)
         else:
             self._finish(request)
-        self.route.note_backlog(node, now, has_backlog=any(self._queues[:-1]))  # Watched queries are none.
+        self.route.note_backlog(node, now, has_backlog=any(self._queues[:-1]))  # Watched queries are no backlog.
 
     def _try_elsewhere(self, request: PendingRequest, node: NodeId, reply: requests.Reply, now: float) -> None:
         is_new_hint = self.route.refused(node, reply.leader, reply.message, now)
@@ -371,9 +368,10 @@ class ClientSession:
     def _settle_queries(
         self, request: PendingRequest, node: NodeId, reply: requests.Reply, queue: deque[Call[Any]], now: float
     ) -> None:
-        """Settle the queries of `request`; put those that need another answer back into `queue`.
+        """Set the results of the queries in `request`; put those that need another answer back into `queue`.
 
-        One that has got a page begins its time again, behind the others. One that was deferred keeps its time and its place.
+        A query that has got a page gets a new deadline, and goes to the back. A deferred query keeps its deadline and
+        its position.
         """
         waiting = request.waiting()
         if reply.outcome == Outcome.DONE and is_answer_list(reply.result, len(request.calls)):
@@ -427,14 +425,14 @@ class ClientSession:
                 request.retry(now)
 
     def leader_named(self, leader: NodeId, term: int, now: float) -> None:
-        """Take in which leader a node follows. Retry the requests that wait at a leader of an earlier term."""
+        """Record the leader that a node reports, and retry the requests that wait at a leader of an earlier term."""
         for request in self._pending():
             node = request.attempts.get(request.current or 0)
             if node and not self._is_for_any(request) and self.route.replaces(node, leader, term, now):
                 request.retry(now)
 
     def shut_out(self, error: ClusterReplaced | KeyRefused) -> None:
-        """Fail the calls that another cluster has refused, or that no node lets in, and those that wait behind them."""
+        """Fail the refused and the queued calls, because the cluster was replaced or no node accepts the key."""
         kind, why = type(error), str(error)
         if type(self.exclusion) is not kind:
             _log.warning("%s", why)
@@ -472,7 +470,7 @@ class ClientSession:
         for reading in [lane.request for lane in (*self._lanes, self._watching)]:
             if reading and not reading.expire(now, unavailable):
                 self._finish(reading)
-        # Calls under way were submitted before the queued ones, and fail first.
+        # Calls in flight were submitted before the queued ones, and fail first.
         for queue in self._queues:
             while queue and queue[0].deadline <= now:
                 queue.popleft().fail_queued(unavailable())
@@ -480,7 +478,7 @@ class ClientSession:
             self._finish(self._opening)
 
     def _wait_longer_for(self, node: NodeId, now: float) -> None:
-        """Repeat no request to `node` yet: on a slow network, each copy would delay the first one further."""
+        """Extend the timeouts of the attempts at `node`: on a slow network, a retry would delay them further."""
         self.route.transferring(node)
         for request in self._pending():
             if request.current is not None and request.attempts.get(request.current) == node:
@@ -489,8 +487,8 @@ class ClientSession:
     def _expire_batch(self, batch: PendingRequest, now: float) -> None:
         """Fail the calls of a batch whose deadline has passed.
 
-        If no attempt can have an effect, they fail as "nothing happened". So the batch must not be sent again with them:
-        the others go into the next one.
+        If no attempt can have an effect, they fail as "nothing happened". So the batch must not be sent again with
+        them: the others go into the next one.
         """
         make_error = unknown_outcome_error if batch.unresolved else unavailable_error
         before = batch.expired
@@ -504,7 +502,7 @@ class ClientSession:
 
     @property
     def is_busy(self) -> bool:
-        """Whether any call is queued or any request under way."""
+        """Whether any call is queued or any request is in flight."""
         return any(self._queues) or bool(self._pending())
 
     @property
@@ -532,7 +530,7 @@ class ClientSession:
             self._session = None
 
     def fail_calls(self) -> None:
-        """Fail every call, since the client is closed. Later commands are applied after these, if those are at all."""
+        """Fail every call, since the client is closed. Failed commands are applied before later ones, or never."""
         if count := len(self.writes) + len(self._writing.waiting() if self._writing else ()):
             _log.warning("the client is closed, so %d commands that have no answer yet fail", count)
         if self._writing:
@@ -556,7 +554,7 @@ class ClientSession:
                 call.fail_queued(closed_error())
 
     def restart(self) -> "ClientSession":
-        """Fail the calls under way, and return a new `ClientSession` with the queued ones.
+        """Fail the calls in flight, and return a new `ClientSession` with the queued ones.
 
         Used after an interrupt inside the event loop, when the state of the requests is uncertain.
         """

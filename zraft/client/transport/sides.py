@@ -1,4 +1,7 @@
-"""Tells the generations apart in the statuses of nodes. Terms, indexes and members of two sides must not be compared."""
+"""Groups the statuses of nodes by cluster generation, to detect a split brain.
+
+The nodes of one generation form a side. Terms, indexes and members of two sides must not be compared.
+"""
 
 from collections.abc import Iterable, Mapping
 
@@ -8,7 +11,7 @@ from zraft.wire.requests import Status
 
 
 def side_of(status: Status) -> Side:
-    """Return a node's view of its side, also for a version up to 0.11."""
+    """Return a node's view of its generation's leader and members; derive it for versions up to 0.11."""
     if status.side is not None:
         return status.side
     is_heard = status.role == Role.LEADER or status.election_timer_ms < status.election_timeout_ms
@@ -16,7 +19,7 @@ def side_of(status: Status) -> Side:
 
 
 def main_side(statuses: Iterable[Status | None]) -> list[Status]:
-    """Return the statuses of the side that stands for the cluster: the newest that serves, or else that could."""
+    """Return the statuses of the cluster's main generation: the newest with a leader, or else that could have one."""
     known = [status for status in statuses if status is not None]
     if len({status.generation for status in known}) <= 1:
         return known
@@ -25,7 +28,7 @@ def main_side(statuses: Iterable[Status | None]) -> list[Status]:
 
 
 def split_brain(statuses: Mapping[NodeId, Status | None]) -> list[Side]:
-    """Return the related sides that serve, the newest first, if there are several; otherwise an empty list."""
+    """Return the related generations that each have a leader, newest first; empty unless there are several."""
     known = [status for status in statuses.values() if status is not None]
     # A leader knows its side best, so it comes last.
     serving = sorted((each for each in known if side_of(each).leader), key=lambda each: each.role == Role.LEADER)
@@ -39,7 +42,10 @@ def split_brain(statuses: Mapping[NodeId, Status | None]) -> list[Side]:
 
 
 def _are_rivals(one: Status, other: Status) -> bool:
-    """Return whether two nodes are of related generations. Version 0.11 names no disk ids, so there a secret decides."""
+    """Return whether two nodes are of different but related generations.
+
+    Version 0.11 reports no disk ids, so there a shared secret decides.
+    """
     if one.generation == other.generation:
         return False
     if one.side is None or other.side is None:
@@ -48,5 +54,8 @@ def _are_rivals(one: Status, other: Status) -> bool:
 
 
 def _is_unmarked(new: Status, old: Status) -> bool:
-    """Return whether version 0.11 has recovered `new`. To the old leader, it has lost its data, and its term has leapt."""
+    """Return whether `new` was recovered by version 0.11, which does not mark a new generation.
+
+    To the old leader, such a node has lost its data, and its term has leapt.
+    """
     return new.node in old.lost_data and new.term > old.term + LEAP_MIN // 2

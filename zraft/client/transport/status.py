@@ -89,7 +89,7 @@ def ask_all(config: Config, log: int = 0, *, settings: bool = False) -> tuple[Co
 
 
 def refreshed(config: Config) -> Config:
-    """Return the configuration with the present members, if they are found by a name; raises like `finding.relocated`."""
+    """Return the configuration with the current members if it uses DNS discovery; raises like `finding.relocated`."""
     if config.discovery.dns is None:
         return config
     from zraft.discovery.finding import relocated  # noqa: PLC0415 - most clusters list their nodes
@@ -98,7 +98,10 @@ def refreshed(config: Config) -> Config:
 
 
 def _exchanged(config: Config, moved: Mapping[NodeId, NodeId]) -> Config:
-    """Return the configuration in which each key of `moved` has the addresses of its value. The displaced get those left."""
+    """Return the configuration in which each node of `moved` has the addresses of the node that it maps to.
+
+    The displaced nodes get the addresses that become free.
+    """
     left = iter([node for node in moved if node not in moved.values()])
     places = {**{node: next(left) for node in moved.values() if node not in moved}, **moved}
     nodes = [
@@ -153,7 +156,10 @@ def leading(statuses: Mapping[NodeId, Status]) -> Status | None:
 
 
 def differences(statuses: Iterable[Status | None]) -> list[Difference]:
-    """Return the differences that members report, each once, the oldest first. A removed node does no harm."""
+    """Return the divergences between replicas that members report, each once, oldest first.
+
+    Reports of removed nodes are ignored, since such nodes do no harm.
+    """
     known = [status for status in statuses if status is not None]
     found = {
         each for status in known if status.differences and not is_removed(status, known) for each in status.differences
@@ -165,7 +171,7 @@ def differences(statuses: Iterable[Status | None]) -> list[Difference]:
 
 
 def grown(config: Config, statuses: Iterable[Status | None]) -> Config:
-    """Return the configuration with the nodes added that only these statuses name, and with the moves that they know."""
+    """Return the configuration updated from the statuses: with new members, and the endpoints of moved members."""
     best = _most_advanced(statuses)
     if best is None:
         return config
@@ -175,7 +181,7 @@ def grown(config: Config, statuses: Iterable[Status | None]) -> Config:
 
 
 def followed(node: Node, members: Mapping[NodeId, Endpoints], former: Mapping[NodeId, Iterable[Endpoints]]) -> Node:
-    """Return an entry of a configuration with the present endpoints, if the member has left those in it."""
+    """Return a node's configuration entry with its current endpoints, if it has moved from the configured ones."""
     if node.id not in members or all(each.client != node.client for each in former.get(node.id, ())):
         return node
     at = members[node.id]
@@ -224,23 +230,12 @@ def ask_nodes(
 ) -> dict[NodeId, requests.Reply | None]:
     """Send the same request to many nodes at once; return when all have answered or the time is up.
 
-    Parameters
-    ----------
-    config
-        The configuration with the nodes' endpoints.
-    request
-        Makes the request from its id; the class ``requests.StatusRequest`` itself is one such function.
-    nodes
-        The nodes to ask; all nodes of `config` by default. A name that `config` does not have raises KeyError.
-    timeout_s
-        How long to wait for a silent node. A distant one that is still answering gets up to 2.5 s more, and the first
-        look-up of host names up to 6 s before.
+    `request` builds the request from its id, as the class ``requests.StatusRequest`` does. `nodes` defaults to all
+    nodes of `config`; an unknown name raises KeyError. `timeout_s` applies to a silent node. A distant node that is
+    still answering gets up to 2.5 s more, and the first lookup of host names up to 6 s before.
 
-    Returns
-    -------
-    dict
-        The reply of each node, in the order of `nodes`; None for a node that did not answer in time, or at whose address
-        another one has answered.
+    The replies are in the order of `nodes`. A reply is None if the node did not answer in time, or if another node
+    answered at its address.
     """
     use_own_nodes(config)
     asked = [node.id for node in config.nodes] if nodes is None else list(nodes)
@@ -262,7 +257,7 @@ def ask(
     keyring: Keyring | None = None,
     is_all: bool = False,
 ) -> dict[NodeId, requests.Reply | None]:
-    """Like `ask_nodes`, but take client endpoints instead of a configuration. An empty name means any node.
+    """Send one request to many client endpoints at once, like `ask_nodes`. An empty node name means any node.
 
     If these are all nodes (`is_all`), and another cluster answers in their place, raise `ClusterReplaced`.
     """
@@ -285,7 +280,7 @@ def _answers(
     keyring: Keyring | None = None,
     is_all: bool = False,
 ) -> dict[NodeId, _Answer]:
-    """Return the answers that arrive in time, and then those of connections that are not silent."""
+    """Send a request to all `endpoints`, and collect the answers; wait past the timeout for active connections."""
     names.wait_for_most(endpoints.values())
     began = monotonic()
     answers: dict[NodeId, _Answer] = dict.fromkeys(endpoints)
@@ -325,14 +320,14 @@ class StoreUse(NamedTuple):
 
     @classmethod
     def of(cls, statuses: Iterable[Status | None]) -> "StoreUse | None":
-        """Return what the node says that has applied most; None if no node tells."""
+        """Return the store's usage according to the node with the highest applied index; None if none reports it."""
         known = [each for each in main_side(statuses) if each.store_bytes is not None]
         best = max(known, key=lambda status: status.last_applied, default=None)
         return None if best is None else cls(best.store_bytes or 0, best.store_bytes_max)
 
     @property
     def is_nearly_full(self) -> bool:
-        """Whether nodes warn of it."""
+        """Whether the store has reached the share of its quota at which nodes warn."""
         return bool(self.bytes_max and self.used_bytes >= STORE_WARNED_FROM * self.bytes_max)
 
     @property

@@ -38,15 +38,15 @@ class Topology(msgspec.Struct, frozen=True):
     keyring: Keyring | None = None
     """The keys with which to connect; None for plain text."""
     resolver: "Resolver | None" = None
-    """Finds the nodes, if they are found by a name. Until it has, there are no endpoints, and the id may be 0."""
+    """The resolver of DNS discovery, if used. Until it finds nodes, there are no endpoints, and the id may be 0."""
     shortcuts: dict[str, str] = {}
-    """Where the nodes of this machine listen, by endpoint. A copy of a client takes them to its process."""
+    """The listen addresses of this host's nodes, by advertised endpoint. A pickled client takes them along."""
     newest: NewestSeen = msgspec.field(default_factory=NewestSeen)
     """The newest generation that has answered. Topologies that derive from this one share it."""
 
     @property
     def addressee(self) -> NodeId | None:
-        """The node that must get all requests; None if any will do, so that it does not matter who has which address."""
+        """The node that must get all requests; None if any node may answer, at whichever address."""
         return next(iter(self.endpoints)) if self.single_node else None
 
     @classmethod
@@ -78,7 +78,7 @@ class Topology(msgspec.Struct, frozen=True):
         return {node: names.endpoint_of(node, resolver.name, resolver.port + 1) for node in nodes}
 
     def with_found(self, found: "Found") -> "Topology":
-        """Return the topology that a survey has shown."""
+        """Return this topology with the cluster id, members and limits that a DNS lookup has found."""
         assert self.resolver is not None, "the nodes are listed"
         return msgspec.structs.replace(
             self,
@@ -89,9 +89,9 @@ class Topology(msgspec.Struct, frozen=True):
         )
 
     def present(self) -> "Topology":
-        """Return it with the present members, if they are found by a name and any answers. That may wait for a survey."""
+        """Return this topology with the current members, if DNS discovery finds any. May block for a lookup."""
         if self.resolver is not None:
-            from zraft.discovery.finding import cluster_in  # noqa: PLC0415 - as above
+            from zraft.discovery.finding import cluster_in  # noqa: PLC0415 - most clusters list their nodes
 
             try:
                 return self.with_found(cluster_in(self.resolver.recent(), self.resolver, self.cluster_id))
@@ -136,10 +136,10 @@ class _Hello(msgspec.Struct, frozen=True):
 
 
 def read_topology(cluster_id: int, endpoint: str, reply: requests.Reply, keyring: Keyring | None = None) -> Topology:
-    """Return the topology that the answer to a hello holds; raise `ProtocolError` if it is none.
+    """Parse the topology from a node's answer to a hello; raise `ProtocolError` if the answer is invalid.
 
-    For the node that answered, `endpoint` replaces its own entry: it works from here, which the node cannot know. But if
-    that has a name, and the nodes are found by one, then all are found by the name in `endpoint`.
+    For the node that answered, `endpoint` replaces its own entry: it works from here, which the node cannot know. But
+    if `endpoint` has a host name, and the cluster uses DNS discovery, all nodes are discovered through that name.
     """
     if reply.outcome != requests.Outcome.DONE:
         raise ProtocolError(f"not an answer to a hello: outcome {reply.outcome}")
@@ -158,7 +158,7 @@ def read_topology(cluster_id: int, endpoint: str, reply: requests.Reply, keyring
 
 
 def _found_by_name(endpoint: str, reply: requests.Reply, keyring: Keyring | None) -> Topology:
-    """Return the topology of the cluster that has the name in an endpoint, or will have it."""
+    """Return an empty topology whose resolver discovers the cluster through the host name in `endpoint`."""
     from zraft.discovery.finding import waiting_for  # noqa: PLC0415 - as in `Topology.of`
     from zraft.discovery.resolver import resolver_at  # noqa: PLC0415
 
@@ -185,7 +185,10 @@ def read_term(reply: requests.Reply) -> int:
 
 
 def read_moved(reply: requests.Reply, known: Mapping[NodeId, str]) -> set[NodeId]:
-    """Return the nodes that have left their `known` client endpoint, by an answer to a hello. A copy may still answer there."""
+    """Return the nodes that have moved from their `known` client endpoint, according to the answer to a hello.
+
+    A stale copy of such a node may still answer at the old endpoint.
+    """
     try:
         former = msgspec.convert(reply.result, _Hello).former
     except msgspec.ValidationError:

@@ -9,7 +9,7 @@ from zraft.wire.requests import Status
 
 
 class Voters(NamedTuple):
-    """The members whose majority elects and commits, and the others."""
+    """A cluster's voters and learners, with the quorum arithmetic, including joint consensus."""
 
     incoming: tuple[NodeId, ...]
     outgoing: tuple[NodeId, ...] = ()
@@ -18,7 +18,7 @@ class Voters(NamedTuple):
 
     @classmethod
     def told_by(cls, status: Status) -> "Voters":
-        """Return the membership in force at one node; without voters if its version does not tell them."""
+        """Return the membership in effect at one node; without voters if its version does not report them."""
         voters = {*status.voters, *status.outgoing}
         learners = tuple(name for name in status.members if name not in voters)
         return cls(tuple(status.voters), tuple(status.outgoing), learners)
@@ -46,14 +46,8 @@ class Voters(NamedTuple):
 def voters_of(statuses: Mapping[NodeId, Status | None], members: Iterable[NodeId] = ()) -> Voters:
     """Return the voters according to the most advanced node, or to one that follows the same leader.
 
-    Nodes up to version 0.10 tell only the members. Then each member is a voter unless it reports to be a learner.
-
-    Parameters
-    ----------
-    statuses
-        What each node says; None for a node that does not answer.
-    members
-        The members of the cluster, if they are known from elsewhere.
+    A status is None for a node that does not answer. Nodes up to version 0.10 report only the members. Then each member
+    is a voter unless it reports to be a learner, and `members`, if given, replaces the reported members.
     """
     known = {name: status for name, status in statuses.items() if status is not None}
     ranked = sorted(
@@ -81,7 +75,7 @@ def _majority(count: int) -> int:
 
 
 def _advance(status: Status) -> tuple[bool, int, bool, int]:
-    """Return a key by which the node with the newest membership is the greatest. A blank node knows only the first."""
+    """Return a sort key that ranks the newest membership highest. A node without a log knows only the initial one."""
     return status.last_index > 0, status.term, status.role == Role.LEADER, status.last_index
 
 

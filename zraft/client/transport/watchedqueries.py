@@ -12,7 +12,7 @@ from zraft.errors import (
 WATCHED_MAX = 10_000
 """How many queries a client may watch at a time. Together they may have `BATCH_BYTES_MAX`."""
 REPLACE_EACH_S = 20e-6
-"""A request costs the leader by its watched queries. So it is not replaced for so long, for each of them."""
+"""The minimum time between replacements of the long-poll request, per watched query, as each costs the leader work."""
 
 
 def take_watched(queue: deque[Call[Any]], calls: list[Call[Any]]) -> None:

@@ -1,9 +1,9 @@
 """Finds out whether the watches of a client still follow the cluster on which they began.
 
-A watch asks any node, which may be behind or belong to another cluster. So no answer to a watch decides that. A linearizable
-read of the client does: it fails if another cluster has taken the place, and has a lower revision or term than an earlier
-answer if the cluster has begun anew with the same id. The read also teaches the client the nodes that have joined, and whether
-its key is still let in.
+A watch asks any node, which may be behind or belong to another cluster. So no answer to a watch decides that. A
+linearizable read of the client does: it fails if another cluster has taken the place, and has a lower revision or term
+than an earlier answer if the cluster has begun anew with the same id. The read also teaches the client the nodes that
+have joined, and whether its key is still let in.
 """
 
 from collections.abc import Callable
@@ -18,20 +18,13 @@ from zraft.system.clock import monotonic
 from zraft.wire.requests import From, Header, Reply
 
 AGAIN_S = 0.2
-"""The shortest time between two reads."""
+"""The minimum interval between two reads that check whether the cluster was replaced."""
 
 
 class ClusterCheck:
-    """The reads for one `Watcher`.
+    """Detects, by linearizable reads, that the cluster under a `Watcher` was replaced or refuses the client's key.
 
-    Parameters
-    ----------
-    connection
-        Carries them out.
-    read
-        Returns a call for some read.
-    end
-        Ends all watches with this error. Any thread may call it.
+    `read` builds the call for such a read. `end` fails all watches with the given error, from any thread.
     """
 
     def __init__(
@@ -44,25 +37,25 @@ class ClusterCheck:
         self._seen = Header(0, 0)
         """The highest revision and term that the watches know of."""
         self.is_needed = False
-        """Set when the watches have left a node."""
+        """Whether a checking read is due, for example because the watches have dropped their node."""
         self._call: Call[int] | None = None
         self._again_at = 0.0
 
     def watch_begins(self, *, is_first: bool) -> None:
-        """Note how far the cluster has come. What earlier watches have seen no longer counts if they have all ended."""
+        """Record the client's newest revision and term as a watch starts; with `is_first`, forget earlier ones."""
         if is_first:
             self._seen = Header(0, 0)
         self._note(self._connection.header)
 
     def answered(self, reply: Reply) -> None:
-        """Note an answer to the watches."""
+        """Record the revision and term of a watch reply; request a check if the reply names an unknown leader."""
         self._note(reply.header)
         topology = self._connection.topology
         if topology is not None and not topology.single_node and reply.leader not in (None, *topology.endpoints):
             self.is_needed = True
 
     def advance(self) -> None:
-        """Begin a read if one is needed, and return at once."""
+        """Submit the read that checks for a replaced cluster, if one is due; do not wait for it."""
         if not self.is_needed or monotonic() < self._again_at or not (self._call is None or self._call.done()):
             return
         self.is_needed, self._again_at = False, monotonic() + AGAIN_S
@@ -84,7 +77,8 @@ class ClusterCheck:
             self.is_needed = True
         elif now is not None and (now.revision < seen.revision or now.term < seen.term):
             why = (
-                f"the cluster has gone back from revision {seen.revision} in term {seen.term} to revision {now.revision} in"
-                f" term {now.term}: it was replaced by one with the same id; open a new client, or start the command again"
+                f"the cluster has gone back from revision {seen.revision} in term {seen.term} "
+                f"to revision {now.revision} in term {now.term}: it was replaced by one with the same id; "
+                "open a new client, or start the command again"
             )
             self._end(ClusterReplaced(why))

@@ -26,16 +26,19 @@ from zraft.wire.requests import Queries, Reply
 from zraft.wire.waiting import readable
 
 ANSWER_S = 1.0
-"""A node answers at once when its query is replaced. One that has not within this time is left."""
+"""The timeout for the answer to a replaced watch query, which a node sends at once. Then the watches fail over."""
 AGAIN_S = 0.1
 """How long to wait before the next node is asked, after all have failed."""
 PROGRESS_S, PROGRESS_MAX_S = 0.05, 0.8
-"""A node keeps a query that has found nothing. So that of a sweep is replaced after this time, which doubles."""
+"""The bounds of the doubling interval at which the catch-up query is resent, to learn its progress.
+
+A node holds back the answer to a query that has found no changes.
+"""
 _log = logging.getLogger("zraft.client")
 
 
 class _Asker:
-    """The state of the thread that asks for one lane."""
+    """The state of one thread that long-polls for changes: for the current watches, or for those that catch up."""
 
     def __init__(self, queries: WatchQueries) -> None:
         self.queries = queries
@@ -45,7 +48,7 @@ class _Asker:
         self.is_moving = False
         """Whether the watches have left a node, and no other has answered yet."""
         self.answer_by = inf
-        """When to leave the node, unless it has answered the queries that were replaced."""
+        """The deadline for the node's answer to replaced queries, after which the watches fail over."""
 
     def start(self, run: Callable[["_Asker", Bell], None]) -> None:
         """Start the thread, unless that was done."""
@@ -75,19 +78,19 @@ class Watcher:
         self._progress_s = PROGRESS_S
         self._check = ClusterCheck(connection, revision_call, self._end_all)
         self._catching_up: deque[Wakeup] = deque()
-        """Woken by the next answer."""
+        """The wakeups of the `catch_up` calls that wait for a node's next answer."""
         self._watches: weakref.WeakValueDictionary[int, Watch] = weakref.WeakValueDictionary()
-        """One that the program has forgotten, as in a loop that it has left, vanishes from here."""
+        """The open watches, held weakly, so that a watch which the program drops without closing is removed."""
         self._starting = threading.RLock()
         self._is_closed = False
 
     @property
     def is_in_use(self) -> bool:
-        """Whether there have been watches."""
+        """Whether this client has ever started a watch."""
         return self._current.thread is not None
 
     def watch(self, start: bytes, end: bytes, first: int, **options: Any) -> Watch:
-        """Watch a range of keys from revision `first` on; an empty `end` is the end of all keys. The options are those of `Watch`."""
+        """Watch a range of keys from revision `first` on. An empty `end` is unbounded; for options, see `Watch`."""
         made = Watch(self, start, end, first, **options)
         self._check.watch_begins(is_first=not self._watches)
         self._watches[id(made)] = made
@@ -103,12 +106,12 @@ class Watcher:
         self._watches.pop(id(watch), None)
 
     def wake(self) -> None:
-        """Have the thread look at the watches again."""
+        """Make the watch thread rebuild its query, since a watch has started or resumed."""
         self._lanes.current.is_outdated = True
         self.ask_again()
 
     def ask_again(self) -> None:
-        """Have the thread replace its query."""
+        """Make the watch thread resend its query, so that the node reports its progress."""
         self._current.ring()
 
     def catch_up(self, watch: Watch) -> Program[int]:
@@ -134,9 +137,10 @@ class Watcher:
             watch.end_with(None)
 
     def join(self) -> None:
-        """Wait for the end of the threads, unless one waits for the caller, which a callback or a signal handler may be.
+        """Wait for the watch threads to end, unless the caller is one of them, as in a callback.
 
-        One that is just being started finds the watcher closed, and ends by itself.
+        The wait has a timeout, since a thread may be waiting for a caller that is a signal handler. A thread that is
+        just starting finds the watcher closed, and ends by itself.
         """
         threads = self._current.thread, self._behind.thread
         for thread in threads if threading.current_thread() not in threads else ():
@@ -154,7 +158,7 @@ class Watcher:
             watch.end_with(type(why)(str(why)))
         self.wake()
 
-    # -- the threads -----------------------------------------------------------------------------------------------------
+    # -- the threads ---------------------------------------------------------------------------------------------------
 
     def _run(self, own: _Asker, bell: Bell) -> None:
         halt_unless(self._connection.process)
@@ -201,7 +205,7 @@ class Watcher:
         return request
 
     def _ask(self, own: _Asker, link: WatchLink, request: Queries) -> bool:
-        """Ask for the next changes, and wait for them or for the bell; return False if another node should be asked."""
+        """Long-poll for changes until they arrive or the thread is woken; return False to try another node."""
         try:
             link.ask(request)
             while own.queries.is_waiting and (reply := self._receive(own, link)) is not None:
@@ -247,5 +251,5 @@ def _sleep(bell: Bell, timeout_s: float | None) -> None:
 
 
 def first_node() -> int:
-    """Return at which node a client begins to watch, modulo their number. Any can serve it, so all share that work."""
+    """Return a random index of the node at which a client's watches start, to spread the load over all nodes."""
     return SystemRandom().getrandbits(16)

@@ -2,10 +2,10 @@
 
 A query begins at the lowest revision of its watches. So there are two, the *lanes*, and each watch is in one of them:
 
-* A new watch, or one that has paused, joins the current lane *on trial* if it is not far behind. One answer usually brings it up
-  to date. If not, it leaves, and the current lane takes no further trial until it is up to date again.
-* The other lane works in *sweeps*, from the lowest revision to the newest. A watch joins a sweep that has not passed it, or waits for
-  the next. So no newcomer sets a sweep back. At its end, all of its watches go to the current lane.
+* A new watch, or one that has paused, joins the current lane *on trial* if it is not far behind. One answer usually
+  brings it up to date. If not, it leaves, and the current lane takes no further trial until it is up to date again.
+* The other lane works in *sweeps*, from the lowest revision to the newest. A watch joins a sweep that has not passed
+  it, or waits for the next. So no newcomer sets a sweep back. At its end, all of its watches go to the current lane.
 
 A watch drops the changes that it has already. So it does no harm if both lanes have an answer for it.
 """
@@ -16,31 +16,31 @@ from zraft.client.watches import Watch, WatchQueries
 from zraft.wire.requests import Queries, Reply
 
 NEAR = 10_000
-"""A watch that is behind by fewer revisions gets a trial. A node looks at so many for one answer."""
+"""A watch that lags by fewer revisions may try to catch up in the main query. A node scans this many per answer."""
 
 
 class Lanes:
-    """Decides which watches each of two queries asks for."""
+    """Assigns each watch to one of two queries: one for up-to-date watches, and one for those that catch up."""
 
     def __init__(self, current: WatchQueries, behind: WatchQueries) -> None:
         self.current, self.behind = current, behind
         self._on_trial: WeakKeyDictionary[Watch, int] = WeakKeyDictionary()
-        """With the number of the first query for each."""
+        """The watches that may still be moved to the catch-up lane, each with the number of its first query."""
         self._may_try = True
         self._catching_up: WeakSet[Watch] = WeakSet()
-        """Those of the sweep, and those that wait for one."""
+        """The lagging watches that the catch-up query serves, now or in its next sweep."""
         self._returning: WeakSet[Watch] = WeakSet()
-        """Those whose sweep has ended, until the current lane has them."""
+        """The watches that have caught up, and have not yet joined the current lane."""
         self._newest = 0
         """The store's revision in the last answer to the current lane; 0 before."""
 
     @property
     def has_apart(self) -> bool:
-        """Whether there is work for a sweep."""
+        """Whether any watch lags and needs the catch-up query."""
         return bool(self._catching_up)
 
     def regroup(self, watches: list[Watch]) -> None:
-        """Give each of all watches its lane; in place of `WatchQueries.regroup` for the current one."""
+        """Assign each watch to the current or the catch-up lane, and rebuild the current lane's query."""
         members = {each for each in (*self.current.watches(), *self._returning) if _goes_on(each)} - {
             *self._catching_up
         }
@@ -60,7 +60,7 @@ class Lanes:
         self.current.regroup(watches, self._catching_up)
 
     def ask_behind(self) -> Queries | None:
-        """Return the next request of the sweep. While one waits, that is the same again: its answer tells the progress."""
+        """Return the next catch-up request. If one is pending, repeat it, so that the node reports its progress."""
         if not (self.behind.is_waiting and len(self.behind)):
             self._catching_up = WeakSet(filter(_goes_on, self._catching_up))
             before = self.behind.watches()
@@ -71,7 +71,10 @@ class Lanes:
         return self.behind.ask()
 
     def received(self, lane: WatchQueries, reply: Reply) -> Queries | None:
-        """Do what `WatchQueries.received` does, and move watches to the other lane. That sets `is_outdated` of the current one."""
+        """Pass a reply to `lane`, and move the watches that lag or have caught up to the other lane.
+
+        A move sets `is_outdated` of the current lane. Return what `WatchQueries.received` returns.
+        """
         rest = lane.received(reply)
         newest = 0 if reply.header is None else reply.header.revision
         if rest is None and lane is self.current:

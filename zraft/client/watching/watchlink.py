@@ -11,13 +11,13 @@ from zraft.wire.sockets import Socket
 from zraft.wire.waiting import OUT, readable, wait
 
 SETTLE_S, SETTLE_MAX_S = 0.002, 0.05
-"""A program that begins many watches at once needs one query for all: so long to wait for the next one, and in all."""
+"""The debounce time and its overall limit, so that many watches started at once need only one new query."""
 _SETTLE_WATCHES, _SETTLE_SCALE_MAX = 500, 5.0
-"""A new query costs by its watches. So beyond that many, both times grow with them, up to this factor."""
+"""The number of watches above which the debounce times grow, as does a new query's cost, and the largest factor."""
 
 
 class WatchLink(Channel):
-    """A channel that waits; `bell` rings when the query must change."""
+    """A blocking connection for watch queries to one node; `bell` interrupts a wait when the query must change."""
 
     def __init__(self, connector: Connector, endpoint: str, bell: Bell) -> None:
         super().__init__(connector, endpoint)
@@ -68,7 +68,7 @@ class WatchLink(Channel):
 
 
 def hear(bell: Bell, watches: int = 0) -> None:
-    """Read the bell until it is silent for a moment."""
+    """Debounce wakeups: drain `bell` until it stays silent for a moment, or a time limit is reached."""
     scale = min(max(1.0, watches / _SETTLE_WATCHES), _SETTLE_SCALE_MAX)
     until = monotonic() + scale * SETTLE_MAX_S
     while monotonic() < until and readable([bell.fileno()], scale * SETTLE_S):
