@@ -5,13 +5,14 @@
     scripts/bench.py --against etcd --rounds 10    # and the same with etcd, in turn
     scripts/bench.py --config config/cluster.yaml get:1:3000
 
-A load is OPERATION:IN_FLIGHT or OPERATION:IN_FLIGHT:TOTAL; the operation is put, get (linearizable) or mixed. Figures are
-medians of all rounds, but CPU is their mean. It is the processor time for one request: of the client, the nodes, and the processes that write
-their snapshots. Short rounds see few snapshots, and so flatter zraft.
+A load is OPERATION:IN_FLIGHT or OPERATION:IN_FLIGHT:TOTAL; the operation is put, get (linearizable) or mixed. Figures
+are medians of all rounds, but CPU is their mean. It is the processor time for one request: of the client, the nodes,
+and the processes that write their snapshots. Short rounds see few snapshots, and so flatter zraft.
 
-`--against etcd` first measures failovers, on clusters of its own; failover.py has the method. It also measures etcd's API at a gateway of zraft's leader, over gRPC and as JSON, with the program that loads etcd; the
-gateway's processor time then counts too. That needs the extra gateway, etcd, etcdctl, and Go with etcd's client library. On Debian:
-apt install etcd-server etcd-client golang-go golang-etcd-server-dev
+`--against etcd` first measures failovers, on clusters of its own; failover.py has the method. It also measures etcd's
+API at a gateway of zraft's leader, over gRPC and as JSON, with the program that loads etcd; the gateway's processor
+time then counts too. That needs the extra gateway, etcd, etcdctl, and Go with etcd's client library. On Debian: apt
+install etcd-server etcd-client golang-go golang-etcd-server-dev
 """
 
 import argparse
@@ -112,8 +113,8 @@ def report(
             cpu = statistics.mean(cost for _, cost in results[name])
             bar = "#" * max(1, round(speed.per_second / highest * BAR_LENGTH))
             yield (
-                f"  {name:11}{speed.per_second:>9,.0f}/s  median {speed.median_ms:7.2f} ms  99 % {speed.slow_ms:7.2f} ms"
-                f"  CPU {cpu:6.3f} ms  {bar}"
+                f"  {name:11}{speed.per_second:>9,.0f}/s  median {speed.median_ms:7.2f} ms  99 % {speed.slow_ms:7.2f}"
+                f" ms  CPU {cpu:6.3f} ms  {bar}"
             )
         for name, other in COMPARED if len(names) > 1 else ():
             ours, theirs = speeds[name], speeds[other]
@@ -121,7 +122,7 @@ def report(
             yield f"  {name} answers {faster:.2f} times as many as {other}, with {slower:.2f} times the median"
 
 
-# -- zraft ---------------------------------------------------------------------------------------------------------------
+# -- zraft -------------------------------------------------------------------------------------------------------------
 
 
 @contextmanager
@@ -156,7 +157,7 @@ def gateway(config: str, pids: list[int]) -> Iterator[tuple[str, list[int]]]:
             process.terminate()
 
 
-# -- etcd ----------------------------------------------------------------------------------------------------------------
+# -- etcd --------------------------------------------------------------------------------------------------------------
 
 
 @contextmanager

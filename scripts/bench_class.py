@@ -144,7 +144,7 @@ def report(in_flight: int, found: dict[str, tuple[Speed, ...]]) -> Iterator[str]
         yield line if name == "zraft" else f"{line}  zraft: {ratio:.2f}x (by round: {', '.join(ratios)})"
 
 
-# -- the load, the same for both -----------------------------------------------------------------------------------------
+# -- the load, the same for both ---------------------------------------------------------------------------------------
 
 
 def measure(methods: Methods, in_flight: int, seconds: float) -> Speed:
@@ -191,7 +191,7 @@ def many(methods: Methods, in_flight: int, until: float) -> list[float]:
     return took_s
 
 
-# -- zraft ---------------------------------------------------------------------------------------------------------------
+# -- zraft -------------------------------------------------------------------------------------------------------------
 
 
 @contextmanager
@@ -215,11 +215,14 @@ def ours(table: Table, in_flight: int, seconds: float) -> Speed:
     return measure(methods, in_flight, seconds)
 
 
-# -- an earlier commit ---------------------------------------------------------------------------------------------------
+# -- an earlier commit -------------------------------------------------------------------------------------------------
 
 
 def against(commit: str, rounds: int, seconds: float, loads: list[int]) -> Iterator[str]:
-    """Yield the figures of a commit beside those of this checkout. They take turns, each with its own nodes and client."""
+    """Yield the figures of a commit beside those of this checkout.
+
+    The two alternate, each with its own nodes and client.
+    """
     words = [sys.executable, __file__, "--one-round", f"--seconds={seconds}", *map(str, loads)]
     with tempfile.TemporaryDirectory(prefix="zb-") as place:
         archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)  # noqa: S603, S607
@@ -239,7 +242,7 @@ def one_round(seconds: float, loads: list[int]) -> dict[str, float]:
     return calls | {f"CPU ms of a snapshot, {name}": each for name, each in snapshot_costs()}
 
 
-# -- PySyncObj -----------------------------------------------------------------------------------------------------------
+# -- PySyncObj ---------------------------------------------------------------------------------------------------------
 
 
 def theirs(in_flight: int, seconds: float, *, has_files: bool) -> Speed:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures increments, cached reads, expiry and the failover of a singleton, on three nodes with their default settings.
+"""Measures increments, cached reads, expiry and the failover of a singleton, on three nodes with default settings.
 
 scripts/bench_patterns.py
 """
@@ -66,7 +66,8 @@ def expiry(client: zraft.Client) -> None:
     while client.kv.list("ttl/", limit=1):
         time.sleep(0.05)
     print(
-        f"{KEYS:,} keys had expired {time.monotonic() - due:.1f} s after their time; elections: {client.header.term - term}"
+        f"{KEYS:,} keys had expired {time.monotonic() - due:.1f} s after their time; elections:"
+        f" {client.header.term - term}"
     )
 
 

@@ -89,5 +89,6 @@ if __name__ == "__main__":
             small, large = (pool.submit(measure, state, count).result() for count in (COUNT, 10 * COUNT))
             ratios = ", ".join(f"{more / less:.1f}x" for less, more in zip(small, large, strict=True))
             print(
-                f"{COUNT:,} {state.__name__}: {small[0]:.2f} s, {small[1]:.0f} MiB, {small[2]:,} B; ten times as many: {ratios}"
+                f"{COUNT:,} {state.__name__}: {small[0]:.2f} s, {small[1]:.0f} MiB, {small[2]:,} B;"
+                f" ten times as many: {ratios}"
             )

@@ -1,4 +1,4 @@
-"""The CPU time of a snapshot of a replicated class, for states of several kinds; a part of ``bench_class.py --against``."""
+"""Measures the CPU time of snapshots of replicated classes, by kind of state; for ``bench_class.py --against``."""
 
 import gc
 import time
@@ -71,12 +71,15 @@ STATES: dict[str, Callable[[], State]] = {
     "the same in a list and an index": lambda: _indexed(_orders()),
     "times and decimals": lambda: State(payments=list(map(_payment, range(COUNT)))),
     "tuples": lambda: State(untyped=[(number, (number, "a")) for number in range(COUNT)]),
-    "dicts without hints": lambda: State(untyped=[{"id": number, "tags": ["new"]} for number in range(COUNT)]),
+    "dicts without annotations": lambda: State(untyped=[{"id": number, "tags": ["new"]} for number in range(COUNT)]),
 }
 
 
 def snapshot_costs() -> Iterator[tuple[str, float]]:
-    """Yield the least milliseconds that a snapshot of each state has taken; without the collector, as in a node's child."""
+    """Yield the fastest snapshot of each state, in milliseconds.
+
+    The garbage collector is off, as in a node's child process.
+    """
     gc.disable()
     for name, make in STATES.items():
         took_s = []

@@ -22,7 +22,10 @@ def run(place: str, *words: str) -> str:
 
 @contextmanager
 def etcd(count: int) -> Iterator[tuple[str, dict[str, int]]]:
-    """Run as many nodes of etcd, with its default settings, which are durable; give the leader's endpoint, and each endpoint's pid."""
+    """Run `count` nodes of etcd; give the leader's endpoint, and each endpoint's pid.
+
+    They have etcd's default settings, which are durable.
+    """
     with tempfile.TemporaryDirectory(prefix="zb-") as place, ExitStack() as stack:
         urls = [f"http://127.0.0.1:{port}" for port in free_ports(2 * count)]
         members = ",".join(f"n{number}={url}" for number, url in enumerate(urls[:count]))
@@ -61,7 +64,7 @@ def etcd_leader(endpoints: str) -> str:
 
 
 def free_ports(count: int) -> list[int]:
-    """Return ports of this machine that nothing uses."""
+    """Return ports of this host that nothing uses."""
     with ExitStack() as stack:
         sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
         return [each.getsockname()[1] for each in sockets]

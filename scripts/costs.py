@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
-"""Measures the processor time of some kinds of work: compared with an earlier commit, a tenth of the size, or plain text.
+"""Measures the CPU time of some kinds of work, against an earlier commit, a tenth of the size, or plain text.
 
     scripts/costs.py --against 235df60            # all kinds
     scripts/costs.py --against 235df60 put idle
-    scripts/costs.py --growth                     # each operation beside ten times as many keys, watches, leases or waiters
+    scripts/costs.py --growth                     # beside ten times as many keys, watches, leases or waiters
     scripts/costs.py --encrypted                  # a put over CURVE, against plain tcp
 
-Both sides run a cluster of their own, and take turns in each round. A figure is the mean of the rounds, since a median would
-leave out the rare snapshots. It needs Linux.
+Both sides run a cluster of their own, and take turns in each round. A figure is the mean of the rounds, since a median
+would leave out the rare snapshots. It needs Linux.
 """
 
 import argparse
@@ -89,7 +89,7 @@ class Cluster:
         return processor_s([self.supervisor]) + time.process_time()
 
     def put(self, count: int, keys: int) -> int:
-        """Put so many values into so many keys, each as soon as an earlier one is answered; return the store's revision."""
+        """Put `count` values into `keys` keys, each once an earlier put is answered; return the store's revision."""
         numbers, ended = itertools.count(), threading.Semaphore(0)
         last: list[Future[int]] = []
 
@@ -119,7 +119,7 @@ def percent(clock: Callable[[], float]) -> float:
     return each_us(clock, 1, lambda: time.sleep(WAIT_S)) / WAIT_S / 1e4
 
 
-# -- kinds of work -------------------------------------------------------------------------------------------------------
+# -- kinds of work -----------------------------------------------------------------------------------------------------
 
 
 def watchers(cluster: Cluster, size: int) -> Figures:
@@ -142,7 +142,7 @@ def leases(cluster: Cluster, size: int) -> Figures:
 
 
 def old(cluster: Cluster, size: int) -> Figures:
-    """Node's µs to read one key, so many revisions ago; in turn one that has changed since, one that has not, and none."""
+    """Node's µs to read a key `size` revisions ago: alternately a changed, an unchanged and a missing key."""
     cluster.client.kv.put("still", VALUE)
     revisions = itertools.count(cluster.put(size + 1_000, size // 2) - size)
     keys = [b"key/%07d" % 5, b"still", b"none"] * 4
@@ -153,24 +153,24 @@ def old(cluster: Cluster, size: int) -> Figures:
 
 
 @contextmanager
-def line(cluster: Cluster, size: int) -> Iterator[None]:
-    """Have so many tasks wait for a lock during a block, and take their turns after it."""
+def queued(cluster: Cluster, size: int) -> Iterator[None]:
+    """Have `size` tasks wait for a lock during a block, and acquire it one by one afterwards."""
 
-    async def take_turns() -> None:
-        async def take_turn() -> None:
+    async def lock_all() -> None:
+        async def lock_once() -> None:
             async with client.lock("job", 60):
                 pass
 
         async with AsyncClient(cluster.config, timeout_s=120) as client:
-            await asyncio.gather(*[take_turn() for _ in range(size)])
+            await asyncio.gather(*[lock_once() for _ in range(size)])
 
-    waiting = threading.Thread(target=lambda: asyncio.run(take_turns()), daemon=True)
+    waiting = threading.Thread(target=lambda: asyncio.run(lock_all()), daemon=True)
     with cluster.client.lock("job", 60), cluster.client.kv.watch(prefix="job/") as joined:
         waiting.start()
         for _ in range(size):
             next(joined)
         joined.close()
-        time.sleep(1)  # Nothing tells when the last one has looked at the line.
+        time.sleep(1)  # Nothing tells when the last waiter has read the queue.
         yield
     waiting.join()
 
@@ -178,21 +178,21 @@ def line(cluster: Cluster, size: int) -> Iterator[None]:
 def waiters(cluster: Cluster, size: int) -> Figures:
     """Node's % of a core while tasks wait for a lock."""
     while True:
-        with line(cluster, size):
+        with queued(cluster, size):
             figure = percent(cluster.node_s)
         yield figure
 
 
 def turns(cluster: Cluster, size: int) -> Figures:
-    """All processes' µs to give a lock to the next one in a line."""
+    """All processes' µs to pass a lock to the next waiter."""
     while True:
-        with line(cluster, size):
+        with queued(cluster, size):
             before = cluster.all_s()
         yield (cluster.all_s() - before) / size * 1e6
 
 
 def put(cluster: Cluster, size: int) -> Figures:
-    """All processes' µs for a put into one of so many keys, with 256 under way and a full history."""
+    """All processes' µs for a put into one of so many keys, with 256 in flight and a full history."""
     lasting = len(family_of([cluster.supervisor]))
 
     def work(count: int) -> None:
@@ -248,7 +248,7 @@ def watches(cluster: Cluster, size: int) -> Figures:
 
 
 def grants(cluster: Cluster, size: int) -> Figures:
-    """All processes' µs to grant and revoke a lease, beside so many that the client keeps alive, and ten times as many others."""
+    """All processes' µs to grant and revoke a lease, beside `size` leases kept alive and ten times as many others."""
     client = cluster.client
     for future in [client.submit_command("kv", encode(Grant(number + 1, 3_600))) for number in range(10 * size)]:
         future.result()
@@ -285,7 +285,7 @@ COMPARED = ("watchers", "leases", "old", "waiters", "put", "single", "idle", "st
 GROWING = ("keys", "old", "watchers", "watches", "grants", "turns")
 
 
-# -- two sides -----------------------------------------------------------------------------------------------------------
+# -- two sides ---------------------------------------------------------------------------------------------------------
 
 
 def serve(name: str, size: int, transport: str) -> None:
@@ -301,7 +301,10 @@ def serve(name: str, size: int, transport: str) -> None:
 
 
 def compare(name: str, sides: list[tuple[Path, int, str]], rounds: int) -> list[float]:
-    """Return the figure of each side, which is a directory with a package zraft, a size and a transport. A first round does not count."""
+    """Return the figure of each side, not counting a warm-up round.
+
+    A side is a directory with a package zraft, a size and a transport.
+    """
     clean = {name: text for name, text in os.environ.items() if not name.startswith("ZRAFT_")}
     found: list[list[float]] = [[] for _ in sides]
     with ExitStack() as stack:
@@ -345,7 +348,8 @@ def main() -> None:
             sides = [(ROOT, size, "tcp"), (ROOT, size, "curve")] if args.encrypted else [first, (ROOT, size, "ipc")]
             before, after = compare(name, sides, args.rounds * KINDS[name].parts)
             print(
-                f"{name:9}{size:>8,}{before:>11,.2f} ->{after:>9,.2f}{after / before:>8.3f}x  {KINDS[name].figures.__doc__}",
+                f"{name:9}{size:>8,}{before:>11,.2f} ->{after:>9,.2f}{after / before:>8.3f}x"
+                f"  {KINDS[name].figures.__doc__}",
                 flush=True,
             )
 

@@ -1,4 +1,4 @@
-"""The processor time of processes on Linux, with that of their descendants: also of those that have ended, as snapshot writers do."""
+"""The CPU time of processes on Linux, including their descendants, also ended ones such as snapshot writers."""
 
 import os
 import time

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""How long a node takes to read its log back, and how much memory that needs: a million entries of 256 bytes, on one processor.
+"""Measures the time and memory that a node needs to read its log: a million entries of 256 bytes, on one processor.
 
     python scripts/recovery.py                        # a minute; 350 MB in the temporary directory
     python scripts/recovery.py --entries 100000 --keys 1000
 
-Each entry puts one key. The log is written as a node writes it, then a node of its own starts with it, which is the only voter of its
-cluster. Prints when it had read the log ("started" in its own log), when it had applied all of it and answered a read, and the most memory
-that it needed on the way beside what it kept.
+Each entry puts one key. The log is written as a node writes it, then a node of its own starts with it, which is the
+only voter of its cluster. Prints when it had read the log ("started" in its own log), when it had applied all of it and
+answered a read, and the most memory that it needed on the way beside what it kept.
 """
 
 import argparse

@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
-"""What a snapshot costs those who use the cluster meanwhile: a million keys, half the load that it can take, and snapshots of it.
+"""Measures how snapshots delay the clients of a cluster with a million keys, at half of its highest load.
 
     python scripts/snapshots.py                       # three nodes of its own; some minutes
     python scripts/snapshots.py --keys 100000 --rounds 2
     TMPDIR=/dev/shm python scripts/snapshots.py       # without the disk, whose own stalls are in the figures else
 
-Values have 16 bytes. Puts leave at a constant rate and are timed from when they were due, so that whoever waits delays nobody
-else's measurement. Prints, for the time in which any node wrote a snapshot and for the rest of the same minute, how long puts took and
-how much later than its interval a heartbeat came; and how long each node took to begin a snapshot, which is mostly the fork.
+Values have 16 bytes. Puts leave at a constant rate and are timed from when they were due, so that whoever waits delays
+nobody else's measurement. Prints, for the time in which any node wrote a snapshot and for the rest of the same minute,
+how long puts took and how much later than its interval a heartbeat came; and how long each node took to begin a
+snapshot, which is mostly the fork.
 """
 
 import argparse
@@ -35,12 +36,12 @@ from zraft.wire import events
 from zraft.wire.sockets import SocketFactory
 
 HEARTBEAT_MS = 100
-UNDER_WAY = 2_000
+IN_FLIGHT = 2_000
 """Puts while the keys are written."""
-UNDER_WAY_MEASURED = 256
+IN_FLIGHT_MEASURED = 256
 """Puts while it is measured how many are possible."""
 AROUND_S = 0.25
-"""What comes this close before a snapshot's beginning, or after its end, counts as beside it: puts due just before wait too."""
+"""Margin before and after a snapshot that counts as part of it, since puts that are due just before wait too."""
 PUT_BYTES = 50
 """By which a put lets the log grow, roughly: many share an entry."""
 VALUE = b"v" * 16
@@ -127,12 +128,12 @@ class Heartbeats:
 
 
 def load(client: Client, keys: int) -> None:
-    """Write every key once, a thousand at a time under way."""
+    """Write every key once, with up to `IN_FLIGHT` puts in flight."""
     began = time.monotonic()
     waiting: set[Future[object]] = set()
     for number in range(keys):
         waiting.add(client.kv.submit_put(f"key{number:07d}", VALUE))
-        if len(waiting) >= UNDER_WAY:
+        if len(waiting) >= IN_FLIGHT:
             done, waiting = wait(waiting, return_when="FIRST_COMPLETED")
             for each in done:
                 each.result()
@@ -143,12 +144,12 @@ def load(client: Client, keys: int) -> None:
 
 
 def fastest(client: Client, keys: int, seconds: float) -> float:
-    """Return how many puts a second the cluster takes, 256 under way."""
+    """Return how many puts a second the cluster takes, 256 in flight."""
     count = 0
     until = time.monotonic() + seconds
     waiting: set[Future[object]] = set()
     while time.monotonic() < until:
-        while len(waiting) < UNDER_WAY_MEASURED:
+        while len(waiting) < IN_FLIGHT_MEASURED:
             waiting.add(client.kv.submit_put(f"key{count * 7919 % keys:07d}", VALUE))
             count += 1
         _, waiting = wait(waiting, return_when="FIRST_COMPLETED")
@@ -250,7 +251,7 @@ class Cluster:
         return [int(text.split("VmRSS:")[1].split()[0]) >> 10 for text in statuses]
 
     def forks(self) -> dict[str, list[tuple[float, float]]]:
-        """Return when each node began each snapshot, by time.monotonic(), and how many milliseconds it took for that."""
+        """Return when each node began each snapshot, by time.monotonic(), and how many milliseconds that took."""
         ago = time.time() - time.monotonic()
         return {
             node: [

@@ -1,7 +1,7 @@
 """zraft: Raft consensus on ZeroMQ.
 
-A program needs two names: `Client`, or `AsyncClient` for asyncio, and `DistDict`, which uses a client. All errors are in
-`zraft.errors`, and derive from `ZraftError`.
+A program needs two names: `Client`, or `AsyncClient` for asyncio, and `DistDict`, which uses a client. All errors are
+in `zraft.errors`, and derive from `ZraftError`.
 
 To understand the code, read the packages in this order. Each has a docstring with its own reading order:
 
@@ -13,7 +13,7 @@ To understand the code, read the packages in this order. Each has a docstring wi
 6. `replica`: one node without I/O, which joins the packages above.
 7. `node`: the node process: event loop, sockets and disk thread.
 8. `client`: `Client`, `DistDict`, and everything else that talks to nodes.
-9. `cluster`: runs all nodes of a cluster on one machine.
+9. `cluster`: runs all nodes of a cluster on one host.
 10. `simulation`: runs whole clusters in virtual time, with injected faults.
 11. `monitor`: what a person who watches a cluster sees, as a function of its events.
 12. `gateway`: HTTP for a cluster: page, API, metrics and probes.
@@ -21,8 +21,9 @@ To understand the code, read the packages in this order. Each has a docstring wi
 14. `testing`: for the tests of users' programs, with `pytest_plugin`.
 15. `contrib`: for Celery and other frameworks.
 
-`config` has all options and their defaults. The modules next to this one (`errors`, `text`, `files`, `keys`, `logwriter`,
-`namedfiles`, `orderedset`, `signals`) are small tools for all packages. Only `system` knows the operating system.
+`config` has all options and their defaults. The modules next to this one (`errors`, `text`, `files`,
+`keys`, `logwriter`, `namedfiles`, `orderedset`, `signals`) are small tools for all packages. Only `system`
+knows the operating system.
 """
 
 import importlib

@@ -19,7 +19,7 @@ code  meaning, the same for every command
 """
 
 TRY_AGAIN = 75
-"""Exit code with which a node tells its supervisor to start it again later, instead of that of a `TemporaryStorageError`."""
+"""Exit code of a supervised node after a `TemporaryStorageError`: the supervisor should restart it later."""
 UNFIT_MACHINE = 78
 """Exit code with which a node tells its supervisor that a state machine is missing, or does not fit the node's data."""
 
@@ -70,7 +70,7 @@ class FutureRevision(InvalidRequest):
 
 
 class LeaseNotFound(InvalidRequest):
-    """There is no lease with that number: it has run out, or was revoked."""
+    """There is no lease with that number: it has expired, or was revoked."""
 
     code = "lease_not_found"
 
@@ -112,13 +112,13 @@ class TooLarge(InvalidRequest):
 
 
 class WrongArgument(InvalidRequest, TypeError):
-    """The arguments for a method of a replicated class are not what its signature and hints ask for."""
+    """The arguments for a method of a replicated class do not match its signature and annotations."""
 
     code = "wrong_argument"
 
 
 class MachineFailed(InvalidRequest):
-    """A method of a user's state machine has raised an exception that it does not declare; the node's log has the traceback.
+    """A method of a user's state machine has raised an undeclared exception; the node's log has the traceback.
 
     Unlike with any other `InvalidRequest`, part of the command's change may stay, the same on every node.
     """
@@ -160,7 +160,7 @@ class ConfigError(ZraftError):
 
 
 class UnfitMachine(ConfigError):
-    """A node cannot start: the class of a state machine is missing, cannot be loaded, or does not fit the node's data."""
+    """A node cannot start: the class of a state machine is missing, cannot be loaded, or does not fit the data."""
 
 
 class Unavailable(ZraftError):
@@ -170,11 +170,17 @@ class Unavailable(ZraftError):
 
 
 class ClusterReplaced(Unavailable):
-    """The client's cluster is gone: it was restored from a backup, or replaced. Nothing was changed; open a new client."""
+    """The client's cluster is gone: it was restored from a backup, or replaced.
+
+    Nothing was changed; open a new client.
+    """
 
 
 class LockLost(Unavailable):
-    """The lock of a `once` was lost inside its block. No success is recorded, so another program may repeat the work."""
+    """The lock of a `once` was lost inside its block.
+
+    No success is recorded, so another program may repeat the work.
+    """
 
 
 class OutcomeUnknown(ZraftError):
@@ -208,4 +214,7 @@ class StorageError(ZraftError):
 
 
 class TemporaryStorageError(StorageError):
-    """The disk, a quota, the open files or the memory are used up at the moment. The node can be started again later."""
+    """The disk, a quota, the open files or the memory are used up at the moment.
+
+    The node can be started again later.
+    """

@@ -56,16 +56,11 @@ class Release:
 
 
 class LockWatch:
-    """Stops this process with SIGTERM when its lock file is removed or replaced, because a second process can then start.
+    """Stops this process with SIGTERM when its lock file is removed or replaced, since a second could then start.
 
     A thread looks at the file, because a file system may hang.
 
-    Parameters
-    ----------
-    path
-        The locked file, which stays open.
-    log
-        Called in the thread with the reason, before the signal.
+    That thread calls `log` with the reason, before the signal. The locked file stays open.
     """
 
     def __init__(self, path: Path, log: Callable[[str], None]) -> None:
@@ -112,8 +107,8 @@ def replace_text(path: Path, text: str, mode: int, *, is_user_file: bool = False
 
     The text is first written to a file next to it, with the suffix ``.draft``. A device or a pipe is refused.
 
-    The file keeps its owner, if this user may set that. If not, `is_user_file` raises PermissionError. A new file that is
-    no user file gets its owner by `inherit_owner`.
+    The file keeps its owner, if this user may set that. If not, `is_user_file` raises PermissionError. A new file that
+    is no user file gets its owner by `inherit_owner`.
     """
     if path.exists() and not (path.is_file() or path.is_dir()):
         raise OSError(errno.ESPIPE, "it is not a regular file", str(path))
@@ -160,7 +155,7 @@ def inherit_owner(new: Path) -> None:
 
 
 def why_unwritable(error: OSError) -> str:
-    """Return why a file could not be written, with the cure."""
+    """Return why a file could not be written, with the fix."""
     if error.errno in (errno.ESPIPE, errno.ELOOP):
         return f"{error.strerror}; name another file"
     is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)

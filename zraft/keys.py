@@ -1,6 +1,7 @@
 """Keys for ZeroMQ's CURVE, as text, and the keys with which a process connects.
 
-A key is 32 bytes. Files, logs and the replicated state have it in base64. libzmq makes the keys, and does all cryptography.
+A key is 32 bytes. Files, logs and the replicated state have it in base64. libzmq makes the keys, and
+does all cryptography.
 """
 
 import binascii
@@ -17,7 +18,11 @@ _BASE64 = re.compile(r"[A-Za-z0-9+/]{43}=")
 _HEXADECIMAL = re.compile(r"[0-9A-Fa-f]{64}")
 _Z85 = re.compile(r"[!#-&(-+\--:<-\[\]^a-{}]{40}")
 _Z85_DIFFERENT_MIN = 18
-"""Most texts of 40 characters are valid Z85, such as a line of dashes. Of 10^11 random keys, at most one has fewer different ones."""
+"""The least number of distinct characters in a key.
+
+Most texts of 40 characters are valid Z85, such as a line of dashes. Of 10^11 random keys, at most one has
+fewer distinct characters.
+"""
 _LINE_WITH_KEY = re.compile(r"^(?:[A-Za-z0-9+/]{43}=|[0-9A-Fa-f]{64})(?!\S)", re.MULTILINE)
 
 
@@ -109,16 +114,9 @@ def fingerprint(public: str) -> str:
 class Keyring:
     """The keys with which a process connects. Threads may share it, and it can be pickled.
 
-    Parameters
-    ----------
-    own
-        The pair that says who it is.
-    servers
-        The public keys of the cluster. A node listens with one of them; there are two while the secret is changed.
-    source
-        Where the keys come from, for messages: a path, or words such as ``the token``.
-    read
-        Reads them from there again; None if they never change.
+    `own` identifies the process. `servers` are the cluster's public keys: a node listens with one, and there are two
+    while the secret is changed. `source` names the origin of the keys in messages: a path, or words such as
+    ``the token``. `read` reloads them; None if they never change.
     """
 
     def __init__(
@@ -141,7 +139,10 @@ class Keyring:
         return made
 
     def pair_for(self, server: str) -> KeyPair:
-        """Return the pair to show to a node that listens with `server`. It accepts that secret, whichever others it has."""
+        """Return the key pair to present to a node that listens with `server`.
+
+        The node accepts that secret, whichever others it has.
+        """
         return self._secrets.get(server, self.own)
 
     @property

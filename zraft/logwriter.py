@@ -20,8 +20,8 @@ WAITING_BYTES_MAX = 8 << 20
 class RotatingFile:
     """A log file that is renamed to ``NAME.1`` before it grows beyond `bytes_max`, which replaces the previous one.
 
-    If another program has moved or removed it, as logrotate does, it is opened again. A link stays, and its target is renamed. A
-    stream is never renamed.
+    If another program has moved or removed it, as logrotate does, it is opened again. A link stays, and its target is
+    renamed. A stream is never renamed.
 
     `redirected` are descriptors of this process that shall always refer to the current file.
     """

@@ -1,6 +1,7 @@
 """The files that a user names, as Unix has them.
 
-``-`` is the standard stream. A link is followed. A device, a pipe or an open descriptor is written to, and never replaced.
+``-`` is the standard stream. A link is followed. A device, a pipe or an open descriptor is written to,
+and never replaced.
 """
 
 import errno
@@ -58,7 +59,7 @@ def path_of(argument: str | Path) -> Path:
 
 
 def followed(path: Path) -> Path:
-    """Return the file that a path leads to, which need not exist; raise `OSError` if the system does not follow a link."""
+    """Return the file that a path leads to, which need not exist; raise `OSError` if the system refuses a link."""
     with suppress(FileNotFoundError, NotADirectoryError):
         path.stat()  # It finds loops, and refuses the links of other users in /tmp. `realpath` does neither.
     return Path(os.path.realpath(path)) if path.is_symlink() else path

@@ -1,6 +1,7 @@
 """The fixtures ``zraft_client`` and ``zraft_config``; see ``zraft help recipes``.
 
-pytest loads this module in every project that has zraft installed. So it imports the rest of zraft only when a fixture is used.
+pytest loads this module in every project that has zraft installed. So it imports the rest of zraft only when a
+fixture is used.
 """
 
 from __future__ import annotations  # pytest 6 lacks the names of some types.
@@ -35,7 +36,10 @@ def _zraft_node(request: pytest.FixtureRequest) -> Iterator[TestNode]:
 
 @pytest.fixture
 def zraft_config(_zraft_node: TestNode, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Give the configuration file of a node without keys or leases, and with fresh classes. ZRAFT_CONFIG names it too."""
+    """Give the configuration file of a node without keys or leases, and with fresh classes.
+
+    ZRAFT_CONFIG names it too.
+    """
     for name in [each for each in os.environ if each.startswith(_OF_ANOTHER_CLUSTER)]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("ZRAFT_CONFIG", str(_zraft_node.path))

@@ -79,10 +79,7 @@ class StopSignals:
 class Wakeup:
     """Catches signals from `__enter__` to `__exit__`, and writes their numbers to a pipe.
 
-    Parameters
-    ----------
-    numbers
-        The signals to catch. SIGHUP stays ignored if it is, as in a process that was started with nohup.
+    SIGHUP stays ignored if it is, as in a process that was started with nohup.
     """
 
     def __init__(self, numbers: Iterable[int]) -> None:

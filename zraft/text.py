@@ -86,13 +86,8 @@ def iso(wall_ms: int) -> str:
 def since(text: str, now_ms: int) -> int:
     """Return the time that `text` names, in milliseconds since 1970.
 
-    Parameters
-    ----------
-    text
-        An ISO 8601 time, in UTC unless it contains an offset; a time of day, ``02:00``, in UTC, which means the last such
-        time; or an age: ``90`` or ``90s``, ``10m``, ``2h``, ``1d``, ``1h30m``.
-    now_ms
-        The current time.
+    `text` is an ISO 8601 time, in UTC unless it has an offset; a time of day in UTC, ``02:00``, which means the last
+    such time; or an age: ``90`` or ``90s``, ``10m``, ``2h``, ``1d``, ``1h30m``.
 
     Raises
     ------

@@ -26,7 +26,7 @@ def awaited_file(path: Path, say: Callable[[str], None]) -> bool:
 
 
 def has_ended_within(seconds: float, is_done: Callable[[], bool] = lambda: False) -> bool:
-    """Wait for so long, or until something that another process does is done; return whether a signal has ended the command."""
+    """Wait for `seconds`, or until `is_done` returns True; return whether a signal has ended the command."""
     until = time.monotonic() + seconds
     with MonitorSignals() as signals:
         while not (signals.ended or is_done()) and time.monotonic() < until:

@@ -30,8 +30,8 @@ def bench(
 ) -> None:
     """Measure throughput and latency.
 
-    It keeps N requests in flight at a time, as N programs would that wait for each answer. Without arguments it measures
-    put:1, put:256, get:1 and get:256. Gets are linearizable.
+    It keeps N requests in flight at a time, as N programs would that wait for each answer. Without arguments it
+    measures put:1, put:256, get:1 and get:256. Gets are linearizable.
 
     The cluster keeps serving others, more slowly. All keys that are written begin with zraft-bench/, and are removed
     at the end.

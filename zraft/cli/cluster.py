@@ -1,4 +1,4 @@
-"""``zraft cluster``: runs a cluster on this machine, and injects faults into it.
+"""``zraft cluster``: runs a cluster on this host, and injects faults into it.
 
 ``up`` is the supervisor of the nodes. Most other commands send it a request over its control socket.
 """
@@ -83,7 +83,8 @@ def up(
             metavar="[PORT]",
             min=0,
             max=65_000,
-            help="Run a gateway beside each node: a page, an API and metrics, from this port up (2379); kept for later starts until --http 0.",
+            help="Run a gateway beside each node: a page, an API and metrics, from this port up (2379);"
+            " kept for later starts until --http 0.",
         ),
     ] = None,
     logs: Annotated[bool, typer.Option("--logs", help="Also print what the nodes log.")] = False,
@@ -391,8 +392,9 @@ def recover(
     command shows all logs and what may be lost, and asks for the cluster's id. Nothing is deleted: the old data
     directories are moved aside.
 
-    Afterwards, start the node, and add the others again without their data; the command says how. An old member that
-    returns stays out. To keep the data of such a node instead, stop all nodes, and recover there. See zraft help backup.
+    Afterwards, start the node, and add the others again without their data; the command says how. An old member
+    that returns stays out. To keep the data of such a node instead, stop all nodes, and recover there. See
+    zraft help backup.
 
     Terms (and so fencing tokens) and revisions leap to the time in microseconds, at least 1,000,000 ahead.
 
@@ -456,7 +458,7 @@ def _load_running(directory: Path | None, config_file: Path | None) -> Config:
         )
     if settings.spans_hosts:
         raise Unavailable(
-            f"{settings.path}: no supervisor is running here; if systemd runs the node, use systemctl, and otherwise start it with:"
-            " zraft cluster up"
+            f"{settings.path}: no supervisor is running here;"
+            " if systemd runs the node, use systemctl, and otherwise start it with: zraft cluster up"
         )
     raise Unavailable(f"{settings.path}: this cluster is not running; start it with: zraft cluster up")

@@ -65,7 +65,8 @@ NAMES = [name for section in SECTIONS.values() for name in section]
 INTERRUPTED = 130
 HTTP_PORT = "2379"
 """The default of ``zraft cluster up --http``: the port of etcd."""
-# What typer raises about the command line. Newer versions of typer contain a copy of click, so its name is found this way.
+# What typer raises about the command line. Newer versions of typer contain a copy of click, so its name is
+# found this way.
 _CommandLineError: type[Any] = next(kind for kind in typer.BadParameter.__mro__ if kind.__base__ is Exception)
 
 
@@ -162,7 +163,10 @@ def run(arguments: list[str]) -> int:
 
 
 def _with_port(arguments: list[str]) -> list[str]:
-    """Return the arguments with the default port after ``--http``, whose value can be left out. Typer knows no such options."""
+    """Return the arguments with the default port after ``--http``, whose value can be left out.
+
+    Typer knows no such options.
+    """
     if arguments[:2] != ["cluster", "up"] or "--http" not in arguments:
         return arguments
     at = arguments.index("--http") + 1

@@ -37,8 +37,8 @@ def show(
 ) -> None:
     """Print the running settings, and their origins.
 
-    The origin is a line of the file, a variable, a flag, or the default. Secrets and the values of env stay out. A client key
-    needs the role admin.
+    The origin is a line of the file, a variable, a flag, or the default. Secrets and the values of env stay out. A
+    client key needs the role admin.
     """
     config, everyone = ask_all(find_config(config_file), settings=True)
     answers = {name: everyone[name] for name in chosen(config, [] if node is None else [node])}

@@ -120,16 +120,8 @@ def print_terms(
 ) -> None:
     """Print elections or leaders, of one term or of all.
 
-    Parameters
-    ----------
-    found
-        What to print, oldest first.
-    term
-        The requested term; None for all.
-    as_keys
-        Returns the JSON object of an item; None to print a table.
-    headers, lines
-        The columns of the table, and its lines for an item.
+    `found` is oldest first. `as_keys` returns the JSON object of an item; if it is None, a table is printed, with
+    `headers` and the `lines` of each item.
 
     Raises
     ------

@@ -113,16 +113,7 @@ def event_as_json(event: Event) -> str:
 def event_as_text(event: Event, width: int = 0, *, brief: bool = False, dated: bool = False) -> str:
     """Return time (UTC), node, term, role, kind and description on one line.
 
-    Parameters
-    ----------
-    event
-        The event.
-    width
-        Length of the longest node name.
-    brief
-        Omit the role, which the monitor's table shows.
-    dated
-        Include the date.
+    `width` is the length of the longest node name. `brief` omits the role, which the monitor's table shows.
     """
     moment = iso(event.wall_ms)
     clock = moment if dated else moment[moment.index("T") + 1 : -1]

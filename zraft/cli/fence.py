@@ -30,11 +30,12 @@ def fence(
 
     In a hook: zraft fence backup "$ZRAFT_FENCING_TOKEN" -- rsync ...
 
-    An equal token is accepted, too. The highest token is stored under the key fence/NAME in the replicated store. It is checked,
-    and raised, before CMD starts. A higher token that comes later does not stop a CMD that is already running.
+    An equal token is accepted, too. The highest token is stored under the key fence/NAME in the replicated store. It is
+    checked, and raised, before CMD starts. A higher token that comes later does not stop a CMD that is already running.
 
-    Exit codes: that of CMD, which replaces this process; 1 a higher token was seen; 2 TOKEN is not a number; 3 the store is
-    unavailable; 6 it is full; 126 CMD cannot be run; 127 CMD does not exist. Except for its own exit code, CMD was not run.
+    Exit codes: that of CMD, which replaces this process; 1 a higher token was seen; 2 TOKEN is not a number; 3 the
+    store is unavailable; 6 it is full; 126 CMD cannot be run; 127 CMD does not exist. Except for its own exit code, CMD
+    was not run.
     """
     if not name:
         raise ConfigError("NAME: is empty; name what the token is for")

@@ -37,7 +37,7 @@ Verbose = Annotated[bool, typer.Option("--verbose", help="Say how long it has wa
 
 
 class FlockCommand(TyperCommand):
-    """Takes all words from the first one of CMD on for those of CMD, and knows the options of flock that do nothing here."""
+    """A command that passes all words from CMD on to CMD, and accepts the options of flock that do nothing here."""
 
     def __init__(self, *arguments: Any, **settings: Any) -> None:
         super().__init__(*arguments, **settings)
@@ -80,6 +80,7 @@ def command_of(name: str, words: list[str] | None, script: str | None) -> list[s
         return words
     if name.isdecimal():
         raise ConfigError(
-            f"{name}: a file descriptor cannot be locked, as with flock; give a name and a command: zraft lock NAME -- CMD"
+            f"{name}: a file descriptor cannot be locked, as with flock; give a name and a command:"
+            " zraft lock NAME -- CMD"
         )
     raise ConfigError("CMD is missing: zraft lock NAME -- CMD; see zraft lock --help")

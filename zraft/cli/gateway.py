@@ -68,8 +68,8 @@ def gateway(
 ) -> None:
     """Speak HTTP for a cluster: a page, etcd's API, metrics.
 
-    It needs the packages of the extra gateway. On a loopback address it trusts all users of the host; elsewhere it wants
-    TLS, and client certificates or users with passwords.
+    It needs the packages of the extra gateway. On a loopback address it trusts all users of the host; elsewhere it
+    wants TLS, and client certificates or users with passwords.
     """
     if supervised is not None:
         die_with_parent(supervised)
@@ -109,7 +109,10 @@ def gateway(
 
 
 def _awaited_at(listener: socket.socket, settings: "Settings", config_file: Path | None) -> Config | None:
-    """Wait for the configuration and the cluster, and tell clients for what; None if a signal ends the command first."""
+    """Wait for the configuration and the cluster; return None if a signal ends the command first.
+
+    Meanwhile, clients are told what the gateway waits for.
+    """
     from zraft.gateway.waitingroom import WaitingRoom  # noqa: PLC0415 - an extra
 
     with WaitingRoom(listener, settings) as room:
@@ -148,7 +151,7 @@ def url_of(text: str) -> str:
 
 
 def place_of(text: str) -> tuple[str, int]:
-    """Return host and port of ``--listen``; a port alone means this machine only."""
+    """Return host and port of ``--listen``; a port alone means this host only."""
     match = _PLACE.fullmatch(text)
     if match is None or int(match["port"]) > _PORT_MAX:
         raise ConfigError(f"--listen: must be HOST:PORT, such as 127.0.0.1:2379 or [::1]:2379, not {text!r}")

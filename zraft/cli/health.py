@@ -1,4 +1,4 @@
-"""``zraft health``: a probe of the node on this machine, for containers and service managers."""
+"""``zraft health``: a probe of the node on this host, for containers and service managers."""
 
 from typing import Annotated
 

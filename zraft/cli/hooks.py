@@ -45,9 +45,10 @@ from zraft.wire.names import present
 app = typer.Typer(help="Check, list and pause leader scripts.", add_completion=False, no_args_is_help=True)
 
 _ONLY_GROUPS = (
-    "this system cannot find all descendants of a script (that needs /proc and prctl of Linux), so a script is ended by its"
-    " process group; a process that leaves the group, as a daemon does with setsid, is not ended and can run beside the"
-    " script of the next leader; without proof that a script has ended, the next leader waits out the lease"
+    "this system cannot find all descendants of a script (that needs /proc and prctl of Linux), so a script is ended"
+    " by its process group; a process that leaves the group, as a daemon does with setsid, is not ended and can run"
+    " beside the script of the next leader;"
+    " without proof that a script has ended, the next leader waits out the lease"
 )
 _HEADERS = ("NODE", "SEQ", "EVENT", "TERM", "STARTED", "ENDED", "EXIT", "REASON")
 _PREVIOUS_ROLES = {"leader": "follower", "follower": None, "stop": "leader"}
@@ -94,7 +95,7 @@ def check(config_file: ConfigFile = None, as_json: AsJson = False) -> None:
 
 
 def _of_running_nodes(config: Config, settings: HookSettings) -> list[str]:
-    """Return where the nodes of this host differ from the file, and how long the next leader waits for a stop script."""
+    """Return how this host's nodes differ from the file, and how long the next leader waits for a stop script."""
     answers = drift.running(config)
     differing = drift.by_text(drift.file_warnings(config, answers, shown="hooks"))
     reports = drift.reports(answers)
@@ -228,7 +229,8 @@ def run(
     settings = hook_settings(found, runs_on, {each.id: present(each.client) for each in found.nodes})
     if event not in settings.programs:
         raise ConfigError(
-            f"{found.path or 'the configuration'}: hooks.{event}: no program; set it there, or in ZRAFT_HOOKS_{event.upper()}"
+            f"{found.path or 'the configuration'}: hooks.{event}: no program;"
+            f" set it there, or in ZRAFT_HOOKS_{event.upper()}"
         )
     order = run_order(settings, event, 1, _example(event, runs_on, leader))
     if as_json:
@@ -273,8 +275,8 @@ def history(
     """List past runs of hooks, oldest first.
 
     SEQ counts the runs of a node, and starts again when the node restarts. REASON is exit if the program exited by
-    itself, else the reason why it was stopped; the last line of output of a program that failed follows. All output is in
-    the log files of the nodes.
+    itself, else the reason why it was stopped; the last line of output of a program that failed follows. All output is
+    in the log files of the nodes.
 
     Each node keeps its newest 16 MiB of events, so older runs are missing.
     """

@@ -1,4 +1,4 @@
-"""``zraft init``: begins a cluster that other machines can join."""
+"""``zraft init``: begins a cluster that other hosts can join."""
 
 import json
 from typing import Annotated

@@ -1,4 +1,4 @@
-"""``zraft join``: makes this machine a node of a cluster."""
+"""``zraft join``: makes this host a node of a cluster."""
 
 import json
 import os

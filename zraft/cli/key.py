@@ -56,8 +56,8 @@ def create(
 ) -> None:
     """Create a client key, and write the client's file.
 
-    Use the file with --config FILE, or Client(FILE). Each role may do more than the one before: monitor sees status and events,
-    read also values, write also writes and takes locks, and admin may do everything.
+    Use the file with --config FILE, or Client(FILE). Each role may do more than the one before: monitor sees status and
+    events, read also values, write also writes and takes locks, and admin may do everything.
 
     A key with a prefix gets no log, events or backup, and no other state machine than the store.
     """

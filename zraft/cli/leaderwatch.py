@@ -1,7 +1,7 @@
 """The loop of ``zraft leader --watch``: reports each new leader, and runs a command for it.
 
-The loop waits for three things: news of the leader, the end of the command, and signals. `RunSchedule` decides when the command
-runs, `CommandRunner` carries that out.
+The loop waits for three things: news of the leader, the end of the command, and signals. `RunSchedule` decides when the
+command runs, `CommandRunner` carries that out.
 """
 
 import math
@@ -31,16 +31,8 @@ def watch(
 ) -> int:
     """Follow the leader until SIGINT, SIGTERM or SIGHUP; return the exit code.
 
-    Parameters
-    ----------
-    config
-        The endpoints of the nodes.
-    show
-        Called with the current leader, then with each new one; terms only rise.
-    arguments
-        A command to run for each of them, and its arguments; empty for none.
-    warn
-        Called with a line when a run failed, and when no node answers.
+    `show` gets the current leader, then each new one; terms only rise. The command in `arguments`, if any, runs for
+    each. `warn` gets a line when a run has failed, and when no node answers.
 
     Raises
     ------

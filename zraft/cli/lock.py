@@ -1,4 +1,4 @@
-"""``zraft lock``: runs a command while no other machine runs one for the same name."""
+"""``zraft lock``: runs a command while no other host runs one for the same name."""
 
 import logging
 import os
@@ -65,17 +65,19 @@ def lock(
 ) -> None:
     """Run CMD while no other host runs one for NAME.
 
-    It waits in the lock's queue, and CMD gets ZRAFT_FENCING_TOKEN, a number that rises with each holder. CMD keeps the
-    terminal and standard input. When CMD exits, processes that it has left behind are ended, and the next waiter begins.
+    It waits in the lock's queue, and CMD gets ZRAFT_FENCING_TOKEN, a number that rises with each holder. CMD
+    keeps the terminal and standard input. When CMD exits, processes that it has left behind are ended, and the
+    next waiter begins.
 
-    If the cluster cannot be reached, or this command is killed or stopped, a guard ends CMD and all its descendants before
-    the lock can pass to another host. This holds under the same conditions as for leader scripts: zraft help leader-scripts.
+    If the cluster cannot be reached, or this command is killed or stopped, a guard ends CMD and all its
+    descendants before the lock can pass to another host. This holds under the same conditions as for leader
+    scripts: zraft help leader-scripts.
 
     It takes the usual options of flock, and a command without --: zraft lock -n /var/lock/job CMD
 
-    Exit codes: that of CMD, or 128 and the number of the signal that ended it; 124 the lock was lost, or not free in time;
-    125 zraft failed; 126 CMD cannot be run; 127 CMD does not exist; 2 a mistake in these options or the configuration.
-    With -n or -w, a lock that is not free gives 1 and no message.
+    Exit codes: that of CMD, or 128 and the number of the signal that ended it; 124 the lock was lost, or not free in
+    time; 125 zraft failed; 126 CMD cannot be run; 127 CMD does not exist; 2 a mistake in these options or the
+    configuration. With -n or -w, a lock that is not free gives 1 and no message.
     """
     if not name:
         raise ConfigError("NAME: is empty; name what the lock is for")
@@ -170,7 +172,7 @@ def _wait(lock: Lock, wait_s: float | None, signals: SignalQueue) -> bool:
 
 
 def _join(lock: Lock, wait_s: float | None, given_up: threading.Event) -> bool:
-    """Return whether the lock came in time; join the line again if the cluster was out of reach in the meantime."""
+    """Return whether the lock came in time; join the queue again if the cluster was out of reach in the meantime."""
     until = inf if wait_s is None else time.monotonic() + wait_s
     while True:
         try:
@@ -205,7 +207,8 @@ def _run(runner: Runner, lock: Lock, times: LockTimes, signals: SignalQueue, lef
         else:
             runner.extend(times.until_ms(lease.confirmed_ms, lease.ttl_s))
 
-    # In the group of this process, the command gets the signals of the terminal by itself, and is found as a descendant.
+    # In the group of this process, the command gets the signals of the terminal by itself, and is found
+    # as a descendant.
     has_own_group = family.knows_only_groups() or not signals.knows_origins
     until_ms = times.until_ms(lease.confirmed_ms, lease.ttl_s)
     runner.begin_locked(lock.token, until_ms, has_own_group=has_own_group, leftovers=leftovers)

@@ -30,9 +30,9 @@ def locks(
 ) -> None:
     """Show who holds each lock, and who waits for it.
 
-    The rows of a name are in the order of their turns. Elections are listed too, with their values; singletons, semaphores and
+    The rows of a name are in queue order. Elections are listed too, with their values; singletons, semaphores and
     onces with their kind, and since when they hold or wait. LEFT is the time after
-    which a program that has vanished loses its place. Older clients, and those of etcd, tell neither host nor process.
+    which a program that has vanished leaves the queue. Older clients, and those of etcd, tell neither host nor process.
     """
     if name == "":
         raise ConfigError("NAME: is empty; leave it out to see all locks")
@@ -74,7 +74,8 @@ def _obstacles(found: list[Contender]) -> list[str]:
     """Return a line for each key that is waited for, although it is none of that lock."""
     places = {(each.name, each.key) for each in found}
     return [
-        f"key {printable_word(each.behind)} keeps {printable(each.name)} taken, as each key below {printable(each.name)}/ does"
+        f"key {printable_word(each.behind)} keeps {printable(each.name)} taken,"
+        f" as each key below {printable(each.name)}/ does"
         for each in found
         if each.behind is not None and (each.name, each.behind) not in places
     ]

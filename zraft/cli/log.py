@@ -190,7 +190,7 @@ def _ask(config: Config, node: str, timeout_s: float, count: int, until: int) ->
 
 
 def _describers_here(directory: Path) -> Mapping[str, Callable[[bytes], str]]:
-    """Return the describers of the cluster here if the directory is of one of its nodes; else those that are built in."""
+    """Return the local cluster's command describers if `directory` is one of its nodes'; else the built-in ones."""
     here = config_here()
     if here is not None and Path(here.storage.directory).resolve() == directory.resolve().parent:
         try:

@@ -1,6 +1,7 @@
-"""Entry point of the `zraft` command: runs the command that is named, and turns its errors into one line and an exit code.
+"""Entry point of `zraft`: runs the named command, and turns its errors into one line and an exit code.
 
-Errors for users are subclasses of `ZraftError`; each class has its exit code. Tracebacks are shown only with ZRAFT_DEBUG=1.
+Errors for users are subclasses of `ZraftError`; each class has its exit code. Tracebacks are shown
+only with ZRAFT_DEBUG=1.
 """
 
 import errno
@@ -51,7 +52,10 @@ def run() -> None:
 
 
 def _discard(stream: TextIO) -> None:
-    """Drop what a stream could not write. The interpreter flushes it once more at exit, and would change the exit code."""
+    """Drop what a stream could not write.
+
+    The interpreter flushes it once more at exit, and would change the exit code.
+    """
     os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
@@ -84,7 +88,7 @@ def _unheard(error: OSError) -> int:
 
 
 def _shortage(error: Exception) -> str:
-    """Return what a machine lacks, with the cure, if that is why the system has refused something; else empty."""
+    """Return which resource the host lacks, with the fix, if a shortage has caused `error`; else empty."""
     number = getattr(error, "errno", None)
     if "can't start new thread" in str(error) or (number == errno.EAGAIN and isinstance(error, BlockingIOError)):
         return "the limit of processes and threads is reached; raise it: ulimit -u, or TasksMax= of systemd"

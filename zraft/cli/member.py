@@ -1,7 +1,7 @@
 """``zraft member``: shows and changes the members of the cluster.
 
 These commands change the membership only. ``zraft cluster add`` and ``remove`` also start and stop the nodes, if the
-cluster runs on this machine.
+cluster runs on this host.
 """
 
 import os
@@ -190,8 +190,8 @@ def replace(
 ) -> None:
     """Replace a member by a new node.
 
-    NEW must be running: zraft node run --join. In a cluster that zraft cluster up has started, NEW is created and started. OLD is removed in
-    the same change that makes NEW a voter.
+    NEW must be running: zraft node run --join. In a cluster that zraft cluster up has started, NEW is created and
+    started. OLD is removed in the same change that makes NEW a voter.
 
     Without NEW, a member that has lost its data joins again under its own name. A member that still has its data is not
     changed. A node of zraft cluster up whose data is damaged, or whose state has diverged from the majority, is started
@@ -228,8 +228,9 @@ def move(
 ) -> None:
     """Tell this host the new addresses of members.
 
-    Run it on each host, with the same arguments, when the addresses of all hosts have changed, or the other voters are no majority. Otherwise
-    the leader moves a member automatically. ADDRESS is as for zraft join --listen: zraft member move b=tcp://10.0.1.2:7100
+    Run it on each host, with the same arguments, when the addresses of all hosts have changed, or the other voters
+    are no majority. Otherwise the leader moves a member automatically. ADDRESS is as for zraft join --listen: zraft
+    member move b=tcp://10.0.1.2:7100
 
     A node that runs follows at once. Start the others afterwards.
 
@@ -241,9 +242,10 @@ def move(
 
 
 def _check_members(client: Client, nodes: Sequence[NodeId], replaced_by: NodeId | None = None) -> Members:
-    """Return the members; raise InvalidRequest if one of `nodes` is not a member, so that a misspelt name does not look like success.
+    """Return the members; raise InvalidRequest if one of `nodes` is not a member.
 
-    A repeated command succeeds: `replaced_by` is then a voter already.
+    Otherwise a misspelt name would look like success. A repeated command succeeds: `replaced_by` is then
+    a voter already.
     """
     known = client.members.list()
     roles = {each.node: each.role for each in known.members}
@@ -287,7 +289,7 @@ def endpoints_of(
 
 
 def _found_endpoints(config: Config, node: NodeId, given: Sequence[str | None]) -> Endpoints:
-    """Return the endpoints of a node that is found by a name; raise InvalidRequest unless it answers there, or is a member."""
+    """Return the endpoints of a node found by DNS; raise InvalidRequest unless it answers there, or is a member."""
     from zraft.discovery import members, resolver  # noqa: PLC0415 - most clusters list their nodes
 
     if any(given):

@@ -105,7 +105,7 @@ def _moved_option(context: Any, arguments: Sequence[str]) -> str:
 
 
 def _as_value(context: Any, option: str, arguments: Sequence[str]) -> str:
-    """Return the advice for a value that begins with a dash, such as a negative number; empty if it cannot be a value."""
+    """Return advice for a value that begins with a dash, such as -1; empty if `option` cannot be a value."""
     depth = len(context.command_path.split()) - 1
     before, words = arguments[:depth], list(arguments[depth:])
     at = next((number for number, word in enumerate(words) if word.startswith(option) and option[1:2] != "-"), None)

@@ -35,9 +35,9 @@ def once(
 ) -> None:
     """Run CMD unless it has succeeded for NAME before.
 
-    One host runs CMD, under the guard of zraft lock, and the others wait. If CMD exits with 0, that is recorded and the others
-    exit. Otherwise the next one runs CMD. A host that dies between CMD and the record has the work repeated.
-    The record waits for the background processes of CMD; their exit codes do not count.
+    One host runs CMD, under the guard of zraft lock, and the others wait. If CMD exits with 0, that is recorded and the
+    others exit. Otherwise the next one runs CMD. A host that dies between CMD and the record has the work repeated. The
+    record waits for the background processes of CMD; their exit codes do not count.
 
     Exit codes: 0 it was done before, or with -n another host is at it; else as for zraft lock.
     """

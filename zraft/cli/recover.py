@@ -30,20 +30,10 @@ _QUIET_S = 1.0
 
 @failures.advice_for_command(has_quorum=False)
 def recover(config: Config, *, node: NodeId | None, typed: str | None, dry_run: bool, as_json: bool) -> None:
-    """Carry out the command.
+    """Run ``zraft cluster recover`` with the log of `node`, or with the most up-to-date log.
 
-    Parameters
-    ----------
-    config
-        The configuration of the cluster.
-    node
-        The node whose log to use; None for the most up-to-date log.
-    typed
-        The cluster's id as confirmation; None to ask for it.
-    dry_run
-        Only show what would happen.
-    as_json
-        Print one JSON object. An interrupted recovery is finished instead, and prints text.
+    `typed` is the cluster's id as confirmation; None asks for it. An interrupted recovery is finished instead, and
+    prints text even with `as_json`.
 
     Raises
     ------
@@ -134,7 +124,10 @@ def _confirm(config: Config, typed: str | None) -> None:
 
 
 def _start_command(config: Config) -> str:
-    """Return the command that starts the recovered node as before. A plain ``cluster up`` might create a new cluster."""
+    """Return the command that starts the recovered node as before.
+
+    A plain ``cluster up`` might create a new cluster.
+    """
     of_data, *of_directory = lock_files(config)
     if any(map(Path.exists, of_directory)):
         is_default = of_directory[0].parent == run_directory().resolve()

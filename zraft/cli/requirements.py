@@ -35,7 +35,8 @@ def check_file_limit() -> None:
     most = resources.raise_file_limit()
     if most < FILES_MIN:
         raise ConfigError(
-            f"this process may open {most} files, and a node needs {FILES_MIN}; raise the hard limit: ulimit -Hn, or LimitNOFILE= of systemd"
+            f"this process may open {most} files, and a node needs {FILES_MIN}; raise the hard limit:"
+            " ulimit -Hn, or LimitNOFILE= of systemd"
         )
 
 

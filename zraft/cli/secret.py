@@ -45,7 +45,8 @@ def create(
         _send(file, keep=keep)
     elif create_secret(file):
         print(
-            f"{file}: secret {fingerprint(read_secret(file)[0].public)}; give all nodes this file as security.secret_file"
+            f"{file}: secret {fingerprint(read_secret(file)[0].public)};"
+            " give all nodes this file as security.secret_file"
         )
     elif keep:
         print(f"{file}: keeping secret {fingerprint(read_secret(file)[0].public)}")
@@ -154,14 +155,17 @@ def _path(file: Path | None, config_file: Path | None) -> Path:
     config = load_config(config_file)
     if config.security.secret_file is None:
         raise ConfigError(
-            f"{config.path or 'the configuration'}: has no security.secret_file; run this in the directory of a node, or name the"
-            " file with --file"
+            f"{config.path or 'the configuration'}: has no security.secret_file;"
+            " run this in the directory of a node, or name the file with --file"
         )
     return Path(config.security.secret_file)
 
 
 def _check_nodes(config_file: Path | None, what: str, is_done: Callable[[list[str]], bool]) -> None:
-    """Raise unless all members answer, and have the secrets of the step before. Otherwise this step would split them."""
+    """Raise unless all members answer, and have the secrets of the previous step of the rotation.
+
+    Otherwise this step would split the cluster.
+    """
     try:
         _, answers = ask_all(find_config(config_file))
     except ConfigError as error:

@@ -1,4 +1,4 @@
-"""``zraft service unit``: prints a unit of systemd for the node of this machine, or for its gateway."""
+"""``zraft service unit``: prints a unit of systemd for the node of this host, or for its gateway."""
 
 import math
 import os
@@ -111,8 +111,8 @@ def unit(
 ) -> None:
     """Print a systemd unit for this host's node or gateway.
 
-    It names this Python, the configuration, and the variables of zraft that are set now. The node runs as the owner of its data.
-    Print it again after a change of the time limits of scripts.
+    It names this Python, the configuration, and the variables of zraft that are set now. The node runs as the owner of
+    its data. Print it again after a change of the time limits of scripts.
     """
     files = {"--cert": cert, "--key": key, "--client-ca": client_ca, "--users": users}
     options = {name: _file(name, path) for name, path in files.items() if path is not None}
@@ -132,7 +132,7 @@ def unit(
 
 
 def unit_text(config: Config, node: NodeId | None) -> str:
-    """Return the unit for a listed node, or for a replica that is found by a name; raise `ConfigError` if there can be none."""
+    """Return the systemd unit for a listed node, or for a replica found by DNS; or raise `ConfigError`."""
     stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
     words = ["node", "run", *([] if node is None else ["--id", node])]
     return _UNIT.format(stop_s=math.ceil(stopping_ms / 1_000) + _STOP_MARGIN_S, **_fields(config, node, words))
@@ -187,7 +187,10 @@ def _fields(config: Config, node: NodeId | None, command: list[str]) -> dict[str
 
 
 def _owner(*paths: str | None) -> str:
-    """Return the owner of the first path that exists, since the unit is often printed with sudo; or else the present user."""
+    """Return the owner of the first path that exists, or else the current user.
+
+    The owner comes first because the unit is often printed with sudo.
+    """
     uid = next((os.stat(path).st_uid for path in paths if path and os.path.exists(path)), os.getuid())
     try:
         return pwd.getpwuid(uid).pw_name
@@ -214,6 +217,7 @@ def _unquoted(text: str) -> str:
     """Return the value of a setting that knows neither quotes nor escapes."""
     if not text.isprintable() or text.endswith((" ", "\\")):
         raise ConfigError(
-            f"{text!r} cannot be written in a unit of systemd; use a name without control characters, and without a blank or backslash at its end"
+            f"{text!r} cannot be written in a unit of systemd;"
+            " use a name without control characters, and without a blank or backslash at its end"
         )
     return text.replace("%", "%%")

@@ -79,7 +79,8 @@ def simulate(
     The clusters run in virtual time, and their guarantees are checked. The same seed gives the same run on every
     host. Ctrl-C stops the simulation and prints the results so far.
 
-    Exit code 1: a run has failed, and the output has the command that replays it; or the state machine has accepted no command.
+    Exit code 1: a run has failed, and the output has the command that replays it; or the state machine has
+    accepted no command.
     """
     if replay is not None and seeds is not None:
         raise ConfigError("--replay runs one seed and --seeds many; give one of them")
@@ -146,7 +147,10 @@ def _seeds(text: str) -> range:
 
 
 def _run(finished: Iterable[Finished], count: int, summary: Summary, *, as_json: bool) -> None:
-    """Add each finished run to the summary, and print failures at once. The first mistake in a user's machine ends all."""
+    """Add each finished run to the summary, and print failures at once.
+
+    The first mistake in a user's machine ends all.
+    """
     shows = sys.stderr.isatty() and not as_json
     bar: Any = typer.progressbar(length=count, label="simulating", file=sys.stderr) if shows else nullcontext()
     with bar as progress:

@@ -206,8 +206,8 @@ def restore(
         _print_restored(config, snapshot, place)
         return
     print(
-        f"restored cluster {config.cluster_id:016x} with {len(config.nodes)} node{'s' * (len(config.nodes) > 1)} from entry"
-        f" {saved.snapshot.last.index} of cluster {saved.cluster_id:016x};"
+        f"restored cluster {config.cluster_id:016x} with {len(config.nodes)} node{'s' * (len(config.nodes) > 1)} from"
+        f" entry {saved.snapshot.last.index} of cluster {saved.cluster_id:016x};"
         f" it continues after entry {snapshot.last.index} in term {snapshot.last.term + 1}"
     )
     if elsewhere:
@@ -237,8 +237,8 @@ def _refuse_unnamed(file: Path, config: Config, pieces: Iterator[bytes]) -> None
     for name in contents(pieces, {}).machines:
         if name not in DESCRIBERS and name not in config.machines:
             raise UnfitMachine(
-                f"{file}: has the state machine {name!r}; name its class with --machine {name}=MODULE:CLASS, or in machines of the"
-                " configuration"
+                f"{file}: has the state machine {name!r};"
+                f" name its class with --machine {name}=MODULE:CLASS, or in machines of the configuration"
             )
 
 

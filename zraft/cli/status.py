@@ -136,7 +136,8 @@ def _silent(config: Config, node: str | None) -> Unavailable:
         if process is not None and process.state != "running":
             do = "resume" if process.state == "paused" else "start"
             return Unavailable(
-                f"{node} is {process.state}{f' ({process.reason})' if process.reason else ''}: zraft cluster {do} {node}"
+                f"{node} is {process.state}{f' ({process.reason})' if process.reason else ''}:"
+                f" zraft cluster {do} {node}"
             )
     return unanswered(config, node)
 
@@ -150,7 +151,10 @@ def _judged(config: Config, answers: Answers) -> Verdict:
 
 
 def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict: Verdict | None = None) -> str:
-    """Return the documented JSON. A node that does not answer is listed as not healthy, with null for unknown values."""
+    """Return the output of ``zraft status --json``.
+
+    A node that does not answer is listed as not healthy, with null for unknown values.
+    """
     nodes, hosts = [], hosts_of(answers.values())
     for name, answer in answers.items():
         known: dict[str, Any] = msgspec.to_builtins(answer) if answer is not None else {}
@@ -197,7 +201,10 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
 
 
 def _warnings(status: Status, answers: Answers) -> list[str]:
-    """Return the warnings of a node; in a split brain without the advice ``member replace``, which would mix the sides."""
+    """Return the warnings of a node.
+
+    In a split brain they omit the advice ``member replace``, which would mix the sides.
+    """
     is_split = bool(status.lost_data and split_brain(answers))
     return [each for each in status.warnings if not (is_split and StallReason.LOST_DATA in each)]
 
@@ -259,7 +266,9 @@ def block(status: Status) -> list[str]:
         "commit index": f"{status.commit_index} (applied {status.last_applied}, last {status.last_index})",
         "election timeout": f"{status.election_timer_ms}/{status.election_timeout_ms} ms",
         "uptime": f"{duration(status.uptime_s)} (pid {status.pid})",
-        "version": f"zraft {status.version or '0.1.0'}, Python {status.python or '?'}, feature level {status.feature_level}",
+        "version": (
+            f"zraft {status.version or '0.1.0'}, Python {status.python or '?'}, feature level {status.feature_level}"
+        ),
     }
     if status.host:
         facts["host"] = status.host

@@ -1,4 +1,4 @@
-"""What the supervisor on this machine says of the processes of the nodes."""
+"""What the supervisor on this host says of the processes of the nodes."""
 
 import os
 from collections.abc import Mapping

@@ -51,13 +51,16 @@ def find_path(option: str | Path | None) -> Path:
             f"{candidates[0]}: ZRAFT_DIR names a directory without a cluster: zraft cluster up, or unset it"
         )
     raise ConfigError(
-        f"no cluster here (neither {' nor '.join(map(str, candidates))}): name the run directory of yours with --dir DIR,"
-        " or its file with --config FILE; or start a new one with zraft cluster up"
+        f"no cluster here (neither {' nor '.join(map(str, candidates))}): name the run directory of yours with --dir"
+        " DIR, or its file with --config FILE; or start a new one with zraft cluster up"
     )
 
 
 def load_config(option: str | Path | None, *, overrides: Mapping[str, object] | None = None) -> Config:
-    """Load the configuration as it is written, without asking any node. With ZRAFT_DISCOVERY_DNS only a file that is named counts."""
+    """Load the configuration as it is written, without asking any node.
+
+    With ZRAFT_DISCOVERY_DNS only a file that is named counts.
+    """
     return config.load(None if _has_no_file(option) else find_path(option), overrides=overrides)
 
 
@@ -78,8 +81,8 @@ def _has_no_file(option: str | Path | None) -> bool:
 def find_coming(option: str | Path | None) -> Config | None:
     """Return what `client_config` returns, or None while there is no cluster yet.
 
-    Every checkout has a ``config/cluster.yaml``, while `zraft cluster up` starts its cluster in a run directory. So that file counts
-    only if it is named or its cluster runs.
+    Every checkout has a ``config/cluster.yaml``, while `zraft cluster up` starts its cluster in a run directory. So
+    that file counts only if it is named or its cluster runs.
     """
     if _has_no_file(option):
         return client_config(option)
@@ -105,15 +108,20 @@ def _is_missing(path: Path) -> bool:
 
 
 def find_config(option: str | Path | None) -> Config:
-    """Return `client_config` with the id and the members of a cluster that is found by a name; raise `Unavailable` if it is not."""
+    """Return `client_config`, with the id and the members of a cluster that is found by DNS.
+
+    Raises `Unavailable` if the cluster is not found.
+    """
     return refreshed(client_config(option))
 
 
 def client_config(option: str | Path | None) -> Config:
-    """Load the configuration of the cluster that the command means. That is enough for a `Client`, which looks for the nodes itself.
+    """Load the configuration of the cluster that the command means.
 
-    If it is in ``.zraft`` only by default, its cluster does not run, and that of ``config/cluster.yaml`` does, the latter is used, with
-    a note. It may come from standard input or a pipe.
+    That is enough for a `Client`, which looks for the nodes itself.
+
+    If the file is in ``.zraft`` only by default, its cluster does not run, and that of ``config/cluster.yaml`` does,
+    the latter is used, with a note. It may come from standard input or a pipe.
     """
     if _has_no_file(option):
         return config.load(None)
@@ -166,7 +174,7 @@ def listed_node(settings: Config, option: Path | None, node: str | None) -> str:
 
 
 def local_node(settings: Config, option: Path | None, node: str | None) -> str | None:
-    """Return `node`, or else the listed node of this machine; None for a replica that is found by a name."""
+    """Return `node`, or else the listed node of this host; None for a replica that is found by a name."""
     if node is None and settings.discovery.dns is not None:
         return None
     if node is None and len(settings.nodes) > 1:

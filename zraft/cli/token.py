@@ -49,8 +49,8 @@ def create(
         raise ConfigError(f"this cluster is found by the name {config.discovery.dns}; start more replicas instead")
     if keyring is None or not all(node.client.startswith("tcp://") for node in config.nodes):
         raise ConfigError(
-            f"{config.path}: tokens are for an encrypted cluster on tcp, such as one of zraft init; add nodes to this one with"
-            " zraft cluster add or zraft member add"
+            f"{config.path}: tokens are for an encrypted cluster on tcp, such as one of zraft init;"
+            " add nodes to this one with zraft cluster add or zraft member add"
         )
     pair = new_pair()
     with Client(config, timeout_s=timeout) as client:

@@ -1,4 +1,4 @@
-"""All nodes of one machine: the processes of a cluster, and everything that `zraft cluster` does to them.
+"""All nodes of one host: the processes of a cluster, and everything that `zraft cluster` does to them.
 
 Reading order:
 
@@ -19,10 +19,11 @@ Reading order:
     The user's classes at a start, and ``--machine``. `zraft.run_node`: one node as the child of any program.
 `resize`, `rolling`, `faults`
     ``zraft cluster add`` and ``remove``; ``restart`` of all nodes; ``partition``, ``isolate`` and ``heal``.
-`machine`, `firstnode`, `joining`
-    ``zraft init`` and ``zraft join``: a run directory with one node of a cluster on several machines.
+`host`, `firstnode`, `joining`
+    ``zraft init`` and ``zraft join``: a run directory with one node of a cluster on several hosts.
 `backup`, `recovery`
-    A backup for etcd's clients. A new cluster from a backup, or from one surviving data directory after the loss of a quorum.
+    A backup for etcd's clients. A new cluster from a backup, or from one surviving data directory after the loss
+    of a quorum.
 
 No process is left behind when a cluster ends:
 

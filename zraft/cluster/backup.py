@@ -26,7 +26,10 @@ def write_padded(config: Config, file: IO[bytes], *, node: NodeId | None, timeou
 
 
 def write_pieces(file: IO[bytes], cluster_id: int, arriving: Iterator[BackupPiece]) -> BackupPiece:
-    """Replace the content of a file by a backup; return its last piece. The head has the checksum, so it is written last."""
+    """Replace the content of a file by a backup; return its last piece.
+
+    The head has the checksum, so it is written last.
+    """
     first = next(arriving)
     file.seek(0)
     file.truncate()

@@ -19,7 +19,7 @@ _ROLES = (Role.LEADER, Role.FOLLOWER)
 _ELECTION_MS = 10_000
 """How long a command for the leader or a follower waits until there is one."""
 _ELECTIONS_ALONE = 3
-"""For how many election timeouts the start of one machine of several waits for a leader."""
+"""For how many election timeouts the start of one host of several waits for a leader."""
 _ROUND_MS = 300
 """How long a status round waits for slow nodes."""
 _EFFECT_MS = 5_000
@@ -95,15 +95,7 @@ class SupervisedCluster(Protocol):
 
 
 class Task:
-    """One command in progress.
-
-    Parameters
-    ----------
-    received
-        The request that started it.
-    steps
-        Its generator.
-    """
+    """One command in progress: the request that started it, and the generator of its steps."""
 
     def __init__(self, received: ReceivedRequest, steps: Steps) -> None:
         self.received = received
@@ -153,7 +145,7 @@ def _status(cluster: SupervisedCluster, request: Request) -> Steps:
 
 
 def _wait(cluster: SupervisedCluster, request: Request) -> Steps:
-    """Wait for a leader. If the other nodes are on machines that may start later, it is enough that this one runs."""
+    """Wait for a leader. If the other nodes are on hosts that may start later, it is enough that this one runs."""
 
     def runs_alone() -> bool:
         return cluster.config.spans_hosts and not cluster.stopping and bool(cluster.statuses_since(since_ms))
@@ -185,7 +177,8 @@ def _down(cluster: SupervisedCluster, request: Request) -> Steps:
     stopped = f"{count} node{'' if count == 1 else 's'} stopped"
     if cluster.survivors:
         raise ZraftError(
-            f"{stopped}, but their scripts have left what this user cannot end: {', '.join(cluster.survivors)}; end it as root"
+            f"{stopped}, but their scripts have left what this user cannot end: {', '.join(cluster.survivors)};"
+            " end it as root"
         )
     where = " on this host" if cluster.config.spans_hosts else ""
     return Answer(f"{stopped}; no process of the cluster is left{where}")

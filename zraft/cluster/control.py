@@ -87,14 +87,7 @@ _encode = msgspec.json.Encoder().encode
 class ControlServer:
     """The supervisor's side of the control socket.
 
-    Parameters
-    ----------
-    factory
-        That of the supervisor's loop.
-    endpoint
-        Where to listen.
-    config
-        That of the supervisor's cluster. Requests that are meant for another cluster are refused.
+    Requests that are meant for another cluster than that of `config` are refused.
 
     Raises
     ------
@@ -136,8 +129,8 @@ class ControlServer:
             if config is None or addressee is None or {*addressee.split()} & {*_name_of(config).split()}:
                 return received
             why = (
-                f"{self._endpoint} is the supervisor of another cluster, {config.cluster.name} ({config.path}); give each"
-                " cluster a supervisor.control of its own"
+                f"{self._endpoint} is the supervisor of another cluster, {config.cluster.name} ({config.path});"
+                " give each cluster a supervisor.control of its own"
             )
             self.reply(received, exit_code=InvalidRequest.exit_code, message=why)
 
@@ -175,14 +168,7 @@ def decode_request(frames: list[bytes]) -> Request:
 class ControlClient:
     """A command's side of the control socket; sends one request at a time.
 
-    Parameters
-    ----------
-    endpoint
-        The control endpoint of the supervisor.
-    addressee
-        Which cluster is meant; None for any.
-    keyring
-        The secret, if the cluster has one.
+    `addressee` says which cluster is meant; None for any.
     """
 
     def __init__(self, endpoint: str, addressee: str | None = None, keyring: Keyring | None = None) -> None:
@@ -195,7 +181,10 @@ class ControlClient:
 
     @classmethod
     def of(cls, config: Config) -> Self:
-        """Return a client that only the supervisor of this cluster obeys. Two files in one directory name the same socket."""
+        """Return a client that only the supervisor of this cluster obeys.
+
+        Two files in one directory name the same socket.
+        """
         endpoint = config.supervisor.control
         return cls(endpoint, _name_of(config), keyring_of(config) if is_tcp(endpoint) else None)
 
@@ -209,15 +198,8 @@ class ControlClient:
     def ask(self, verb: str, node: NodeId | None = None, *, timeout_s: float, starting: int | None = None) -> Reply:
         """Send a request and wait until it is carried out.
 
-        Parameters
-        ----------
-        verb, node
-            The command and its node.
-        timeout_s
-            How long to wait.
-        starting
-            Readable once a supervisor has exited that was just started and may not be listening yet. Without it, a
-            supervisor that is not listening is an error at once.
+        `starting` is a descriptor that becomes readable when a supervisor exits that was just started, and may not be
+        listening yet. Without it, a supervisor that is not listening is an error at once.
 
         Raises
         ------

@@ -1,6 +1,7 @@
 """`zraft.run_node`: one node as a child process of the user's program. The child's side is `zraft.cli.embedded`.
 
-The child gets an `Order` on its standard input. On a pipe it reports, a line each, that it is up, and why it has failed.
+The child gets an `Order` on its standard input. On a pipe it reports, a line each, that it is up, and why
+it has failed.
 """
 
 import json
@@ -54,7 +55,7 @@ class Order(msgspec.Struct):
     """``sys.path`` while zraft is loaded: with the standard library first."""
     path: list[str]
     modules: dict[str, str | list[str]]
-    """The modules of the machines and their packages, if the program has loaded them: a file, or the directories of a namespace."""
+    """The loaded modules and packages of the state machines: each a file, or the directories of a namespace."""
     main_module: str | None
     """The name of `MAIN`, if the program was started with ``python -m``."""
     resets: bool
@@ -73,8 +74,8 @@ def run_node(
 ) -> "ChildNode":
     """Return a context manager that runs a node as a child process, for ``with`` or ``async with``.
 
-    The block begins when the node serves its sockets; there need be no leader yet. At its end the node is stopped cleanly.
-    It also ends with this process, however that ends. Its log is in the log directory of the configuration.
+    The block begins when the node serves its sockets; there need be no leader yet. At its end the node is stopped
+    cleanly. It also ends with this process, however that ends. Its log is in the log directory of the configuration.
 
     Parameters
     ----------
@@ -230,7 +231,7 @@ class _Child:
                 },
                 stdin=subprocess.PIPE,
                 pass_fds=(writing,),
-                start_new_session=True,  # Ctrl-C reaches only the program, which may need the node until its block ends.
+                start_new_session=True,  # Ctrl-C reaches only the program, which may need the node in its block.
             )
         except BaseException:
             os.close(reading)

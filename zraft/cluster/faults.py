@@ -54,14 +54,14 @@ def heal(settings: Config, rows: Rows) -> str:
 
 
 def _all_nodes(settings: Config) -> list[NodeId]:
-    """Return all nodes of the cluster, also those on other machines that the configuration need not name."""
+    """Return all nodes of the cluster, also those on other hosts that the configuration need not name."""
     return [node.id for node in ask_all(settings)[0].nodes]
 
 
 def _apply(settings: Config, rows: Rows, links: Links) -> str:
     """Send the links to the nodes of this configuration; return a note about nodes that are not running.
 
-    One end of a link can cut both directions, so nodes on other machines are not asked. Links between two of those stay
+    One end of a link can cut both directions, so nodes on other hosts are not asked. Links between two of those stay
     intact.
     """
     links = {node.id: links[node.id] for node in settings.nodes}
@@ -73,14 +73,8 @@ def _apply(settings: Config, rows: Rows, links: Links) -> str:
 def links_between(nodes: Sequence[NodeId], groups: Sequence[Sequence[NodeId]], *, one_way: bool = False) -> Links:
     """Return the links to cut so that no message passes between the groups.
 
-    Parameters
-    ----------
-    nodes
-        All nodes. Those in no group keep all their links.
-    groups
-        Two or more groups. A single group is separated from all other nodes.
-    one_way
-        Drop only the messages from the first group to the others.
+    Nodes in no group keep all their links. A single group is separated from all other nodes. With `one_way`, only the
+    messages from the first group to the others are dropped.
 
     Raises
     ------
@@ -110,10 +104,7 @@ def links_between(nodes: Sequence[NodeId], groups: Sequence[Sequence[NodeId]], *
 def cut_links(config: Config, links: Links, not_running: Container[NodeId] = ()) -> list[NodeId]:
     """Tell all nodes to cut exactly `links`; return those of `not_running` that did not answer.
 
-    Parameters
-    ----------
-    not_running
-        Nodes without a process. They need not answer, and start with all links intact.
+    Nodes in `not_running` have no process. They need not answer, and start with all links intact.
 
     Raises
     ------

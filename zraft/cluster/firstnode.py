@@ -1,7 +1,7 @@
 """`zraft init`: makes the secret, and the log with which a cluster of one node begins.
 
-The log has the first membership, so the node needs no list of founders, and cannot found a second cluster when its data
-is gone. It also has the first token, which so exists before the node has ever run.
+The log has the first membership, so the node needs no list of initial voters, and cannot bootstrap a second cluster
+when its data is gone. It also has the first token, which so exists before the node has ever run.
 """
 
 import os
@@ -41,8 +41,8 @@ def create(machine: Machine, cluster: str) -> tuple[Config, Token]:
         raise ConfigError(f"--name: must be 1 to 64 of A-Z a-z 0-9 . _ -, not {cluster!r}")
     if directory.file.exists():
         raise ConfigError(
-            f"{directory.path}: holds a cluster already, which is left as it is; start it with zraft cluster up --detach, get a"
-            " token with zraft token create, or choose another directory with --dir"
+            f"{directory.path}: holds a cluster already, which is left as it is; start it with zraft cluster up"
+            " --detach, get a token with zraft token create, or choose another directory with --dir"
         )
     cluster_id = 1 + secrets.randbelow((1 << 64) - 1)
     given = config.load(directory.file, text=machine.text(node, cluster, cluster_id, {}), env=machine.environment)

@@ -1,4 +1,4 @@
-"""The gateways that the supervisor runs: one beside each node whose `http` endpoint is on loopback, started again when it ends."""
+"""The gateways that the supervisor runs and restarts: one beside each node whose `http` endpoint is on loopback."""
 
 import os
 import signal
@@ -19,7 +19,7 @@ from zraft.raft.types import NodeId
 
 BACKOFF_MS = 200.0, 10_000.0
 REFUSED_MS = 60_000.0
-"""Delay after an error that only the user can mend. Each start takes a second of processor time."""
+"""Delay after an error that only the user can fix. Each start takes a second of processor time."""
 PACKAGES = (
     "fastapi",
     "httptools",
@@ -60,14 +60,7 @@ class _Gateway:
 class Gateways:
     """Keeps the gateways running.
 
-    Parameters
-    ----------
-    spawn
-        Starts the gateway of a node; may raise OSError.
-    log
-        Called with each line for the supervisor's log.
-    random
-        Draws the jitter of delays.
+    `spawn` starts the gateway of a node, and may raise OSError. `random` draws the jitter of restart delays.
     """
 
     def __init__(self, spawn: Callable[[NodeId], NodeProcess], log: Callable[[str], None], random: Random) -> None:
@@ -155,7 +148,10 @@ class Gateways:
 
 
 def supervised(nodes: Iterable[Node]) -> list[Node]:
-    """Return the nodes whose gateways the supervisor runs. It has no certificates or users, so the operator runs all others."""
+    """Return the nodes whose gateways the supervisor runs.
+
+    It has no certificates or users, so the operator runs all others.
+    """
     return [node for node in nodes if node.http and not has_own_gateway(node)]
 
 
@@ -205,7 +201,7 @@ def gateway_command(config: Config, node: NodeId) -> list[str]:
 
 
 def addresses(config: Config) -> list[str]:
-    """Return a line that says where gateways of the supervisor listen, and one for those that do not; each only if there are any."""
+    """Return up to two lines: where the supervisor's gateways listen, and which of them do not."""
     nodes = {node: _is_open(node) for node in supervised(config.nodes)}
     found = "  ".join(f"{node.http} ({node.id})" for node, is_open in nodes.items() if is_open)
     closed = " ".join(node.id for node, is_open in nodes.items() if not is_open)

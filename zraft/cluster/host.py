@@ -1,7 +1,7 @@
-"""The run directory of one machine of several: what `zraft init` and `zraft join` check and write.
+"""The run directory of one host of several: what `zraft init` and `zraft join` check and write.
 
-Its configuration lists only the node of this machine, with ``join: true``, so that the node never founds a cluster. The
-configuration is written last: without it, the directory holds no node.
+Its configuration lists only the node of this host, with ``join: true``, so that the node never bootstraps a cluster.
+The configuration is written last: without it, the directory holds no node.
 """
 
 import errno
@@ -37,14 +37,22 @@ _PORTS = 3
 _PORT_MAX = 65_535
 _RESERVED = ("leader", "follower", "supervisor")
 """Commands take these for something else than a node."""
-_WRITTEN = ("nodes", "cluster.id", "cluster.name", "membership.file", "security.secret_file", "security.key", "discovery.dns")  # fmt: skip
+_WRITTEN = (
+    "nodes",
+    "cluster.id",
+    "cluster.name",
+    "membership.file",
+    "security.secret_file",
+    "security.key",
+    "discovery.dns",
+)
 """Options that must be as they are written here."""
 _FILES = ("lost+found", *(name + end for name in (SECRET, MEMBERS) for end in ("", ".draft")))
 """What the directory may hold before: it may be a disk of its own, and a join may have been interrupted."""
 
 
 class Machine(NamedTuple):
-    """What the user has said about the node of this machine."""
+    """What the user has said about the node of this host."""
 
     directory: RunDirectory
     names: tuple[NodeId, ...]
@@ -61,7 +69,7 @@ class Machine(NamedTuple):
     def of(
         cls, directory: Path, node: NodeId | None, listen: str, bind: str | None, scripts: Scripts, *, choice: Choice
     ) -> "Machine":
-        """Return the machine that the options of a command describe; raise `ConfigError` if they are invalid."""
+        """Return the host that the options of a command describe; raise `ConfigError` if they are invalid."""
         try:
             bind = None if bind is None else endpoints.listener(bind)
         except ValueError as error:
@@ -159,7 +167,7 @@ def _pairs(options: Mapping[str, Any]) -> list[str]:
 
 
 def _names(given: NodeId | None) -> tuple[NodeId, ...]:
-    """Return the name that the user has chosen, or else that of the machine, and one for the case that this is taken."""
+    """Return the node names to try: the user's choice, or else the host's name and a fallback in case it is taken."""
     if given is not None:
         if not is_name(given) or given in _RESERVED or given.startswith("-"):
             raise ConfigError(
@@ -212,6 +220,8 @@ def _check_ports(settings: Config, environment: Mapping[str, str]) -> None:
 
 _FIXES = {
     errno.EADDRINUSE: "the port is in use; a node takes the port of --listen and the next two, so choose others",
-    errno.EADDRNOTAVAIL: "this host does not have that address; give --listen one that it has, or behind NAT add --bind 0.0.0.0",
+    errno.EADDRNOTAVAIL: (
+        "this host does not have that address; give --listen one that it has, or behind NAT add --bind 0.0.0.0"
+    ),
     errno.EACCES: "only root may use that port; choose one from 1024 up",
 }

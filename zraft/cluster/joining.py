@@ -1,7 +1,7 @@
-"""`zraft join`: asks a cluster to let the node of this machine in, writes its files, and waits until it votes.
+"""`zraft join`: asks a cluster to let the node of this host in, writes its files, and waits until it votes.
 
-It can be repeated at any point. Before the configuration exists, the node has never run, and the leader knows it again by its
-endpoints. After that, the token is no longer needed.
+It can be repeated at any point. Before the configuration exists, the node has never run, and the leader knows it again
+by its endpoints. After that, the token is no longer needed.
 """
 
 import os
@@ -45,7 +45,8 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
         machine.write(text, [pair_of(key) for key in welcome.secret], welcome.members)
     if welcome.has_script and settings.hooks.leader is None:
         note(
-            f"the leader has a leader script, and {welcome.node} has none; scripts are not copied: see zraft help leader-scripts"
+            f"the leader has a leader script, and {welcome.node} has none; scripts are not copied:"
+            " see zraft help leader-scripts"
         )
     return settings
 
@@ -55,8 +56,8 @@ def _entered(machine: Machine, token: Token) -> Config:
     settings, path = config.load(machine.directory.file, env=machine.environment), machine.directory.path
     if settings.cluster_id != token.cluster_id or not settings.spans_hosts:
         raise ConfigError(
-            f"{path}: holds another cluster ({settings.cluster.name}, {settings.cluster_id:016x}), which is left as it is;"
-            " choose another directory with --dir"
+            f"{path}: holds another cluster ({settings.cluster.name}, {settings.cluster_id:016x}),"
+            " which is left as it is; choose another directory with --dir"
         )
     own = settings.nodes[0]
     if own.peer != machine.endpoints.peer or machine.names[1:] == () and machine.names[0] != own.id:
@@ -130,13 +131,13 @@ def await_vote(settings: Config, timeout_s: float, say: Callable[[str], None]) -
 
 
 def _own(settings: Config, known: Members) -> Member:
-    """Return the node of this machine; raise `InvalidRequest` if it cannot take part as it is."""
+    """Return the node of this host; raise `InvalidRequest` if it cannot take part as it is."""
     node = settings.nodes[0].id
     own = next((each for each in known.members if each.node == node), None)
     if own is None:
         raise InvalidRequest(
-            f"{node} was removed from the cluster; to join again: zraft cluster down, move {os.path.dirname(settings.path)}"
-            " away, and repeat this command"
+            f"{node} was removed from the cluster; to join again:"
+            f" zraft cluster down, move {os.path.dirname(settings.path)} away, and repeat this command"
         )
     if own.lost_data:
         raise InvalidRequest(

@@ -95,14 +95,8 @@ class Launch(NamedTuple):
 def prepare(options: UpOptions, environment: dict[str, str], confirm: Callable[[str], bool]) -> Launch:
     """Create or find the cluster that the options describe, and take its lock.
 
-    Parameters
-    ----------
-    options
-        What the user has asked for.
-    environment
-        Environment variables of this process.
-    confirm
-        Asks the user whether to delete data; if it returns False, nothing is deleted and this raises `ConfigError`.
+    `confirm` asks the user whether to delete data. If it returns False, nothing is deleted, and
+    `ConfigError` is raised.
 
     Raises
     ------
@@ -166,12 +160,7 @@ def starting_line(settings: Config) -> str:
 def next_steps(where: str, *, is_detached: bool) -> tuple[str, ...]:
     """Return what to print below the line that says that the cluster is ready.
 
-    Parameters
-    ----------
-    where
-        What the commands need to find this cluster, such as ``--dir B``; empty if they find it without.
-    is_detached
-        Whether the terminal is free for them.
+    `where` is what commands need to find this cluster, such as ``--dir B``; it may be empty.
     """
     end = f" {where}" if where else ""
     return (
@@ -187,8 +176,8 @@ def supervise(
 ) -> int:
     """Run the supervisor in this process until the cluster is stopped; return the exit code.
 
-    With `steps`, print only the supervisor's own lines, and these once the cluster is ready. An output that cannot be written does not stop the
-    cluster.
+    With `steps`, print only the supervisor's own lines, and these once the cluster is ready. An output that cannot be
+    written does not stop the cluster.
     """
     record_control(launch.lock, launch.settings)
     fd = sys.stdout.fileno()
@@ -255,7 +244,7 @@ def detach(launch: Launch, *, timeout_s: float, process_start_ms: float) -> str:
 
 
 def _elected(reply: Reply) -> Elected | None:
-    """Return the leader in the answer to `wait`; None if the node of this machine runs, and waits for others."""
+    """Return the leader in the answer to `wait`; None if the node of this host runs, and waits for others."""
     if reply.result is None:
         return None
     return Elected(reply.result["leader"], reply.result["term"], tuple(reply.result["agreeing"]))
@@ -322,11 +311,11 @@ def _check_options(options: UpOptions) -> None:
 
 
 def _refuse_one_of_several(directory: RunDirectory, flag: str) -> None:
-    """Raise `ConfigError` if `flag` would put a cluster on this machine in the place of a node of a larger one."""
+    """Raise `ConfigError` if `flag` would put a cluster on this host in the place of a node of a larger one."""
     if directory.is_one_of_several():
         raise ConfigError(
-            f"{flag} is for a cluster on one host, and {directory.path} holds one node of a cluster on several; start it"
-            f" without {flag}, or choose another directory with --dir"
+            f"{flag} is for a cluster on one host, and {directory.path} holds one node of a cluster on several;"
+            f" start it without {flag}, or choose another directory with --dir"
         )
 
 
@@ -342,7 +331,7 @@ def _check_machines(settings: Config, options: UpOptions, environment: dict[str,
 
 
 def check_text(file: Path, environment: dict[str, str], flags: Scripts, text: str) -> Config:
-    """Return the configuration that a file would have with this text; raise `ConfigError` if it could not be started."""
+    """Return the configuration that `file` would have with `text`; raise `ConfigError` if it could not be started."""
     settings = load_supervised(file, Additions(flags.by_key).added_to(environment), text)
     check_scripts(settings)
     return settings

@@ -1,4 +1,4 @@
-"""The events that are recorded on this machine, for when a node cannot be asked: its event files, and the record of the supervisor."""
+"""Reads this host's event files and the supervisor's process log, for when a node cannot be asked."""
 
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -18,7 +18,7 @@ class LocalRecords:
         self._config = config
 
     def former(self, nodes: Iterable[NodeId]) -> list[NodeId]:
-        """Return the removed nodes that have run here: those among `nodes`, or all if these are all that there are now."""
+        """Return the removed nodes that have run here: those in `nodes`, or all if `nodes` names all current nodes."""
         present, wanted = {node.id for node in self._config.nodes}, {*nodes}
         removed = {event.node for event in ProcessLogReader(self._config).past()} - present
         return sorted(removed if present <= wanted else removed & wanted)
@@ -32,16 +32,9 @@ class LocalRecords:
         return [event for event in found if event.node in wanted]
 
     def of_node(self, node: NodeId, kinds: Sequence[str], since_ms: int) -> list[Event] | None:
-        """Return the events that a node has recorded, in order; None if its files are not on this machine.
+        """Return the events that a node has recorded, in order; None if its files are not on this host.
 
-        Parameters
-        ----------
-        node
-            The node. It need not run.
-        kinds
-            Only events of these kinds; empty for all.
-        since_ms
-            Only events from this time on, in milliseconds since 1970.
+        The node need not run. Empty `kinds` means all kinds, and `since_ms` counts from 1970.
         """
         directory = self._config.data_directory(node) / "events"
         try:

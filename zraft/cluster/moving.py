@@ -1,7 +1,7 @@
 """``zraft member move``: tells one host where members are now, while no leader can store that.
 
-It writes orders beside ``membership.file``, and the new endpoints of the host's own node into its configuration. The node follows
-the orders, also while it runs. The next leader puts them into the log; see `zraft.replica.moves`.
+It writes orders beside ``membership.file``, and the new endpoints of the host's own node into its configuration. The
+node follows the orders, also while it runs. The next leader puts them into the log; see `zraft.replica.moves`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -63,7 +63,8 @@ def _check_kind(config: Config) -> None:
         raise ConfigError(f"the nodes are found by {config.source}, at whichever address; there is nothing to move")
     if not config.spans_hosts:
         raise ConfigError(
-            f"{config.path} lists the nodes by hand; correct their endpoints in that file on each host, and restart them"
+            f"{config.path} lists the nodes by hand;"
+            " correct their endpoints in that file on each host, and restart them"
         )
 
 

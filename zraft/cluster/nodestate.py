@@ -86,22 +86,9 @@ _ENDINGS = {
 class ManagedNode:
     """One node with its process, its state and its restarts.
 
-    Parameters
-    ----------
-    node_id
-        Its name.
-    spawn
-        Starts its process; may raise OSError.
-    backoff
-        Computes the delays between restarts.
-    hung_after_ms
-        How long it may be unhealthy or silent before it counts as hung.
-    stop_ms
-        How long a clean stop may take before SIGKILL.
-    log
-        Called with each line for the supervisor's log.
-    record
-        Called with what happened to the process, and why, for the history.
+    `spawn` starts the process, and may raise OSError. The node counts as hung once it has been unhealthy or silent
+    for `hung_after_ms`. A clean stop may take `stop_ms` before SIGKILL. `record` is told what happened to the
+    process, and why.
     """
 
     def __init__(
@@ -136,7 +123,10 @@ class ManagedNode:
         self._ending: _Ending | None = None
         """Set while the supervisor ends the process; `handle_exit` clears it."""
         self._has_served = False
-        """Whether any process of this node has answered. So its configuration was right once, and an error in it may pass."""
+        """Whether any process of this node has answered.
+
+        So its configuration was right once, and an error in it may pass.
+        """
         self._start_at_ms: float | None = None
         """When the back-off ends; None in every other state."""
         self._kill_at_ms: float | None = None
@@ -149,7 +139,10 @@ class ManagedNode:
 
     @property
     def lacks_machine(self) -> bool:
-        """Whether it has failed since a state machine is missing or unfit. The other nodes of this machine have the same class."""
+        """Whether the node has failed because a state machine is missing or unfit.
+
+        The other nodes of this host have the same class.
+        """
         return self.state is State.FAILED and self.exit_code == UNFIT_MACHINE
 
     @property
@@ -242,7 +235,7 @@ class ManagedNode:
             self._end(_Ending.HUNG, signal.SIGKILL, now_ms)
 
     def _waits_for_machine(self, process: Process, now_ms: float) -> bool:
-        """Give a node more time if it is in a long call of a user's machine, or has just been; return whether it has got any."""
+        """Give a node time if it is, or just was, in a long call of a user's machine; return whether it got any."""
         if process.was_suspended():
             return False
         call = process.call_state()
@@ -251,7 +244,8 @@ class ManagedNode:
             self.health.reset_timeout(now_ms)
             seconds = (now_ms - call.began_ms) / 1_000
             self._log(
-                f"{self.id} has been in a method of the state machine {call.machine} for {seconds:.0f} s; waiting for it"
+                f"{self.id} has been in a method of the state machine {call.machine} for {seconds:.0f} s;"
+                " waiting for it"
             )
         return now_ms < self.health.hung_at_ms(self._hung_after_ms)
 
@@ -287,7 +281,7 @@ class ManagedNode:
             self._back_off(now_ms, self._backoff.next_delay_ms(), "hung" if ending else describe_exit(code, error))
 
     def _may_pass(self, code: int, error: str) -> bool:
-        """Return whether the reason for an exit may pass without a change of the data, such as an address that is missing."""
+        """Return whether the cause of an exit, such as a missing address, may go away without a change of the data."""
         if code == ConfigError.exit_code and self._has_served:
             return True
         return code == TRY_AGAIN or (code in _NO_RETRY and _FULL_DISK in error)
@@ -323,13 +317,7 @@ _FIRST_ANSWER_FACTOR = 6
 
 
 class Health:
-    """The health of one process, by its answers to status requests.
-
-    Parameters
-    ----------
-    started_ms
-        When the process was started.
-    """
+    """The health of one process, by its answers to status requests."""
 
     def __init__(self, started_ms: float) -> None:
         self.started_ms = started_ms
@@ -347,7 +335,7 @@ class Health:
     def record(self, status: Status, now_ms: float) -> None:
         """Take in an answer."""
         if self.answered_ms is None:
-            self.reset_timeout(now_ms)  # A slow start, as on a busy machine, does not make a node unhealthy.
+            self.reset_timeout(now_ms)  # A slow start, as on a busy host, does not make a node unhealthy.
         interrupted = self.answered_ms is None or now_ms - self.answered_ms > _SILENCE_MS
         self.status, self.answered_ms = status, now_ms
         if not status.healthy:
@@ -381,12 +369,8 @@ _DOUBLINGS_MAX = 32
 class Backoff:
     """Restart delays that double with each failure, so that a node that cannot run does not use up the processor.
 
-    Parameters
-    ----------
-    lower_ms, upper_ms
-        The first delay and the longest one; both also bound the jitter.
-    random
-        Draws the jitter, so that nodes that failed together restart at different times.
+    The delays go from `lower_ms` to `upper_ms`, jitter included. The jitter makes nodes that failed together restart
+    at different times.
     """
 
     def __init__(self, lower_ms: float, upper_ms: float, random: Random) -> None:

@@ -28,14 +28,7 @@ _COLOURS = (36, 33, 32, 35, 34, 96, 93, 92, 95)
 class Prefixer:
     """Puts the time and a name before each line.
 
-    Parameters
-    ----------
-    names
-        All names, in order. Each gets its own colour and the same width.
-    colour
-        Whether to colour them.
-    clock
-        Returns the seconds since 1970.
+    Each name gets its own colour and the same width. `clock` returns the seconds since 1970.
     """
 
     def __init__(self, names: list[str], *, colour: bool, clock: Callable[[], float] = time.time) -> None:
@@ -123,15 +116,7 @@ class LogLine(NamedTuple):
 
 
 class LogFile:
-    """The log file of one node, read from its beginning, also while it grows or is replaced; need not exist yet.
-
-    Parameters
-    ----------
-    node_id
-        The node.
-    path
-        The file.
-    """
+    """The log file of one node, read from its beginning, also while it grows or is replaced; need not exist yet."""
 
     def __init__(self, node_id: NodeId, path: Path) -> None:
         self._node_id = node_id

@@ -66,7 +66,7 @@ def keep(file: Path, choice: Choice) -> None:
 
 
 def pass_on(file: Path, choice: Choice, environment: dict[str, str]) -> tuple[str, ...]:
-    """Put the machines into the variables of the nodes, unless they get them anyway; return notes on what is not kept."""
+    """Put the state machines into the nodes' environment, if needed; return notes on what is not kept."""
     if not choice.machines:
         return ()
     settings = config.load(file, env=environment)

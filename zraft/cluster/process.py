@@ -27,14 +27,7 @@ _ERROR_PREFIX = "zraft: "
 
 
 class NodeProcess:
-    """One process of one node.
-
-    Parameters
-    ----------
-    command, environment
-        What to execute.
-    deliver
-        Called with each line of output.
+    """One process of one node; calls `deliver` with each line of its output.
 
     Raises
     ------
@@ -151,15 +144,7 @@ def changed_children() -> Iterator[tuple[int | None, int]]:
 
 
 class Stream:
-    """One output pipe of a process.
-
-    Parameters
-    ----------
-    fd
-        The reading end; the stream closes it.
-    deliver
-        Called with each line.
-    """
+    """One output pipe of a process; calls `deliver` with each line, and closes `fd` at the end."""
 
     def __init__(self, fd: int, deliver: Callable[[str], None]) -> None:
         self.fd = fd

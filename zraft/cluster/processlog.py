@@ -1,8 +1,9 @@
 """The supervisor's record of what happened to the processes of its nodes: started, ended and why, paused, resumed.
 
-A node that is killed cannot record that itself. If the supervisor is killed, or its machine loses power, the next one records that: the time
-of the file, which is set every few seconds, tells when. The file has the same lines as the event files of nodes, with events of the kind ``process``.
-A thread writes it, so that a slow disk does not hold up the supervisor. The newest 16 to 32 MiB are kept.
+A node that is killed cannot record that itself. If the supervisor is killed, or its host loses power, the next one
+records that: the time of the file, which is set every few seconds, tells when. The file has the same lines as the event
+files of nodes, with events of the kind ``process``. A thread writes it, so that a slow disk does not hold up the
+supervisor. The newest 16 to 32 MiB are kept.
 """
 
 import os
@@ -35,14 +36,9 @@ def path_of(config: Config) -> Path:
 
 
 class ProcessLog:
-    """Writes the record.
+    """Writes the supervisor's record of what happens to the processes of the nodes.
 
-    Parameters
-    ----------
-    config
-        The cluster.
-    warn
-        Called with a line if the file cannot be written. The supervisor goes on without it.
+    If the file cannot be written, `warn` gets a line, and the supervisor goes on without it.
     """
 
     def __init__(self, config: Config, warn: Callable[[str], None]) -> None:
@@ -72,7 +68,10 @@ class ProcessLog:
     def add(
         self, node: NodeId, what: str, reason: str = "", at_ms: int | None = None, *, is_planned: bool = False
     ) -> None:
-        """Record what happened to the process of a node, and why; `at_ms` is when, if not now, in milliseconds since 1970."""
+        """Record what happened to the process of a node, and why.
+
+        `at_ms` is the time in milliseconds since 1970; by default now.
+        """
         self._count += 1
         data = {"what": what, **({"reason": reason} if reason else {}), **({"planned": True} if is_planned else {})}
         wall_ms = time.time_ns() // 1_000_000 if at_ms is None else at_ms
@@ -97,7 +96,10 @@ class ProcessLogReader:
         return [*events.read_lines(line.text.encode() for line in self._file.before()), *self.new()]
 
     def unrecorded_ends(self) -> list[Event]:
-        """Return the ends of processes that a supervisor could not record, because it was killed itself. None must run now."""
+        """Return the process exits that a supervisor could not record, because it was killed itself.
+
+        No supervisor may be running.
+        """
         newest = {event.node: event for event in self.past()}
         if not newest:
             return []

@@ -20,9 +20,9 @@ index, the number of a session that was registered in a lost entry could be give
 `zraft.replica.generations`. The survivor also gets a new disk_id, and has no members but itself.
 
 **A crash never leaves two clusters.** The steps of a recovery are ordered so that a crash between two of them leaves
-either a cluster without a quorum or the new one. Before any old directory is renamed, the configuration is changed to
-name only the survivor, as a node that joins. So no node that finds its data directory missing founds a cluster of its
-own.
+either a cluster without a quorum or the new one. Before any old directory is renamed, the configuration is changed
+to name only the survivor, as a node that joins. So no node that finds its data directory missing bootstraps a
+cluster of its own.
 """
 
 import os
@@ -94,7 +94,7 @@ class Survivor(msgspec.Struct):
     snapshot: Snapshot | None = None
     """The newest intact one."""
     membership: Membership | None = None
-    """The membership at the end of its log; None for that with which the cluster was founded."""
+    """The membership at the end of the node's log; None for the bootstrap membership."""
     mark: Mark = UNMARKED
     """What it records about generations."""
     is_mark_damaged: bool = False
@@ -125,7 +125,7 @@ class Survivor(msgspec.Struct):
 
 
 def find(config: Config, progress: Callable[[str], None]) -> list[Survivor]:
-    """Read and lock the data directories of all nodes of `config` that are on this machine.
+    """Read and lock the data directories of all nodes of `config` that are on this host.
 
     Raises
     ------
@@ -391,16 +391,9 @@ def losses(plan: Plan) -> list[str]:
 
 
 def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovered:
-    """Carry out `plan`.
+    """Carry out a recovery `plan`, whose directories are locked.
 
-    Parameters
-    ----------
-    config
-        The cluster's; afterwards its file names only the survivor.
-    plan
-        Its directories are locked.
-    environment
-        Environment variables of this process.
+    Afterwards the configuration file names only the survivor.
 
     Raises
     ------
@@ -438,7 +431,10 @@ def recover(config: Config, plan: Plan, environment: dict[str, str]) -> Recovere
 
 
 def _remove_others(config: Config, survivor: NodeId, environment: dict[str, str]) -> Path | None:
-    """Leave only the survivor in the configuration, as a node that joins; return a copy of the file, if it had others."""
+    """Leave only the survivor in the configuration, as a node that joins.
+
+    Returns a copy of the old file, if that had other nodes.
+    """
     others, file = [node.id for node in config.nodes if node.id != survivor], Path(config.path)
     if not others:
         return None
@@ -512,14 +508,7 @@ def restore(saved: SavedFile, config: Config, directory: Path) -> Snapshot:
     All nodes of the configuration become voters. If an earlier attempt was interrupted after it had put some
     directories in place, this one only puts the remaining ones in place.
 
-    Parameters
-    ----------
-    saved
-        The saved snapshot.
-    config
-        That of the new cluster: its nodes, its id and its state machines.
-    directory
-        Parent of the data directories, which are named like the nodes.
+    The data directories are created in `directory`, and named like the nodes.
 
     Raises
     ------
@@ -625,18 +614,8 @@ def new_cluster_snapshot(
 
     The data is taken once, since a user's machine may give other bytes each time: gzip puts the time into them.
 
-    Parameters
-    ----------
-    machines
-        The state.
-    disk_ids
-        The voters, each with the id of its data directory.
-    endpoints
-        Endpoints of voters that the configuration does not name.
-    target
-        The new term, index and revision.
-    keeps_sessions
-        Whether clients can continue their sessions.
+    `target` is the new term, index and revision. `disk_ids` names the voters, and `endpoints` has those of voters that
+    the configuration does not name.
     """
     membership = Membership(tuple(disk_ids), disk_ids=dict(disk_ids), endpoints=dict(endpoints))
     last = EntryId(target, target)

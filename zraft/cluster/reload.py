@@ -40,14 +40,7 @@ def check_scripts(settings: Config) -> list[str]:
 
 
 class Reload:
-    """The file of a running supervisor, read again.
-
-    Parameters
-    ----------
-    running
-        The configuration that the supervisor has now.
-    environment
-        Environment variables of the nodes.
+    """The configuration file of a running supervisor, read again with the `environment` of its nodes.
 
     Raises
     ------
@@ -69,7 +62,7 @@ class Reload:
             raise ConfigError(".  ".join([*lines, *([f"Not applied either: {others}"] if others else [])]))
 
     def check(self, started: Config) -> list[str]:
-        """Make the checks of a start. Return new warnings, and the edits since `started` that a restart cannot apply."""
+        """Run the startup checks; return new warnings, and the edits since `started` that a restart cannot apply."""
         new, running = self.config, self._running
         node_keyring(new)
         in_use = {node.http for node in running.nodes}
@@ -106,7 +99,10 @@ class Reload:
                 yield f"{key}: the supervisor itself keeps {old}; to apply the file: {_AGAIN}"
         for node in self._written.nodes:
             if node not in self.config.nodes:
-                yield f"nodes.{node.id}: a restart adds no node; remove the entry, and run zraft cluster add --name {node.id}"
+                yield (
+                    f"nodes.{node.id}: a restart adds no node;"
+                    f" remove the entry, and run zraft cluster add --name {node.id}"
+                )
         env_file = Additions.of(self._environment).env_file
         if env_file is not None and Path(env_file).is_file():
             variables = config.read_env_file(env_file).items()

@@ -30,16 +30,7 @@ def add(settings: Config, names: Sequence[NodeId | None], timeout_s: float, say:
 
     With `membership.promote: manual` they stay learners, and this waits until they have the whole log.
 
-    Parameters
-    ----------
-    settings
-        The configuration of the running cluster.
-    names
-        A name for each new node; for None the supervisor chooses one.
-    timeout_s
-        How long each step may take.
-    say
-        Called with each line about the progress.
+    For each None in `names`, the supervisor chooses a name. `timeout_s` applies to each step.
 
     Raises
     ------
@@ -81,7 +72,7 @@ class Started(NamedTuple):
 
 
 def start(settings: Config, name: NodeId | None, timeout_s: float) -> Started:
-    """Let the supervisor of a running cluster add a node to the configuration, with endpoints like the others, and start it."""
+    """Have the running supervisor add a node to the configuration, with endpoints like the others, and start it."""
     with ControlClient.of(settings) as supervisor:
         reply = supervisor.ask("add", name, timeout_s=timeout_s)
     return Started(str(reply.result["node"]), Endpoints(*reply.result["endpoints"]), reply.message)
@@ -90,16 +81,8 @@ def start(settings: Config, name: NodeId | None, timeout_s: float) -> Started:
 def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[str], None]) -> str:
     """Remove a node from the membership, then stop its process; return a line about it.
 
-    Parameters
-    ----------
-    settings
-        The configuration of the running cluster.
-    node
-        Its name, or its role.
-    timeout_s
-        How long each step may take.
-    confirm
-        Called with the text of `failures_after_removal`, if there is one; raises an error if nothing may be removed.
+    `node` is a name or a role, and `timeout_s` applies to each step. `confirm` gets the text of
+    `failures_after_removal`, if there is one, and raises to prevent the removal.
     """
     if settings.spans_hosts:
         raise InvalidRequest(
@@ -117,7 +100,7 @@ def remove(settings: Config, node: str, timeout_s: float, confirm: Callable[[str
 
 
 def start_without_data(settings: Config, node: NodeId, timeout_s: float) -> str:
-    """Start a node of this machine without its data, if they are bad; return a line about it, or an empty text.
+    """Start a node of this host without its data, if they are bad; return a line about it, or an empty text.
 
     They are bad if the node has failed because of them, or differs from a majority. Its data directory is renamed.
     `client.members.renew` then lets the node join again.
@@ -134,8 +117,8 @@ def start_without_data(settings: Config, node: NodeId, timeout_s: float) -> str:
         row = next((row for row in rows if row["node"] == node), None)
         if differs and row is None:
             raise InvalidRequest(
-                f"{node} has diverged from the others, and still has its data; on its host, stop it, move its data directory"
-                " aside and start it; then repeat this command"
+                f"{node} has diverged from the others, and still has its data;"
+                " on its host, stop it, move its data directory aside and start it; then repeat this command"
             )
         if differs:
             supervisor.ask("stop", node, timeout_s=patience_s(settings))
@@ -151,7 +134,10 @@ def start_without_data(settings: Config, node: NodeId, timeout_s: float) -> str:
 
 
 def _await_loss(settings: Config, node: NodeId, timeout_s: float) -> None:
-    """Wait until the leader knows that a node has lost its data. Until then it goes by the last answer of the old process."""
+    """Wait until the leader knows that a node has lost its data.
+
+    Until then it goes by the last answer of the old process.
+    """
     until = time.monotonic() + timeout_s
     with Client(settings, timeout_s=timeout_s) as client:
         while not any(each.node == node and each.lost_data for each in client.members.list().members):
@@ -179,8 +165,8 @@ def _differs(settings: Config, node: NodeId, timeout_s: float) -> bool:
 def failures_after_removal(known: Members, removed: Collection[NodeId]) -> str:
     """Return how many nodes may fail after a removal, such as ``2 voters are left: no node may fail``.
 
-    The text is empty if as many may fail as before, and at least one. It is also empty if the removal would lose the quorum, because the
-    leader then refuses it.
+    The text is empty if as many may fail as before, and at least one. It is also empty if the removal would lose the
+    quorum, because the leader then refuses it.
     """
     before = [each for each in known.members if each.role == "voter"]
     after = [each for each in before if each.node not in removed]

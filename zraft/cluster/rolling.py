@@ -17,8 +17,8 @@ _LOOK_EVERY_S = 0.05
 def restart_all(settings: Config, timeout_s: float) -> Iterator[str]:
     """Restart the nodes, and yield a line for each; raise `Unavailable` at the first that does not come back.
 
-    Those that are down come first, so that a repetition does not take a second node down. The leader comes last.
-    A node whose class makes another state of the log ends this with a `ZraftError`, while the others still have the old state.
+    Those that are down come first, so that a repetition does not take a second node down. The leader comes last. A node
+    whose class makes another state of the log ends this with a `ZraftError`, while the others still have the old state.
     """
     with ControlClient.of(settings) as control:
         rows = control.ask("status", timeout_s=_ANSWER_S).result["nodes"]
@@ -46,9 +46,10 @@ def _differing(settings: Config, timeout_s: float) -> set[str]:
 
 def _changed_state(node: NodeId, machine: str) -> ZraftError:
     return ZraftError(
-        f"after the restart of {node}, replicas have diverged in the state machine {machine}: does a command mean something else now? Then"
-        " keep its old way for the entries of the old version (at.version), and restart each node that has run the"
-        " changed command; zraft verify names the diverged nodes. To go on all the same, restart each node by its name"
+        f"after the restart of {node}, replicas have diverged in the state machine {machine}: does a command mean"
+        " something else now? Then keep its old way for the entries of the old version (at.version), and restart each"
+        " node that has run the changed command;"
+        " zraft verify names the diverged nodes. To go on all the same, restart each node by its name"
     )
 
 

@@ -40,13 +40,7 @@ _NAMES = tuple(f"n{number}" for number in range(1, NODES_MAX + 1))
 
 
 class RunDirectory:
-    """A directory in which `zraft cluster up` keeps a cluster.
-
-    Parameters
-    ----------
-    path
-        The directory; need not exist yet.
-    """
+    """A directory in which `zraft cluster up` keeps a cluster; it need not exist yet."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -210,7 +204,7 @@ def lock_files(settings: Config) -> list[Path]:
 
 
 def record_control(lock: Lock, settings: Config) -> None:
-    """Write the control endpoint into the supervisor's lock file, so that commands find it after an edit of the option."""
+    """Write the control endpoint into the supervisor's lock file, where commands find it if the option is edited."""
     with suppress(OSError):  # A full disk must not prevent the start. Commands then have only the option.
         lock.path.write_text(json.dumps({settings.path: settings.supervisor.control}))
 

@@ -35,7 +35,10 @@ class Scripts(NamedTuple):
         return "".join(f" {FLAGS[key]} {shlex.quote(value)}" for key, value in self.by_key.items())
 
     def save(self, file: Path) -> tuple[str, ...]:
-        """Write them into a file, if its format allows that; return a note for each script whose arguments are dropped."""
+        """Write the scripts into a configuration file, if its format allows that.
+
+        Returns a note for each script whose arguments are dropped.
+        """
         if not any(self):
             return ()
         paths = {event: path for event, path in (("leader", self.leader), ("follower", self.follower)) if path}

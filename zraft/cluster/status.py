@@ -23,14 +23,7 @@ Nodes = Mapping[NodeId, ManagedNode]
 class StatusPoller:
     """Sends status requests to all running nodes, over one channel per process.
 
-    Parameters
-    ----------
-    connector, poller
-        Those of the supervisor's loop.
-    config
-        The endpoints of the nodes.
-    environment
-        Environment variables of the nodes, which may change their ports.
+    `environment` has the variables of the nodes, which may change their ports.
     """
 
     def __init__(
@@ -139,7 +132,7 @@ def ready_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected | N
 
 
 def followed_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected | None:
-    """Return the leader, on whichever machine, once all nodes of this one follow it and have applied its entries."""
+    """Return the leader, on whichever host, once all nodes of this one follow it and have applied its entries."""
     known = {(each.leader, each.term) for each in statuses.values()}
     is_current = all(each.last_applied >= each.commit_index > 0 for each in statuses.values())
     if len(statuses) < len(nodes) or len(known) != 1 or not is_current:
@@ -149,7 +142,7 @@ def followed_leader(nodes: Nodes, statuses: Mapping[NodeId, Status]) -> Elected 
 
 
 def own_diagnosis(own: Status) -> str:
-    """Return what the node of this machine waits for, or who leads."""
+    """Return what the node of this host waits for, or who leads."""
     if own.leader is not None and not own.last_index:
         return f"{own.node} is running without data; if it has lost them: zraft member replace {own.node}"
     if own.leader is not None:
@@ -192,7 +185,7 @@ def describe(cluster: str, nodes: Nodes, statuses: Mapping[NodeId, Status]) -> d
 def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dict[str, object]:
     last = node.health.status if node.process else None
     if leader is None and status is not None and status.leader is None:
-        leader = status  # The leader may be on another machine.
+        leader = status  # The leader may be on another host.
     return {
         "node": node.id,
         "pid": node.process.pid if node.process else None,
@@ -208,7 +201,10 @@ def _row(node: ManagedNode, status: Status | None, leader: Status | None) -> dic
 def ready_text(config: Config, found: Elected, seconds: float) -> str:
     """Return the line that says that the nodes of a configuration are ready, whether they are all or not."""
     if config.spans_hosts:
-        return f"cluster ready: {found.leader} leads term {found.term} (here: {', '.join(found.agreeing)}, {seconds:.1f} s)"
+        return (
+            f"cluster ready: {found.leader} leads term {found.term}"
+            f" (here: {', '.join(found.agreeing)}, {seconds:.1f} s)"
+        )
     return ready_line(found, len(config.nodes), seconds)
 
 

@@ -1,4 +1,4 @@
-"""The supervisor: one event loop that starts, polls, restarts and stops the nodes of a machine.
+"""The supervisor: one event loop that starts, polls, restarts and stops the nodes of a host.
 
 Each turn of the loop handles what has arrived: output and exits of the nodes, their status replies, signals and
 commands. The only other thread writes to the terminal.
@@ -54,24 +54,9 @@ _SAME_SIGNAL_MS = 250
 class Supervisor:
     """Keeps the nodes of one configuration running until it is told to stop them.
 
-    Parameters
-    ----------
-    config
-        The cluster.
-    printer
-        Prints the output of the nodes, and the supervisor's own log lines.
-    environment
-        Environment variables of the nodes.
-    command
-        Returns the command line of a node.
-    process_start_ms
-        When the command was started; `cluster ready` shows the time since then.
-    record
-        Called with a node, what happened to its process, and why.
-    report
-        Called with how the cluster is, and the time, once it has been ready; None to save the time.
-    random
-        Draws the jitter of restart delays.
+    `command` returns the command line of a node. ``cluster ready`` shows the time since `process_start_ms`. `record` is
+    told what happened to a node's process, and why. Once the cluster has been ready, `report` gets its verdict and the
+    time; None saves that work.
     """
 
     def __init__(
@@ -210,7 +195,7 @@ class Supervisor:
         """Start to stop all nodes."""
         if self._shutdown is None:
             self._gateways.stop()
-            leader = None if self.config.spans_hosts else leading(self._statuses())  # Another machine can take over.
+            leader = None if self.config.spans_hosts else leading(self._statuses())  # Another host can take over.
             self._shutdown = Shutdown(
                 self.nodes,
                 leader.node if leader else None,
@@ -360,11 +345,17 @@ class Supervisor:
 
     @property
     def _runs_gateways(self) -> bool:
-        """Not before the cluster is ready, since the nodes need the processor; but other machines may stay down for long."""
+        """Whether gateways should run: once the cluster is ready, since starting nodes need the processor.
+
+        On several hosts, an answer of the local node is enough: the others may stay down for long.
+        """
         return self._ready or (self.config.spans_hosts and any(node.answered for node in self.nodes.values()))
 
     def _report_readiness(self) -> None:
-        """Print once that the cluster is ready, or log why it is not; shut down when all nodes have failed, or a class has."""
+        """Print once that the cluster is ready, or log why it is not.
+
+        Shuts down when all nodes have failed, or a state machine cannot be loaded.
+        """
         if self._ready and self._report is not None and self._shutdown is None:
             self._report(self._verdict(), self._now_ms)
         if self._ready or self._shutdown is not None:
@@ -477,16 +468,7 @@ _SKIP_TRANSFER_MS = 50
 class Shutdown:
     """Stops all nodes: the followers, then the leader, then the hook scripts that the guards still run.
 
-    Parameters
-    ----------
-    nodes
-        All nodes.
-    leader
-        The current leader, if there is one.
-    scripts_ms
-        How long hook scripts may run after their node has exited, before they are killed.
-    log
-        Called with each line for the supervisor's log.
+    Scripts may run for `scripts_ms` after their node has exited; then they are killed.
     """
 
     def __init__(
@@ -574,7 +556,8 @@ class Shutdown:
         if foreign:
             self._give_up_at_ms = min(self._give_up_at_ms, now_ms + UNKILLABLE_MS)
         if now_ms >= self._give_up_at_ms:
-            # Guard and keeper stay, if they have not been killed. They keep the lock of the node until the process has ended.
+            # Guard and keeper stay, if they have not been killed. They keep the lock of the node until the
+            # process has ended.
             left = foreign or family.own_descendants()
             self.complete, self.survivors = True, [describe_process(pid) for pid in left] or ["a hidden process"]
             self._log(f"cannot end {', '.join(self.survivors)}")

@@ -9,13 +9,7 @@ LASTING_MS = 3_000
 
 
 class VerdictLines:
-    """Decides when a new verdict is worth a line.
-
-    Parameters
-    ----------
-    show
-        Prints a line.
-    """
+    """Decides when a new verdict is worth a line."""
 
     def __init__(self, show: Callable[[str], None]) -> None:
         self._show = show

@@ -11,7 +11,10 @@ from zraft.errors import ConfigError
 
 
 def set_cluster_keys(files: Sequence[Path], keys: Sequence[str]) -> None:
-    """Set `security.cluster_keys` in all files; raise `ConfigError`, and change none, if one is no file of this cluster's clients."""
+    """Set `security.cluster_keys` in all files.
+
+    Raises `ConfigError`, and changes nothing, if any is not a client file of this cluster.
+    """
     texts = {file: _with_keys(file, keys) for file in files}
     for file, text in texts.items():
         write_private(file, text)
@@ -24,7 +27,8 @@ def _with_keys(file: Path, keys: Sequence[str]) -> str:
         raise ConfigError(f"{file}: has no security.cluster_keys; name a file that zraft key create has written")
     if not {*known.split()} & {*keys}:
         raise ConfigError(
-            f"{file}: is for another cluster, or has missed a whole change of the secret; in the latter case, put this into it:"
+            f"{file}: is for another cluster, or has missed a whole change of the secret;"
+            " in the latter case, put this into it:"
             f' cluster_keys: "{" ".join(keys)}"'
         )
     try:

@@ -57,7 +57,7 @@ def without(text: str, place: Place) -> str:
 
 
 def rewrite(file: Path, text: str) -> None:
-    """Replace the text of a configuration file, and keep its owner and mode; raise `ConfigError` if that is impossible."""
+    """Replace the text of a configuration file, keeping its owner and mode; raise `ConfigError` on failure."""
     target = Path(os.path.realpath(file))
     try:
         replace_text(target, text, target.stat().st_mode & 0o777, is_user_file=True)

@@ -60,11 +60,14 @@ class Report(msgspec.Struct, frozen=True):
     settings: dict[str, Setting]
     is_supervised: bool = False
     advice: str = ""
-    """How long the next leader waits for a stop script, once the leader script has exited; for ``zraft hooks check``."""
+    """For ``zraft hooks check``: how long the next leader waits for a stop script after the leader script's exit."""
 
 
 def settings_of(config: Config, node: NodeId | None = None) -> dict[str, Setting]:
-    """Return all settings, without secrets and the values of variables; of `nodes`, only the entry of `node`, if given."""
+    """Return all settings, without secrets and the values of variables.
+
+    With `node`, the entries of other nodes are left out.
+    """
     lines, found = _lines(config), {}
     for key, place, value in _values(config, node):
         written = f"{config.path}:{lines[place]}" if place in lines else DEFAULT

@@ -1,8 +1,8 @@
 """Checks endpoints, and makes paths absolute.
 
-The path of a Unix socket can have 108 bytes on Linux and 104 on macOS. If the path of a run directory is too long for that, zraft puts the
-sockets into a private directory (mode 0700) under ``/tmp`` instead. Its name is a hash of the run directory, so all commands with the
-same configuration find the same sockets, also in cron and under sudo.
+The path of a Unix socket can have 108 bytes on Linux and 104 on macOS. If the path of a run directory is too long for
+that, zraft puts the sockets into a private directory (mode 0700) under ``/tmp`` instead. Its name is a hash of the run
+directory, so all commands with the same configuration find the same sockets, also in cron and under sudo.
 """
 
 import os
@@ -86,7 +86,8 @@ def listener(text: str) -> str:
             raise ValueError
     except ValueError:
         raise ValueError(
-            f"must be an address of this host, such as 0.0.0.0, [::] or 10.0.0.5, or 0.0.0.0:9000 for other ports, not {text!r}"
+            "must be an address of this host, such as 0.0.0.0, [::] or 10.0.0.5,"
+            f" or 0.0.0.0:9000 for other ports, not {text!r}"
         ) from None
     shown = f"[{address}]" if address.version == 6 else str(address)  # noqa: PLR2004
     return shown if match["port"] is None else f"{shown}:{int(match['port'])}"
@@ -100,12 +101,15 @@ def split_listener(text: str) -> tuple[str, int | None]:
 
 
 def on_this_host(text: str) -> str:
-    """Return an endpoint that is bound to every address as one to which this machine can connect."""
+    """Return an endpoint that is bound to every address as one to which this host can connect."""
     return text.replace("tcp://0.0.0.0:", "tcp://127.0.0.1:").replace("tcp://[::]:", "tcp://[::1]:")
 
 
 def is_canonical(text: str) -> bool:
-    """Return whether `text` has the same meaning in every process: as `endpoint` returns it, or of a node that is found by a name."""
+    """Return whether `text` means the same endpoint in every process.
+
+    That holds for a result of `endpoint`, and for the endpoint of a node that is found by DNS.
+    """
     if found := _OF_MEMBER.fullmatch(text):
         return 1 <= int(found["port"]) <= _PORT_MAX
     if text.startswith(_IPC):
@@ -124,7 +128,7 @@ def is_host_name(text: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether a host name or address means the machine on which it is used."""
+    """Return whether a host name or address means the host on which it is used."""
     try:
         return host == "localhost" or ip_address(host.strip("[]")).is_loopback
     except ValueError:
@@ -143,7 +147,7 @@ def url_for_others(http: str | None, peer: str) -> str | None:
 
 
 def is_private(text: str) -> bool:
-    """Return whether only this machine can reach the endpoint."""
+    """Return whether only this host can reach the endpoint."""
     match = _TCP.fullmatch(text)
     if match is None:
         return True

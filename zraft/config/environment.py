@@ -165,8 +165,8 @@ def read_env_file(path: str | Path, *, once: bool = True) -> dict[str, str]:
 def read_text(path: Path, what: str, *, once: bool = False) -> str:
     """Return the text of a file; raise ConfigError if it cannot be read or is over 1 MiB.
 
-    With `once`, no other process needs the file and nothing changes it. Then it may be ``-``, a pipe or a device, whose text this process
-    keeps for later calls.
+    With `once`, no other process needs the file and nothing changes it. Then it may be ``-``, a pipe or a device, whose
+    text this process keeps for later calls.
     """
     key = Path(os.path.realpath(path.parent), path.name)  # As `Config.path` has it.
     if key in _taken:

@@ -13,14 +13,8 @@ from zraft.config.yamlreader import read
 def set_programs(file: Path, programs: Mapping[str, Path], mode: str | None = None) -> bool:
     """Write the programs into the file; return False if its format does not allow that, and leave the file as it is.
 
-    Parameters
-    ----------
-    file
-        A valid configuration.
-    programs
-        The absolute path of the program for each event, such as ``leader``. The same path keeps its arguments.
-    mode
-        The mode of the leader script; None to keep it.
+    `file` must be a valid configuration. `programs` has an absolute path for each event, such as ``leader``; an
+    unchanged path keeps its arguments. `mode` is the mode of the leader script; None keeps it.
 
     Raises
     ------

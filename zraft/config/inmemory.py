@@ -18,7 +18,8 @@ _SET_BY_LOAD = ("path", "warnings", "origins")
 def checked(given: Config | Mapping[str, Any]) -> Config:
     """Return the configuration with absolute paths; raise `ConfigError` with its mistakes.
 
-    A map has the sections of a file, and variables take precedence over it too. In `machines`, a class stands for its name.
+    A map has the sections of a file, and variables take precedence over it too. In `machines`, a class stands
+    for its name.
     """
     is_map = not isinstance(given, Config)
     document = {key: value for key, value in _plain(given).items() if is_map or key not in _SET_BY_LOAD}

@@ -70,8 +70,8 @@ def load(
     settings.mistakes.extend(validation.mistakes(settings))
     if settings.mistakes and is_secret(text):  # Any other message would quote it.
         raise ConfigError(
-            f"{shown}: seems to be a secret file, not a configuration; name it in security.secret_file, or use a file of zraft"
-            " key create"
+            f"{shown}: seems to be a secret file, not a configuration;"
+            " name it in security.secret_file, or use a file of zraft key create"
         )
     if settings.mistakes:
         raise ConfigError(*_truncate(settings.mistakes))
@@ -100,8 +100,8 @@ def refuse_discovery(name: str | None, command: str) -> None:
     """Raise `ConfigError` if the nodes are found by a name, for a command that needs a list of them."""
     if name:
         raise ConfigError(
-            f"{command} needs a list of nodes, but these are found by the name {name} (discovery.dns, ZRAFT_DISCOVERY_DNS);"
-            " start each with zraft node run, and see them with zraft status"
+            f"{command} needs a list of nodes, but these are found by the name {name} (discovery.dns,"
+            " ZRAFT_DISCOVERY_DNS); start each with zraft node run, and see them with zraft status"
         )
 
 
@@ -143,8 +143,8 @@ def apply_container_port(config: Config, node_id: NodeId, *, env: Mapping[str, s
 def listening(config: Config, node_id: NodeId, *, env: Mapping[str, str] | None = None) -> Node:
     """Return a node with the endpoints to which it binds. Others use the endpoints in the configuration.
 
-    They differ with ``listen``, and with ``ZRAFT_CONTAINER_PORT``: behind a published port, the address is another one too, so the node
-    then listens on all addresses.
+    They differ with ``listen``, and with ``ZRAFT_CONTAINER_PORT``: behind a published port, the address is another one
+    too, so the node then listens on all addresses.
     """
     env = os.environ if env is None else env
     node = apply_container_port(config, node_id, env=env).node(node_id)

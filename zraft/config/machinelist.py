@@ -35,7 +35,8 @@ class Choice(NamedTuple):
             name, class_path, directory = _read_word(word)
             if machines.setdefault(name, class_path) != class_path:
                 raise ConfigError(
-                    f"--machine {word}: {machines[name]} has the name {name} too; give one another, as in NAME={class_path}"
+                    f"--machine {word}: {machines[name]} has the name {name} too;"
+                    f" give one another, as in NAME={class_path}"
                 )
             directories += _if_there(class_path, directory)
         return cls(machines, _unique(directories))
@@ -83,7 +84,7 @@ def as_variables(config: Config) -> dict[str, str]:
 
 
 def last_places(config: Config) -> list[str]:
-    """Return where a module is looked for if Python lacks it: beside the configuration, then in the working directory."""
+    """Return the fallback directories for imports: the configuration's directory, then the working directory."""
     places = [os.path.dirname(config.path)] if config.path else []
     with suppress(FileNotFoundError):  # The directory was deleted.
         places.append(os.getcwd())
@@ -91,7 +92,10 @@ def last_places(config: Config) -> list[str]:
 
 
 def as_supervised(config: Config) -> Config:
-    """Return the configuration of a supervised node. It prefers a module in the working directory to an installed one."""
+    """Return the configuration of a supervised node.
+
+    It prefers a module in the working directory to an installed one.
+    """
     places = last_places(config)
     if not config.machines or any(found_in(Path(each), config.machines) for each in places[:-1]):
         return config
@@ -112,7 +116,8 @@ def _read_word(word: str) -> tuple[str, str, Path]:
         directory, module = _module_of(word, Path(os.path.abspath(os.path.expanduser(module))))
     if not CLASS_PATH.fullmatch(f"{module}:{kind}"):
         raise ConfigError(
-            f"--machine {word}: must be MODULE:CLASS or NAME=MODULE:CLASS, such as jobs:Jobs for the class Jobs in jobs.py"
+            f"--machine {word}: must be MODULE:CLASS or NAME=MODULE:CLASS, such as jobs:Jobs for the class"
+            " Jobs in jobs.py"
         )
     name = name if equals else kind.rpartition(".")[2].lower()
     if not MACHINE_NAME.fullmatch(name):

@@ -1,6 +1,6 @@
 """The file ``membership.file``, in which a node records the members of its cluster.
 
-The configuration of ``zraft init`` and ``zraft join`` lists only the node of its machine. Commands find the others in this
+The configuration of ``zraft init`` and ``zraft join`` lists only the node of its host. Commands find the others in this
 file, also while that node is down. It is only a hint: the log has the membership.
 
 A second file beside it has the orders of ``zraft member move``, until the log has these moves.
@@ -37,7 +37,7 @@ _ORDERS = ".moves"
 
 
 def read_members(config: Config) -> dict[NodeId, Endpoints]:
-    """Return the recorded members; none if the file is missing, damaged or of another cluster, until the node writes it."""
+    """Return the recorded members; empty while the file is missing, damaged or of another cluster."""
     record = _read(config, "", _Record)
     return {} if record is None else {node: at for node, at in record.members.items() if _is_valid(node, at)}
 

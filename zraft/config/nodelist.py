@@ -52,14 +52,10 @@ def has_own_gateway(node: Node) -> bool:
 
 
 def set_gateways(config: Config, port: int, env: Mapping[str, str], check: Callable[[Config], None]) -> Config:
-    """Give each node an `http` endpoint on this machine, from `port` up; return the new configuration.
+    """Give each node an `http` endpoint on this host, from `port` up; return the new configuration.
 
-    Parameters
-    ----------
-    port
-        0 takes these endpoints away. That of a node that `has_own_gateway` always stays.
-    check
-        Called with the new configuration before it is written. It may raise.
+    Port 0 removes these endpoints. A node that `has_own_gateway` always keeps its endpoint. `check` gets the new
+    configuration before it is written, and may raise.
 
     Raises
     ------
@@ -91,7 +87,7 @@ def remove_node(config: Config, name: NodeId, env: Mapping[str, str]) -> Config:
 
 
 def set_endpoints(config: Config, moves: Mapping[NodeId, Endpoints], env: Mapping[str, str]) -> Config:
-    """Give those nodes of the file new endpoints that are in `moves`; return the new configuration; raises as `add_node` does.
+    """Write the endpoints of `moves` into the file; return the new configuration, or raise as `add_node` does.
 
     A gateway or a `listen` at the old host goes to the new one.
     """

@@ -43,7 +43,7 @@ class Node(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     join: bool = False
     """The node does not start a new cluster: without data it waits until it is added to one."""
     listen: str | None = None
-    """Where the node listens, if that differs from the host in its endpoints: an address, or the first of three ports of one."""
+    """Where the node listens, if not at the host of its endpoints: an address, or one with the first of 3 ports."""
     http: str | None = None
     """``http://host:port`` at which its gateway can be reached; ``zraft cluster up`` runs one that is on loopback."""
 
@@ -70,7 +70,7 @@ class Discovery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     dns: str | None = None
     """The host name that has the addresses of all nodes."""
     expect: Annotated[int, msgspec.Meta(ge=1, le=9)] = 3
-    """How many nodes found a cluster, and how many voters it keeps at least."""
+    """How many nodes bootstrap a cluster, and how many voters it keeps at least."""
     port: Annotated[int, msgspec.Meta(ge=1, le=65_533)] = 7_100
     """Each node listens on this port for peers, on the next for clients, and on the one after for monitors."""
     remove_after_ms: Milliseconds = 10_000
@@ -83,7 +83,7 @@ class Membership(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     promote: str = "auto"
     """``auto``: a learner becomes a voter once it has caught up. ``manual``: it waits for ``zraft member promote``."""
     file: str | None = None
-    """Where the node records the members, for commands. With it, `nodes` lists only the node of this machine."""
+    """Where the node records the members, for commands. With it, `nodes` lists only the node of this host."""
 
 
 class Election(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -103,7 +103,10 @@ class Limits(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Limits of the key-value store."""
 
     value_bytes_max: Annotated[int, msgspec.Meta(ge=1, le=8 << 20)] = 3 << 19
-    """At most half of the largest message, so that a batch with one such value always fits. The default is that of etcd."""
+    """The size limit of a value; by default as in etcd.
+
+    It is at most half of the largest message, so that a batch with one such value always fits.
+    """
     key_bytes_max: Annotated[int, msgspec.Meta(ge=1, le=1 << 16)] = 4_096
     history_bytes_max: Annotated[int, msgspec.Meta(ge=0, le=1 << 34)] = 64 << 20
     """How much memory the changes of the past take. The oldest are forgotten first."""
@@ -216,7 +219,8 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def stopping_ms(self) -> int:
         """Longest time for scripts when a node stops: the leader script is ended, then the cleanup runs.
 
-        The cleanup is `stop` or `follower`. Both are counted, because `follower` may still be running when the stop begins.
+        The cleanup is `stop` or `follower`. Both are counted, because `follower` may still be running when
+        the stop begins.
         """
         cleaners = [event for event in ("follower", "stop") if self.program(event) is not None]
         return self.grace_ms + (sum(self.timeout_of(event) or 0 for event in cleaners) if cleaners else self.timeout_ms)
@@ -260,7 +264,10 @@ class Modules(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Where the classes of `Config.machines` are looked for."""
 
     path: tuple[str, ...] = ()
-    """Directories that come before those of Python. That of the configuration file and the current one come after them."""
+    """Directories to import from, before Python's own.
+
+    The configuration's directory and the working directory are searched last.
+    """
 
 
 class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -321,7 +328,7 @@ class Config(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def spans_hosts(self) -> bool:
-        """Whether this describes one machine of several, as after ``zraft init`` and ``zraft join``."""
+        """Whether this describes one host of several, as after ``zraft init`` and ``zraft join``."""
         return self.membership.file is not None
 
     def data_directory(self, node_id: NodeId) -> Path:

@@ -1,6 +1,7 @@
 """The secret file of the nodes, and the keys that a configuration gives to a process.
 
-The file has one secret key a line, and comments after ``#``. A node listens with the first key, and accepts all of them.
+The file has one secret key a line, and comments after ``#``. A node listens with the first key, and accepts
+all of them.
 """
 
 import os
@@ -30,7 +31,10 @@ _FIX = "copy the file from a node, or make one for a new cluster: zraft secret c
 
 
 def read_secret(path: str | Path, *, once: bool = False) -> tuple[KeyPair, ...]:
-    """Return the keys of a secret file; raise `ConfigError` if it has none, or anything else. `once` is that of `read_text`."""
+    """Return the keys of a secret file; raise `ConfigError` if it has none, or anything else.
+
+    `once` is passed to `read_text`.
+    """
     return tuple(_read(path, once=once))
 
 

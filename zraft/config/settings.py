@@ -42,16 +42,8 @@ _VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 class Layer:
     """One source of values: the defaults, the file, a variable or a flag.
 
-    Parameters
-    ----------
-    name
-        The name of the source in messages: a path, a variable or a flag.
-    base
-        The directory for relative paths.
-    strict
-        Whether values have types, as in YAML; otherwise they are text, as in a variable.
-    lines
-        The line of each value.
+    Messages call the source `name`, and take the line of each value from `lines`. Relative paths start at `base`. With
+    `strict`, values have types, as in YAML; otherwise they are text, as in a variable.
     """
 
     def __init__(self, name: str, base: Path, *, strict: bool, lines: Mapping[Place, int] | None = None) -> None:

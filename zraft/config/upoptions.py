@@ -1,6 +1,7 @@
-"""What `zraft cluster up` adds to the file of its nodes: defaults below the file, and the flags that the file does not keep.
+"""What `zraft cluster up` adds to its nodes' configuration: defaults, and the flags that the file does not keep.
 
-The nodes get both in one private variable. Ordinary variables would beat the file, and so hide later edits from a restart.
+The nodes get both in one private variable. Ordinary variables would beat the file, and so hide later edits
+from a restart.
 """
 
 import json

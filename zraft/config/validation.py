@@ -81,9 +81,9 @@ def _plain_text(settings: Settings) -> Iterator[str]:
     if exposed or name:
         more = f" and {len(exposed) - 1} more" if len(exposed) > 1 else ""
         yield (
-            f"{settings.sources[key]}: {key}: {exposed[0] if exposed else name}{more} can be reached from other hosts, and"
-            " messages are neither encrypted nor authenticated: any process that reaches it can vote, read and write; use it"
-            " only in a network that you trust, or set security.secret_file"
+            f"{settings.sources[key]}: {key}: {exposed[0] if exposed else name}{more} can be reached from other hosts,"
+            " and messages are neither encrypted nor authenticated: any process that reaches it can vote,"
+            " read and write; use it only in a network that you trust, or set security.secret_file"
         )
 
 
@@ -106,16 +106,8 @@ def endpoints_used_twice(
 ) -> Iterator[str]:
     """Yield a line for each endpoint that is used twice.
 
-    Parameters
-    ----------
-    nodes
-        The nodes with their endpoints.
-    control
-        The endpoint of the supervisor.
-    at
-        The place of each option, at least of ``nodes``.
-    origins
-        The variable or flag of each option that has one.
+    `control` is the supervisor's endpoint. `at` has the place of each option, at least of ``nodes``, and `origins` the
+    variable or flag of each option that has one.
     """
     taken = {control: _CONTROL} if control is not None else {}
     for number, node in enumerate(nodes):

@@ -37,7 +37,7 @@ class Document(NamedTuple):
 
 
 def missing_space(text: str) -> str:
-    """Return the advice for text like ``name:shop``, which YAML does not read as a key and its value; else an empty text.
+    """Return advice for text like ``name:shop``, which YAML does not read as a key and its value; else empty.
 
     It leaves the value out, which may be a secret key.
     """

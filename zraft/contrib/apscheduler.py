@@ -1,7 +1,8 @@
 """Runs a scheduler of APScheduler 3 in one process at a time, and repeats no run at a handover.
 
-The active process stores the time of each run before it submits the job, on the condition that no other process has stored one
-meanwhile. The next process continues from the stored times. A process that dies between the two steps skips that run.
+The active process stores the time of each run before it submits the job, on the condition that no other process has
+stored one meanwhile. The next process continues from the stored times. A process that dies between the two steps
+skips that run.
 """
 
 import asyncio
@@ -54,7 +55,8 @@ def run_as_singleton(
 ) -> Singleton | AsyncSingleton:
     """Start a scheduler that runs its jobs only while this process holds the singleton `name`; return the singleton.
 
-    Call this in place of ``scheduler.start()``; for a ``BlockingScheduler`` it blocks too. `times` are `ttl_s` and `grace_s`.
+    Call this in place of ``scheduler.start()``; for a ``BlockingScheduler`` it blocks too. `times` are
+    `ttl_s` and `grace_s`.
     """
     shared = _SharedScheduler(client if isinstance(client, Client) else client._part, name, scheduler)
     blocks = isinstance(scheduler, BlockingScheduler) and not isinstance(scheduler, BackgroundScheduler)

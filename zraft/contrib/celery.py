@@ -1,10 +1,10 @@
 """A scheduler for Celery beat with warm standbys: ``celery beat -S zraft.contrib.celery:Scheduler``.
 
-A singleton chooses the beat that sends. It stores the time of each run before it sends the task, on the condition that nobody else has
-stored one meanwhile. So no run is sent twice, and a beat that dies between the two steps skips one.
+A singleton chooses the beat that sends. It stores the time of each run before it sends the task, on the condition that
+nobody else has stored one meanwhile. So no run is sent twice, and a beat that dies between the two steps skips one.
 
-A beat that cannot reach its broker gives up its turn. It connects before it stores a run, so the next beat sends that run. A send
-that fails later may have reached the broker, so that run is skipped.
+A beat that cannot reach its broker gives up its lock. It connects before it stores a run, so the next beat sends that
+run. A send that fails later may have reached the broker, so that run is skipped.
 
 The settings ``zraft_config`` and ``zraft_beat_name`` of the app replace ZRAFT_CONFIG and the name ``celery-beat.APP``.
 """
@@ -29,7 +29,7 @@ from zraft.contrib.keynames import key_for
 from zraft.errors import Unavailable, ZraftError
 
 LOOK_S = 1.0
-"""How long a tick of a standby waits for its turn, and how long after an error the next one comes."""
+"""How long a standby's tick waits to become the active beat, and the delay of the next tick after an error."""
 _COMPARE_EVERY = 3
 """After how many ticks a standby compares its schedule with that of the active beat."""
 _BUILT_IN = "celery.backend_cleanup"
@@ -56,13 +56,13 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
     _job: Singleton | None = None
 
     def setup_schedule(self) -> None:
-        """Read the schedule, and stand in line."""
+        """Read the schedule, and join the queue of standby beats."""
         self.merge_inplace(self.app.conf.beat_schedule)
         self.install_default_entries(self.schedule)
         self._client = Client(self.app.conf.get("zraft_config"))
         self._started = threading.Event()
         self._loaded_for = 0
-        """The token of the turn in which the run times were read."""
+        """The fencing token under which the run times were read."""
         self._revisions: dict[str, int | None] = {}
         self._lock_name = key_for(self._client, "", self._name, spare_bytes=_SUFFIX_BYTES).decode()
         self._standby_ticks = self._mismatches = 0
@@ -96,7 +96,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 self._disconnect()  # Only a new connection shows whether the broker is still there.
             return pause_s
         except _CannotSend as error:
-            _log.error("beat: gives up its turn, since it cannot send: %s", error)
+            _log.error("beat: gives up its lock, since it cannot send: %s", error)
             self._job.close()
             self._disconnect()
             time.sleep(LOOK_S)
@@ -169,7 +169,10 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 self._client.close()
 
     def _load(self) -> None:
-        """Take the stored run times, and forget those of removed entries. A new entry counts from now on, for all beats."""
+        """Take the stored run times, and forget those of removed entries.
+
+        A new entry counts from now on, for all beats.
+        """
         stored = {each.key: each for each in self._client.kv.list(self._key(""))}
         self._revisions = {}
         for name, entry in self.schedule.items():

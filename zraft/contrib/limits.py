@@ -1,7 +1,8 @@
 """The storage ``zraft://`` for the package limits, and so for Flask-Limiter and slowapi; for fixed windows.
 
-Importing this module registers it. ``zraft://`` alone finds the cluster as ``Client()`` does, ``zraft:///etc/app.yaml`` names a
-configuration file, and ``zraft://a:7101,b:7101`` client endpoints. ``?prefix=app/limits/`` replaces the prefix ``limits/``.
+Importing this module registers it. ``zraft://`` alone finds the cluster as ``Client()`` does,
+``zraft:///etc/app.yaml`` names a configuration file, and ``zraft://a:7101,b:7101`` client endpoints.
+``?prefix=app/limits/`` replaces the prefix ``limits/``.
 
 After a timeout the storage is a circuit breaker: calls fail at once, until a thread's probe gets an answer.
 """

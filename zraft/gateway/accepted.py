@@ -1,6 +1,7 @@
 """The connections of a gateway from their accept on, below HTTP: how many there are, and whether their clients read.
 
-An `Accepted` is the protocol of the socket, and the transport of HTTP/1.1 or HTTP/2. `tlsconnection` adds TLS in between.
+An `Accepted` is the protocol of the socket, and the transport of HTTP/1.1 or HTTP/2. `tlsconnection` adds
+TLS in between.
 """
 
 import asyncio
@@ -62,12 +63,7 @@ class Connections:
 class Accepted(asyncio.Protocol, asyncio.Transport):
     """One connection in plain text; also a `budget.Outlet`.
 
-    Parameters
-    ----------
-    connections
-        Counts it.
-    speak
-        Returns the protocol with which it begins.
+    `speak` returns the protocol with which the connection begins.
 
     Attributes
     ----------
@@ -86,7 +82,7 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
         self._moved_at = time.monotonic()
         """When that last changed, or was 0."""
 
-    # -- towards the socket ----------------------------------------------------------------------------------------------
+    # -- towards the socket --------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Begin, or refuse the connection."""
@@ -145,7 +141,7 @@ class Accepted(asyncio.Protocol, asyncio.Transport):
         """Drop what waits, with the connection."""
         self.abort()
 
-    # -- towards the protocol --------------------------------------------------------------------------------------------
+    # -- towards the protocol ------------------------------------------------------------------------------------------
 
     def get_protocol(self) -> asyncio.BaseProtocol:
         """Return the protocol; this connection itself while there is none."""

@@ -1,7 +1,8 @@
 """Who may do what: which requests are let in, and how a request proves that it has a right.
 
-A gateway on a loopback address trusts everything on its machine, except web pages of other origins. Elsewhere, `users` have passwords or
-certificates. With client certificates, a user whose name is the common name of the certificate needs no password.
+A gateway on a loopback address trusts everything on its host, except web pages of other origins. Elsewhere, `users`
+have passwords or certificates. With client certificates, a user whose name is the common name of the certificate
+needs no password.
 """
 
 import base64
@@ -27,14 +28,18 @@ from zraft.gateway.users import NOBODY, User
 from zraft.gateway.users import Right as Right  # noqa: PLC0414 - routes take it from here, with `needs`
 
 OPEN_PATHS = frozenset(("/livez", "/readyz", "/health", "/version"))
-"""Paths that need no right and no known host name, because probes have neither. They tell nothing but whether it works."""
+"""Paths that need no right and no known host name, because probes have neither.
+
+They only tell whether the gateway works.
+"""
 ETCD_PREFIXES = ("/v3/", "/v3beta/", "/v3alpha/")
 """The paths of etcd's API. It refuses a request without a right by itself, in the words that its clients know."""
 _WITHOUT_DATA = (*OPEN_PATHS, "/metrics", "/status")
 _PARTS_OF_PAGE = frozenset(page.FILES) - {"/"}
 """Paths that are the same in every gateway, and that every origin may ask for.
 
-A browser names the origin when it loads the scripts of the page. Behind a proxy, that is one which the gateway may not know.
+A browser names the origin when it loads the scripts of the page. Behind a proxy, that is one which the gateway
+may not know.
 """
 _USUAL_PORTS = {"http": ":80", "https": ":443"}
 """The ports that browsers leave out of an origin."""
@@ -53,18 +58,8 @@ def needs(right: Right) -> Any:
 class AccessControl:
     """Refuses requests of foreign origins, and finds out what right each other request has.
 
-    Parameters
-    ----------
-    app
-        What carries out the requests that pass.
-    settings
-        The options of the gateway.
-    names
-        The host names by which it can be reached.
-    url
-        The URL by which browsers reach it, if that is known. A proxy passes on their origin, but puts another host in their requests.
-    logins
-        By default those of the file of users.
+    `names` are the gateway's host names. `url` is where browsers reach it, if that is known: a proxy passes on their
+    origin, but puts another host in their requests. By default, `logins` come from the file of users.
     """
 
     def __init__(
@@ -112,7 +107,10 @@ class AccessControl:
             await self._app(scope, receive, send)
 
     def _is_within_prefixes(self, path: str) -> bool:
-        """Return whether a path tells nothing that a key with a prefix could not learn. The nodes check each use of the store."""
+        """Return whether a path reveals only what a client key that is confined to a prefix could learn.
+
+        The nodes check each use of the store.
+        """
         variables = self._settings.variables
         others = (f"{variables.prefix}/v1/raft", variables.documentation_path, variables.schema_path)
         return path.startswith((*ETCD_PREFIXES, "/kv/")) or path.removesuffix("/") in (*_WITHOUT_DATA, *others)
@@ -186,7 +184,7 @@ def own_url(config: Config, settings: Settings) -> str | None:
 
 
 def check_protection(settings: Settings) -> None:
-    """Raise `ConfigError` if other machines could use the gateway although the options protect it in no way."""
+    """Raise `ConfigError` if other hosts could use the gateway although the options protect it in no way."""
     if (settings.certificate is None) != (settings.key is None):
         raise ConfigError("--cert and --key belong together; give both")
     if settings.client_ca is not None and settings.certificate is None:

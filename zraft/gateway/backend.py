@@ -1,6 +1,7 @@
 """The gateway's way to the cluster, for coroutines.
 
-Commands and reads go through one `Client`, which finds the leader. Everything else that takes time runs in a few threads.
+Commands and reads go through one `Client`, which finds the leader. Everything else that takes time runs in
+a few threads.
 """
 
 import asyncio
@@ -23,7 +24,7 @@ from zraft.raft.types import NodeId
 from zraft.wire.requests import Status
 
 THREADS = 8
-"""How many questions to nodes can be under way that need a thread."""
+"""How many requests to nodes that need a thread can be in flight."""
 WAITING_MAX = 200
 """How many more of them may wait; others are refused at once."""
 FRESH_S = 0.2
@@ -34,16 +35,9 @@ Statuses = dict[NodeId, Status | None]
 
 
 class Backend:
-    """Asks the cluster.
+    """Sends the gateway's requests to the cluster, each with a timeout of `timeout_s`.
 
-    Parameters
-    ----------
-    config
-        The configuration of the cluster.
-    node
-        The node for which the gateway speaks; None for the leader.
-    timeout_s
-        How long each request may take.
+    `node` is the node for which the gateway speaks; None for the leader.
     """
 
     def __init__(self, config: Config, node: NodeId | None = None, timeout_s: float = 5.0) -> None:
@@ -64,7 +58,7 @@ class Backend:
         """Other questions that many requests have at the same time."""
 
     def close(self) -> None:
-        """Fail everything that is under way."""
+        """Fail all requests in flight."""
         self.client.close()
         asyncio.run(self.store.close())
         self._threads.shutdown(wait=False, cancel_futures=True)
@@ -100,9 +94,9 @@ class Backend:
         return answer
 
     async def statuses(self, *, is_fresh: bool = False) -> Statuses:
-        """Return what each node says of itself, or has said within `FRESH_S` unless `is_fresh`; None for a node that does not answer.
+        """Return the status of each node; None for a node that does not answer.
 
-        So many programs cost the nodes no more than one.
+        Unless `is_fresh`, the result may be `FRESH_S` old, so that many programs cost the nodes no more than one.
         """
         return await self._statuses.answer(is_fresh=is_fresh)
 
@@ -116,7 +110,7 @@ class Backend:
         return answers
 
     async def own_status(self, *, is_fresh: bool = False) -> Status:
-        """Return the status of the node for which the gateway speaks; with `is_fresh`, none that has come before the call.
+        """Return the status of the node for which the gateway speaks; `is_fresh` bypasses the cache.
 
         Raises
         ------

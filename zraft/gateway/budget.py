@@ -2,7 +2,8 @@
 
 * An answer gets at most a quarter of what is free. So large answers always leave room for smaller ones.
 * One large answer at a time may be *outside* the budget, and have any size.
-* An answer without room is dropped, and made again when there is room. So no call holds pages while it waits for others.
+* An answer without room is dropped, and made again when there is room. So no call holds pages while it
+  waits for others.
 * The newest call gets room first. A new client then does not wait behind the backlog of another.
 * While calls wait, the answers of clients that take nothing are cut off.
 """
@@ -47,7 +48,8 @@ class Room:
     Attributes
     ----------
     is_final : bool
-        Whether the call may have changed something. Its answer then cannot be made again, and gets half of what is free.
+        Whether the call may have changed something. Its answer then cannot be made again, and gets half of
+        what is free.
     """
 
     __slots__ = ("_budget", "is_final", "outlet", "size")
@@ -66,7 +68,7 @@ class Room:
         return size <= UNCOUNTED_BYTES or size <= self.size or self._budget.grant(self, size)
 
     async def wait_for(self, size: int, *, has_deadline: bool = False) -> None:
-        """Hold so many bytes, as soon as they are free; raise `NoRoom` after `WAIT_S`, unless the caller has a deadline."""
+        """Reserve `size` bytes once they are free; raise `NoRoom` after `WAIT_S`, unless the caller has a deadline."""
         if self._has(size):
             return
         self.release()

@@ -1,7 +1,7 @@
 """One connection of the gateway: HTTP/1.1, with limits that a slow or endless sender meets before it costs anything.
 
-uvicorn does the protocol, but limits neither the size of headers nor the time that they may take, and it loses the body of a request that
-offers another protocol. A connection that begins as HTTP/2 does is one of gRPC, and is passed on.
+uvicorn does the protocol, but limits neither the size of headers nor the time that they may take, and it loses the body
+of a request that offers another protocol. A connection that begins as HTTP/2 does is one of gRPC, and is passed on.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ class Connection(HttpToolsProtocol):
         self._headers_bytes = 0
         """The size of the headers and trailers of this request that are complete."""
         self._pending_bytes = 0
-        """How much has arrived since the parser last had something for the application; it keeps a header until that is complete."""
+        """Bytes received since the parser's last output. The parser buffers a header until it is complete."""
         self._is_in_body = False
         """Whether a request has been passed on, and its end has not arrived."""
 
@@ -86,8 +86,8 @@ class Connection(HttpToolsProtocol):
     def _parse(self, data: bytes) -> None:
         """Have the parser call the methods below.
 
-        It stops behind the headers of a request that offers another protocol, as ``curl --http2`` and Java do with ``Upgrade: h2c``. A new
-        parser then gets the same request without the offer.
+        It stops behind the headers of a request that offers another protocol, as ``curl --http2`` and Java do with
+        ``Upgrade: h2c``. A new parser then gets the same request without the offer.
         """
         while data and not self.transport.is_closing():
             try:

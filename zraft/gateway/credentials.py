@@ -1,4 +1,7 @@
-"""The files of TLS and of the users. They are read again when they change, and at SIGHUP; a bad file leaves the old one in force."""
+"""Loads the files of TLS and of the users, and reloads them when they change and at SIGHUP.
+
+If a file is bad, its previous content stays in effect.
+"""
 
 import asyncio
 import os
@@ -53,16 +56,9 @@ class Credentials:
 
 
 class _Files:
-    """Files that belong together. It is made before they are first read, so that it misses no change.
+    """Files that are reloaded together. Create this before they are first read, so that it misses no change.
 
-    Parameters
-    ----------
-    what
-        What the log calls them.
-    paths
-        Where they are.
-    load
-        Puts them into force; raises `ConfigError`, and changes nothing, if one is bad.
+    The log calls them `what`. `load` applies them; it raises `ConfigError`, and changes nothing, if one is bad.
     """
 
     def __init__(self, what: str, paths: Sequence[Path], load: Callable[[], None]) -> None:

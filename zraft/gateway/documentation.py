@@ -1,6 +1,7 @@
 """The documentation page: all operations of the API, from its OpenAPI schema.
 
-The page is one file. It loads the schema from this gateway and nothing else, and its content security policy forbids anything more.
+The page is one file. It loads the schema from this gateway and nothing else, and its content security policy
+forbids anything more.
 """
 
 import base64
@@ -25,15 +26,7 @@ _INLINE = re.compile(r"<(script|style)>(.*?)</\1>", re.DOTALL)
 
 
 def create_router(path: str, schema_path: str) -> APIRouter:
-    """Return the router of the page.
-
-    Parameters
-    ----------
-    path
-        The path of the page.
-    schema_path
-        The path of the OpenAPI schema.
-    """
+    """Return the router of the API's documentation page at `path`, for the OpenAPI schema at `schema_path`."""
     text = PAGE.read_text()
     headers = HEADERS | {"Content-Security-Policy": _policy(text)}
     router = APIRouter()

@@ -23,9 +23,9 @@ _OF_CURL = b"application/x-www-form-urlencoded"
 class Limits:
     """Holds requests to these limits, and passes each on when it is complete.
 
-    So the time limit of an answer does not include the time that the client takes to send. It belongs behind `access.AccessControl`,
-    so that nothing is kept of a request that is refused there. An object without a
-    type, or with the one that curl names for all data, is taken as JSON.
+    So the time limit of an answer does not include the time that the client takes to send. It belongs behind
+    `access.AccessControl`, so that nothing is kept of a request that is refused there. An object without a type, or
+    with the one that curl names for all data, is taken as JSON.
     """
 
     def __init__(self, app: ASGIApp) -> None:
@@ -82,8 +82,8 @@ async def _whole(receive: Receive, bytes_max: int) -> Message | None:
 class Lingering:
     """Reads and drops the rest of a body whose request is answered already, for up to `BODY_S`.
 
-    Most clients look for the answer only when they have sent everything. If the connection were closed before, they would see a broken
-    pipe in place of the refusal.
+    Most clients look for the answer only when they have sent everything. If the connection were closed before, they
+    would see a broken pipe in place of the refusal.
     """
 
     def __init__(self, app: ASGIApp) -> None:

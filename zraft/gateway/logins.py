@@ -1,9 +1,9 @@
-"""The ways in which a user proves who it is: a certificate, a password, or a token that etcd's clients get for a password.
+"""Authenticates users: by a certificate, a password, or a token that etcd's clients get for a password.
 
-Clients log in at one gateway and call all. So a token is not stored but signed, with the hash of the user's password and the
-gateway's key for the cluster. Gateways with the same file of users and the same secret accept each other's tokens, and a new
-password ends them. Who can read that file, and has that key or a cluster without encryption, could make a token; but they
-could ask the nodes without any gateway, too.
+Clients log in at one gateway and call all. So a token is not stored but signed, with the hash of the user's password
+and the gateway's key for the cluster. Gateways with the same file of users and the same secret accept each other's
+tokens, and a new password ends them. Who can read that file, and has that key or a cluster without encryption, could
+make a token; but they could ask the nodes without any gateway, too.
 """
 
 import hmac
@@ -25,12 +25,7 @@ _USED_MAX = 10_000
 class Logins:
     """Finds the user who sends a request. Without users, all who can connect have every right.
 
-    Parameters
-    ----------
-    users
-        By name.
-    secret
-        Signs tokens, together with the hash of each user.
+    Tokens are signed with `secret` and the user's password hash.
     """
 
     def __init__(self, users: Mapping[str, User], secret: bytes = b"") -> None:

@@ -214,7 +214,10 @@ def _from_status(status: Status) -> Iterator[Metric]:
 
 
 def _sizes(status: Status, counters: Counters | None) -> Iterator[Metric]:
-    """Yield the size of the store and its quota. The alerts of etcd compare the two, so its "database" is what the quota counts."""
+    """Yield the size of the store and its quota.
+
+    The alerts of etcd compare the two, so its "database" is what the quota counts.
+    """
     used, name = status.store_bytes, "etcd_mvcc_db_total_size_in_bytes"
     if used is None and counters is not None:  # A node without a quota.
         yield GaugeMetricFamily(
@@ -274,7 +277,10 @@ def _requests(counters: Counters) -> Iterator[Metric]:
 
 
 def _method(kind: str) -> tuple[str, str, str]:
-    """Return the labels of a kind of requests. Watches have those of etcd's, which its alert on slow requests leaves out."""
+    """Return the labels of a kind of requests.
+
+    Watches have those of etcd's, which its alert on slow requests leaves out.
+    """
     return ("bidi_stream", "etcdserverpb.Watch", "Watch") if kind == WATCH else ("unary", "zraft", kind)
 
 

@@ -10,7 +10,8 @@ path                           for one node                                for t
 ``/health?serializable=true``  the same as ``/livez``                      any node works
 =============================  ==========================================  ===========================================
 
-``/readyz`` and ``/health`` also fail if the leader reports that it can commit nothing, or that a newer generation serves.
+``/readyz`` and ``/health`` also fail if the leader reports that it can commit nothing, or that a
+newer generation serves.
 
 ``/livez`` never depends on other nodes, and an orchestrator restarts nothing because a quorum is missing.
 """
@@ -38,13 +39,6 @@ class Health:
     """What is known of the node for which the gateway speaks.
 
     Each method returns what is wrong, as text; empty if nothing is. Callers at the same time share one question.
-
-    Parameters
-    ----------
-    backend
-        Asks the nodes.
-    timeout_s
-        How long an answer may take.
     """
 
     def __init__(self, backend: Backend, timeout_s: float) -> None:

@@ -38,29 +38,24 @@ from zraft.system import journal
 from zraft.system.resources import raise_file_limit
 
 UNSENT_BYTES_MAX = 128 << 10
-"""How much the kernel may hold that it cannot send yet. With megabytes there, a slow client would seem to take nothing."""
+"""Limit for the unsent bytes in a socket's kernel buffer.
+
+With megabytes there, a slow client would seem to read nothing.
+"""
 KEEP_ALIVE_S = 75
 """How long an idle connection stays open."""
 ENDING_S = 2
-"""How long requests under way may take after the signal that ends the gateway."""
+"""How long requests in flight may take after the signal that ends the gateway."""
 CALLS_SHARE, STUCK_SHARE = 0.5, 0.75
-"""After such parts of that time, the calls of etcd's API get an error, and the clients that hold up the end are cut off."""
+"""The shares of `ENDING_S` after which etcd calls get an error, and clients that delay the shutdown are cut off."""
 _TIME, _LOG_LINE = "{time:YYYY-MM-DDTHH:mm:ss.SSS!UTC}Z ", "{level:<7} {message}"
 
 
 class _Server(uvicorn.Server):
-    """Leaves the signals to `run`, which then returns instead of ending the process by a signal.
+    """A uvicorn server that leaves signals to `run`, which then returns instead of dying by the signal.
 
-    Parameters
-    ----------
-    config
-        The options of uvicorn.
-    api, http2, connections, credentials
-        The parts of the gateway that run as long as uvicorn does.
-    ready
-        Called once connections are accepted.
-    end_pages
-        Ends the answers of `live`, which have no end, so that they are complete when the process ends.
+    `ready` is called once connections are accepted. `end_pages` ends the endless answers of `live`, so that they are
+    complete when the process ends.
     """
 
     def __init__(
@@ -129,7 +124,8 @@ def _to_journal(message: Any) -> None:
 def _set_up_log() -> None:
     """Log to standard error. Of uvicorn only errors, since its warnings are about clients.
 
-    A traceback must not show the values of variables, as it does by default: they hold the passwords and the data of requests.
+    A traceback must not show the values of variables, as it does by default: they hold the passwords and the
+    data of requests.
     """
     logger.remove()
     sink, line = (_to_journal, _LOG_LINE) if journal.is_journal(2) else (sys.stderr, _TIME + _LOG_LINE)
@@ -140,16 +136,8 @@ def _set_up_log() -> None:
 def run(config: Config, settings: Settings, ready: Callable[[str], None], listener: socket.socket | None = None) -> int:
     """Serve until SIGTERM or SIGINT; return the exit code.
 
-    Parameters
-    ----------
-    config
-        The configuration of the cluster.
-    settings
-        The options.
-    ready
-        Called with the URL once connections are accepted.
-    listener
-        The result of `listen`, if that was called already.
+    `ready` is called with the URL once connections are accepted. `listener` is the result of `listen`, if that
+    was called already.
 
     Raises
     ------
@@ -200,7 +188,7 @@ def run(config: Config, settings: Settings, ready: Callable[[str], None], listen
 
 
 def _with_node(config: Config, node: NodeId | None) -> Config:
-    """Return the configuration with this node, which may have joined later; raise `ConfigError` if there is none of that name."""
+    """Return the configuration with `node`, which may have joined later; raise `ConfigError` if it is unknown."""
     known = [each.id for each in config.nodes]
     if node is None or node in known:
         return config

@@ -18,7 +18,10 @@ class Settings(msgspec.Struct, frozen=True):
     port: int = PORT
     """0 for any free port."""
     advertise: str | None = None
-    """The URL by which others reach this gateway; None for that of `host` and `port`. Its host and its origin are the gateway's own."""
+    """The URL by which others reach this gateway; None for that of `host` and `port`.
+
+    Its host and its origin are the gateway's own.
+    """
     node: NodeId | None = None
     """The node for which it speaks; None for the leader."""
     certificate: Path | None = None
@@ -28,7 +31,7 @@ class Settings(msgspec.Struct, frozen=True):
     users: Path | None = None
     """File with the names, rights and hashed passwords of users; see `users`."""
     insecure: bool = False
-    """Whether it may listen for other machines although all their users can then do everything."""
+    """Whether it may listen for other hosts although all their users can then do everything."""
     timeout_s: float = 5.0
     """How long the cluster may take for each request."""
     variables: ApiVariables = ApiVariables()

@@ -11,12 +11,7 @@ Answer = TypeVar("Answer")
 class Shared(Generic[Answer]):
     """Asks a question once for all callers that wait for its answer at the same time.
 
-    Parameters
-    ----------
-    ask
-        Asks it.
-    fresh_s
-        How old an answer may be that later callers get too.
+    Later callers get the same answer while it is at most `fresh_s` old.
     """
 
     def __init__(self, ask: Callable[[], Coroutine[Any, Any, Answer]], fresh_s: float = 0.0) -> None:
@@ -26,14 +21,20 @@ class Shared(Generic[Answer]):
         self._answered_at = 0.0
 
     async def answer(self, *, is_fresh: bool = False) -> Answer:
-        """Return the answer; with `is_fresh`, none that has come before. If a caller is cancelled, the others still get it."""
+        """Return the shared answer; `is_fresh` bypasses the cache.
+
+        If a caller is cancelled, the others still get the answer.
+        """
         if self._task is None or (self._task.done() and (is_fresh or not self._is_fresh(self._task))):
             self._task = asyncio.create_task(self._ask())
             self._task.add_done_callback(self._note)
         return await asyncio.shield(self._task)
 
     def _note(self, task: asyncio.Task[Answer]) -> None:
-        """Remember when the answer came. Asking for its error here keeps asyncio from reporting it, if no caller is left to receive it."""
+        """Remember when the answer came.
+
+        Asking for its error here keeps asyncio from reporting it, if no caller is left to receive it.
+        """
         self._answered_at = time.monotonic()
         if not task.cancelled():
             task.exception()

@@ -1,4 +1,7 @@
 """What all answers need that are sent piece by piece."""
 
 STREAM_HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
-"""The headers of such an answer. Without the second, an nginx that compresses holds the pieces back until its buffer is full."""
+"""The headers of a streamed answer.
+
+Without the second, an nginx that compresses holds the pieces back until its buffer is full.
+"""

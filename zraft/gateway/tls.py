@@ -1,4 +1,4 @@
-"""The certificate of a gateway, its key, and the authority of its clients: loads them, and says what is wrong with TLS."""
+"""Loads a gateway's certificate, its key and the CA of its clients, and explains TLS errors."""
 
 import ssl
 import time
@@ -38,7 +38,8 @@ class Tls:
     Attributes
     ----------
     ends : dict
-        When the certificates end, in seconds since 1970, by the name of their option. Of several authorities, the last counts.
+        When the certificates end, in seconds since 1970, by the name of their option. Of several authorities,
+        the last counts.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -92,7 +93,8 @@ def _load(settings: Settings) -> tuple[ssl.SSLContext, dict[str, float]]:
     assert settings.certificate is not None, "the gateway has no TLS"
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.options |= ssl.OP_NO_RENEGOTIATION
-    # As in etcd, and unlike the defaults of some Pythons: an intermediate authority is enough, and it needs no keyUsage.
+    # As in etcd, and unlike the defaults of some Pythons: an intermediate authority is enough, and it
+    # needs no keyUsage.
     context.verify_flags = (context.verify_flags | ssl.VERIFY_X509_PARTIAL_CHAIN) & ~ssl.VERIFY_X509_STRICT
     context.set_alpn_protocols(["http/1.1", "h2"])  # So only clients of gRPC, which offer nothing else, get HTTP/2.
     options = f"--cert {settings.certificate}, --key {settings.key}"

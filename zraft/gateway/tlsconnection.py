@@ -1,7 +1,7 @@
 """A connection with TLS, on the memory interface of the `ssl` module.
 
-The TLS of the event loops would hide a connection until its handshake is complete, give it a buffer of 256 KiB, and end a failed
-handshake without the alert that tells the client why.
+The TLS of the event loops would hide a connection until its handshake is complete, give it a buffer of 256 KiB, and end
+a failed handshake without the alert that tells the client why.
 """
 
 import asyncio

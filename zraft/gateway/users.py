@@ -4,8 +4,8 @@ The file has a line for each user:
 
     NAME RIGHT HASH [PREFIX ...]
 
-RIGHT is ``read``, ``write`` or ``administer``; ``zraft gateway --hash-password`` prints a HASH. With prefixes, the user gets only
-the keys that begin with one of them.
+RIGHT is ``read``, ``write`` or ``administer``; ``zraft gateway --hash-password`` prints a HASH. With prefixes, the user
+gets only the keys that begin with one of them.
 """
 
 import asyncio
@@ -30,7 +30,10 @@ CHECKS_MAX = 20
 _COST, _BLOCK, _PARALLEL = 1 << 14, 8, 1
 """Parameters of scrypt: 16 MiB, and some 50 ms."""
 _KNOWN_MAX = 1_000
-"""How many passwords that were right are kept, as hashes with a key of this process, so that not every request takes these 50 ms."""
+"""How many verified passwords are cached, so that not every request spends 50 ms on the check.
+
+They are kept as hashes, with a key of this process.
+"""
 _LINE = re.compile(r"(?P<name>[^\s:#]+)\s+(?P<right>read|write|administer)\s+(?P<hash>scrypt\$\S+)(?P<prefixes>\s.*)?")
 
 
@@ -110,8 +113,8 @@ def _about_prefixes(user: User, words: list[str]) -> str:
         return "a user with prefixes has the right read or write; administer reaches all keys"
     if odd := [word for word in words if word[0] in "#'\"" or word[-1] in ",*" or _is_hash(word)]:
         return (
-            f"{odd[0][:40]} is no plain prefix; separate prefixes by blanks, without quotes, commas, stars or a comment, and"
-            " write such a character in a prefix as \\xNN"
+            f"{odd[0][:40]} is no plain prefix; separate prefixes by blanks, without quotes, commas,"
+            " stars or a comment, and write such a character in a prefix as \\xNN"
         )
     if len(words) > commands.USER_PREFIXES_MAX or max(map(len, user.prefixes)) > PREFIX_BYTES_MAX:
         return f"a user has at most {commands.USER_PREFIXES_MAX} prefixes, of at most {PREFIX_BYTES_MAX} bytes"

@@ -36,13 +36,16 @@ class ApiVariables(msgspec.Struct, frozen=True):
     root_path: str = ""
     """ZRAFT_ROOT_PATH: the path at which a proxy shows the gateway."""
     host: str | None = None
-    """ZRAFT_BIND_HOST, or else ZRAFT_ADDRESS: where to listen; None if neither is set. IPv6 addresses have no brackets."""
+    """ZRAFT_BIND_HOST, or else ZRAFT_ADDRESS: where to listen; None if neither is set.
+
+    IPv6 addresses have no brackets.
+    """
     port: int | None = None
     """The port in ZRAFT_ADDRESS, which can be ``HOST:PORT``; None if it has none."""
     node: str | None = None
     """ZRAFT_HOSTNAME: the node for which the gateway speaks; None if it is not set."""
     service: str | None = None
-    """ZRAFT_MAIN_APP_NAME, or else ZRAFT_RAFT_SERVICE_NAME: the ``app_name`` in answers; None for the name of the cluster.
+    """ZRAFT_MAIN_APP_NAME, or else ZRAFT_RAFT_SERVICE_NAME: the ``app_name`` in answers; None for the cluster's name.
 
     In older systems this was a DNS name by which a page found the nodes. The gateway finds them by its configuration.
     """

@@ -15,7 +15,8 @@ from zraft.gateway.tls import Tls
 REQUEST_S = 10.0
 _LOOK_S = 0.05
 _PAGE = """<!doctype html>
-<html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width"><meta http-equiv="refresh" content="2">
+<html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">\
+<meta http-equiv="refresh" content="2">
 <meta name="color-scheme" content="light dark"><title>zraft: waiting</title>
 <body style="font-family: system-ui, sans-serif; max-width: 44em; margin: 3em auto; padding: 0 1em">
 <h1>zraft is waiting</h1><p>{}</p></body></html>

@@ -7,8 +7,8 @@ Equal states should give equal bytes. Two common ways to write them do not:
   `pickletools` only takes it apart.
 * gzip records the time, and builds of zlib compress differently. So compressed data counts by its content.
 
-A first chunk that begins with `UNCOMPARED` does not count. In it, a `Replicated` class says which of its values are one object.
-For a constant of its module, a restart changes that too.
+A first chunk that begins with `UNCOMPARED` does not count. In it, a `Replicated` class says which of its values are one
+object. For a constant of its module, a restart changes that too.
 """
 
 import re

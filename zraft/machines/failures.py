@@ -76,8 +76,8 @@ def as_bytes(result: bytes | str | None) -> bytes:
 def answers_too_long(machine: str, size: int) -> ValueError:
     """Return the error for answers that do not fit into a reply."""
     return ValueError(
-        f"the answers of the machine {machine} to one request, in which a client sends all that waits, have {size:,} bytes"
-        f" by now; {ANSWERS_BYTES_MAX:,} at most"
+        f"the answers of the machine {machine} to one request, in which a client sends all that waits,"
+        f" have {size:,} bytes by now; {ANSWERS_BYTES_MAX:,} at most"
     )
 
 
@@ -96,11 +96,11 @@ def check_scheduled(scheduled: ScheduledCommand | None) -> ScheduledCommand | No
     if scheduled is None:
         return None
     if not isinstance(scheduled, ScheduledCommand):
-        raise TypeError(f"errand() returned {type(scheduled).__name__}; it must return an Errand or None")
+        raise TypeError(f"errand() returned {type(scheduled).__name__}; it must return a ScheduledCommand or None")
     if type(scheduled.due_ms) is not int or not isinstance(scheduled.command, bytes):
-        raise TypeError("errand() returned an Errand whose due_ms is not an int or whose command is not bytes")
+        raise TypeError("errand() returned a ScheduledCommand whose due_ms is not an int or whose command is not bytes")
     if scheduled.due_ms > _TIME_MAX_MS or len(scheduled.command) > BATCH_BYTES_MAX:
-        raise ValueError("errand() returned an Errand whose due_ms or command is too large")
+        raise ValueError("errand() returned a ScheduledCommand whose due_ms or command is too large")
     return scheduled
 
 

@@ -18,18 +18,19 @@ level  version  data format  what begins with it
 2      0.3.0    3            limits for a transaction as a whole; any printable text as a topic's name
 3      0.6.0    4            a quota; larger transactions; deferred commands; refusals with codes
 4      0.8.0    5            keys of clients and tokens; owners of sessions and leases
-5      0.9.0    6            users' machines come into force; their failures have a code; str and None as results
+5      0.9.0    6            users' machines are enabled; their failures have a code; str and None as results
 6      0.11.0   7            exact codec and `handover` of classes; moves; users of leases; TTLs; increment
 7      0.12.0   8            graphs and more types in classes; expired keys are missing for commands
 =====  =======  ===========  ===========================================================================
 
 Data format 8 also adds the commit index and the generation file (`zraft.storage`). They need no level.
 
-A log is replayed at the levels at which it was written. So the rules of each level stay, with the texts of their refusals.
+A log is replayed at the levels at which it was written. So the rules of each level stay, with the texts
+of their refusals.
 
-**Users' machines** come into force in the same way, from level 5 on. Each member reports an `Schema` of each of its machines: the
-version of the class, and the names of its commands and fields. What all members have, the leader appends to the command of the level.
-`user.versions` keeps what is in force.
+**Users' machines** are enabled in the same way, from level 5 on. Each member reports a `Schema` of each of its
+machines: the version of the class, and the names of its commands and fields. What all members have, the leader appends
+to the command of the level. `user.versions` keeps what is enabled.
 """
 
 from collections.abc import Iterable
@@ -73,7 +74,7 @@ def _describe_schemas(command: bytes) -> str:
 
 
 def commands(level: int, schemas: Schemas) -> list[bytes]:
-    """Return the commands of the entry that brings a level and users' machines into force; also their part of a snapshot."""
+    """Return the commands of the entry that enables a level and users' machines; also their part of a snapshot."""
     return [encode(level), encode(schemas)] if schemas else [encode(level)]
 
 
@@ -84,7 +85,7 @@ def read_all(given: Iterable[bytes]) -> tuple[int, Schemas]:
     try:
         return level, _decode_schemas(others[0]) if others else {}
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise StorageError(f"not the machines in force: {error}") from error
+        raise StorageError(f"not the enabled schemas: {error}") from error
 
 
 def read(command: bytes) -> int:
@@ -103,7 +104,7 @@ def read(command: bytes) -> int:
         raise StorageError(f"not a feature level: {error}") from error
     if level > FEATURE_LEVEL:
         raise ConfigError(
-            f"the cluster has feature level {level}, and this version of zraft knows up to {FEATURE_LEVEL}; install the "
-            "version that the other nodes run"
+            f"the cluster has feature level {level}, and this version of zraft knows up to {FEATURE_LEVEL};"
+            " install the version that the other nodes run"
         )
     return level

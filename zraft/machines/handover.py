@@ -1,15 +1,17 @@
-"""The handover: when the exact codec comes into force for a class that has data, all nodes get the leader's state.
+"""The handover: when the exact codec is enabled for a class that has data, all nodes get the leader's state.
 
-A snapshot in the legacy codec loses things, such as the zone of a time. So nodes may differ by which snapshot they began with, and
-legacy digests cannot show it. The leader therefore writes its state into the log, once (`zraft.replica.handover`):
+A snapshot in the legacy codec loses things, such as the zone of a time. So nodes may differ by which
+snapshot they began with, and legacy digests cannot show it. The leader therefore writes its state into the
+log, once (`zraft.replica.handover`):
 
 1. `Step.BEGIN` marks the state that the leader writes, in a forked child. Commands go on, and each node notes them.
 2. `Step.PIECE` entries carry that snapshot.
-3. At `Step.END` each node restores it, applies the noted commands again, and compares the result with its own state. If they differ
-   it takes the result. If they agree, it keeps its own.
+3. At `Step.END` each node restores it, applies the noted commands again, and compares the result with its own state. If
+   they differ it takes the result. If they agree, it keeps its own.
 
-The state goes into the log even if all nodes agree. A node that later replays the log from a legacy snapshot then still ends with it.
-A new leader or a new edition ends the attempt. No snapshot is taken during one, so pieces and commands are in none.
+The state goes into the log even if all nodes agree. A node that later replays the log from a legacy snapshot then
+still ends with it. A new leader or a new schema ends the attempt. No snapshot is taken during one, so pieces and
+commands are in none.
 """
 
 from enum import IntEnum

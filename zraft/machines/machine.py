@@ -24,9 +24,9 @@ After one in `snapshot` the node keeps its log and tries again; one in `restore`
 **Sizes.** The answer to a command has at most 18 MiB, and that to a query 12 MiB (`zraft.wire.requests`). For a longer
 answer to a command the client gets `AnswerTooLong`: the command has been carried out all the same.
 
-**Time.** A node can pause between two commands or queries, but not inside `apply` or `query`. So each call must take much
-less time than there is between two heartbeats. A node names a long call, and interrupts a query that does not end
-(`zraft.node.slowcalls`).
+**Time.** A node can pause between two commands or queries, but not inside `apply` or `query`. So each call must
+take much less time than there is between two heartbeats. A node names a long call, and interrupts a query that does
+not end (`zraft.node.slowcalls`).
 
 **Observing.** A state machine that is also an `Observer` is told of elections and membership changes, in log order
 with the commands. No client waits for an answer there, so any exception counts as a failure of the node and stops it.
@@ -36,9 +36,9 @@ Index, term and `Applied.index` then skip far ahead, so values derived from them
 `Numbering` is told to skip ahead in its own numbers too.
 
 **Mounting.** The option `machines` of the configuration names classes to mount beside the built-in state machines. Each
-node creates one object of each class, without arguments, and tries ``restore(snapshot())`` on a copy of it (`user.loadcheck`).
-If the object has a method ``describe(command: bytes) -> str``, logs and the monitor use it to show commands. In
-an encrypted cluster, events and keys below the role ``read`` get only the size of a command.
+node creates one object of each class, without arguments, and tries ``restore(snapshot())`` on a copy of it
+(`user.loadcheck`). If the object has a method ``describe(command: bytes) -> str``, logs and the monitor use it to show
+commands. In an encrypted cluster, events and keys below the role ``read`` get only the size of a command.
 
 **Changes.** The current code replays the whole log. So if you change what a command means, raise the class attribute
 ``version``, and keep the old meaning for a lower `Applied.version`; see `user.versions`.
@@ -65,7 +65,7 @@ class Applied(msgspec.Struct, frozen=True, gc=False):
     time_ms: int
     """Cluster time in milliseconds: never decreases, and is not wall-clock time."""
     session: int
-    """Number of the client's session; 0 if no client sent the command: for an `ScheduledCommand`, or a call of an `Observer`."""
+    """Number of the client's session; 0 for a `ScheduledCommand` or a call of an `Observer`, which have no client."""
     leader: NodeId | None
     """The leader of `term`."""
     membership: Membership | None
@@ -73,12 +73,12 @@ class Applied(msgspec.Struct, frozen=True, gc=False):
     feature_level: int = 0
     """What all nodes know, for the built-in machines; see `featurelevel`."""
     key: Key | None = None
-    """The key that has opened the session; None for the secret, without encryption, and if no client sent the command."""
+    """The key that opened the session; None for the secret, without encryption, or if no client sent the command."""
     version: int = 1
-    """The `version` of the machine's class that is in force at this entry. A replay of the log sees the same."""
+    """The `version` of the machine's class that is enabled at this entry. A replay of the log sees the same."""
 
     def require(self, version: int) -> None:
-        """Refuse the command unless this version is in force. The caller learns which nodes lack it."""
+        """Refuse the command unless this version is enabled. The caller learns which nodes lack it."""
         if self.version < version:
             raise schema_not_enabled(f"version {version}")
 
@@ -109,8 +109,8 @@ class StateMachine(Protocol):
         """Return the state as of this call in chunks, even if commands are applied while they are read.
 
         A node calls this method and reads the chunks in a forked child process. The child has the memory of the node,
-        but no descriptors and no threads, and its changes are lost. The node itself calls it only on a copy, when the class
-        is loaded.
+        but no descriptors and no threads, and its changes are lost. The node itself calls it only on a copy, when the
+        class is loaded.
 
         Chunks of about 100 KiB are best: each one is held in memory as a whole. Equal histories must give equal chunks
         on every node, however the node reached its state. Plain bytes count as one chunk.
@@ -134,7 +134,7 @@ class Observer(Protocol):
         """Note that `ballot.leader` leads `at.term` from here on; `at.leader` is that leader already."""
 
     def membership_changed(self, membership: Membership, at: Applied) -> None:
-        """Note that `membership` is in force from here on; `at.membership` is that membership already."""
+        """Note that `membership` is in effect from here on; `at.membership` is that membership already."""
 
 
 class ScheduledCommand(msgspec.Struct, frozen=True, gc=False):
@@ -158,18 +158,15 @@ class Proactive(Protocol):
         """Return the next command that the leader should propose, or None; must not change the state.
 
         The leader calls this after it has applied entries, and proposes the command once cluster time has reached
-        `due_ms`. It proposes one errand of each machine at a time, and asks again when that one is applied.
+        `due_ms`. It proposes one command of each machine at a time, and asks again when that one is applied.
 
         Session 0 belongs to the cluster, and its commands are not deduplicated. The same command may come twice: from a
         deposed leader, and then from the next one. So the command must identify the action that it stands for
-        ("step 17"), and `apply` must refuse it if it is no longer due. Once an errand is applied, `errand` must not
+        ("step 17"), and `apply` must refuse it if it is no longer due. Once the command is applied, `errand` must not
         return it again, or the leader would propose it for ever.
 
-        Parameters
-        ----------
-        random
-            Random numbers. Put the ones that you use into the command: this way they are in the log, and the same on
-            every node.
+        Put the numbers that you draw from `random` into the command: this way they are in the log, and the same
+        on every node.
         """
 
 

@@ -1,10 +1,10 @@
 """The quota: how much the key-value store and the catalog may hold together; from feature level 3 on.
 
-A size is what the data takes in the memory of a node, by a fixed formula, so that all nodes refuse the same commands. The quota
-in force comes from the log, as all limits do.
+A size is what the data takes in the memory of a node, by a fixed formula, so that all nodes refuse the same commands.
+The quota in effect comes from the log, as all limits do.
 
-Data that was larger than its first quota when the cluster was upgraded must not stop a program that has worked so far. For it,
-the quota is waived until the data fits, or until another quota is set.
+Data that was larger than its first quota when the cluster was upgraded must not stop a program that has worked so far.
+For it, the quota is waived until the data fits, or until another quota is set.
 """
 
 from collections.abc import Callable
@@ -18,7 +18,7 @@ class Quota:
 
     def __init__(self) -> None:
         self.bytes_max = 0
-        """The quota in force; 0 while there is none."""
+        """The quota in effect; 0 while there is none."""
         self.inherited_bytes = 0
         """The size when feature level 3 began; 0 once the quota is not waived."""
         self._refused_bytes = 0
@@ -40,7 +40,7 @@ class Quota:
         return 0 < self.bytes_max < self.used_bytes + max(1, self._refused_bytes) and not self.inherited_bytes
 
     def limit_to(self, bytes_max: int) -> None:
-        """Put a quota into force."""
+        """Set the quota."""
         if self.bytes_max not in (0, bytes_max) or self.inherited_bytes <= bytes_max:
             self.inherited_bytes = 0
         self.bytes_max = bytes_max
@@ -61,8 +61,8 @@ class Quota:
         if not self.has_room(growth):
             self._refused_bytes = growth
             raise StoreFull(
-                f"the store is full: it has {self.used_bytes:,} of {self.bytes_max:,} bytes, and this needs {growth:,} more;"
-                " nothing was changed; delete keys, revoke leases, or raise limits.store_bytes_max on all nodes"
+                f"the store is full: it has {self.used_bytes:,} of {self.bytes_max:,} bytes, and this needs {growth:,}"
+                " more; nothing was changed; delete keys, revoke leases, or raise limits.store_bytes_max on all nodes"
             )
 
     def warning(self) -> str:

@@ -42,7 +42,10 @@ DESCRIBERS: Mapping[str, Callable[[bytes], str]] = {
     featurelevel.MACHINE: featurelevel.describe,
     handover.MACHINE: handover.describe,
 }
-"""For each built-in machine, for the feature level and for a handover, the function that describes one of its commands on one line; never raises."""
+"""The functions that describe a command on one line, by machine; they never raise.
+
+They cover the built-in machines, the feature level and the handover.
+"""
 
 
 def mount(
@@ -74,10 +77,7 @@ def builtin_machines(
 ) -> dict[str, StateMachine]:
     """Return the built-in state machines by name, empty.
 
-    Parameters
-    ----------
-    key_bytes_max, value_bytes_max, history_bytes_max, store_bytes_max
-        Limits of the key-value store. The last one includes the catalog.
+    The arguments are the limits of the key-value store. `store_bytes_max` includes the catalog.
     """
     store = KeyValueStore(
         key_bytes_max=key_bytes_max,
@@ -99,14 +99,8 @@ def configured_machines(
 ) -> dict[str, StateMachine]:
     """Return a new state machine of each class that `config.machines` names, by name.
 
-    Parameters
-    ----------
-    config
-        The configuration.
-    taken
-        Names that are already in use.
-    warn
-        Called with a line for each mistake that does not keep a machine from starting; see `user.loadcheck`.
+    `taken` has the names that are in use. `warn` gets a line for each mistake that does not keep a machine from
+    starting; see `user.loadcheck`.
 
     Raises
     ------

@@ -38,11 +38,8 @@ class Session(msgspec.Struct, array_like=True, gc=False):
 class SessionTable:
     """All client sessions.
 
-    Parameters
-    ----------
-    answers_bytes_max
-        Limit for the size of all kept answers. When it is exceeded, the least recently used sessions are removed, but
-        never the one whose answers have just been added.
+    When the kept answers exceed `answers_bytes_max`, the least recently used sessions are removed, but never the one
+    whose answers have just been added.
     """
 
     def __init__(self, answers_bytes_max: int = KEPT_BYTES_MAX) -> None:

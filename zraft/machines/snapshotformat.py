@@ -4,12 +4,12 @@ A snapshot is a sequence of records, each a 32-bit big-endian length and a paylo
 
     a SnapshotHead
     sessions, 256 to a record, least recently used first; an empty record
-    from feature level 5 on: the level and the editions in force, like a machine; at levels 1 to 4 they are sorted with these
+    from feature level 5 on: the level and the enabled schemas, like a machine (at levels 1 to 4: sorted among them)
     for each machine, by name: its name, its chunks unchanged, an empty record
     an empty record
 
-So `read_snapshot` gives each machine exactly the chunks that its `snapshot` returned, however the stream was cut in transit.
-Empty chunks are left out.
+So `read_snapshot` gives each machine exactly the chunks that its `snapshot` returned, however the stream was cut in
+transit. Empty chunks are left out.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -98,7 +98,8 @@ def read_snapshot(
 ) -> tuple[SnapshotHead, list[Session], int]:
     """Restore every machine from the stream and return the rest: head, sessions and feature level.
 
-    A machine that the stream lacks becomes empty. `own` gets the editions in force, and raises `ConfigError` if it lacks any.
+    A machine that the stream lacks becomes empty. `own` gets the enabled schemas, and raises `ConfigError` if
+    it lacks any.
     """
     records = _Records(chunks)
     own.replace({})
@@ -168,12 +169,7 @@ def _count_nothing(number: int, chunk: bytes) -> int:
 def contents(chunks: Iterable[bytes], counters: Mapping[str, Callable[[int, bytes], int]]) -> Contents:
     """Return a summary of a snapshot, mounted machines or not; raises `StorageError` as `read_snapshot` does.
 
-    Parameters
-    ----------
-    chunks
-        The data of the snapshot.
-    counters
-        For some machines, a function that counts the records in one chunk of their state, given its number from 0.
+    For some machines, `counters` has a function that counts the records in a chunk, given its number from 0.
     """
     records = _Records(chunks)
     try:

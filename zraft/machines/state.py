@@ -4,15 +4,16 @@
 and the batch is newer than the session's newest one (thesis §6.3). If the newest batch comes again, the client gets the
 same answers again. An older batch is never applied, and its answers are no longer known.
 
-Applying and answering are `zraft.machines.work.Work`: they can pause between commands, and the key-value store also within one.
-From feature level 3 on, a batch ends early once it has taken its share of work or of room for answers. The client sends the
-other commands again, after those of other clients.
+Applying and answering are `zraft.machines.work.Work`: they can pause between commands, and the key-value store also
+within one. From feature level 3 on, a batch ends early once it has taken its share of work or of room for answers. The
+client sends the other commands again, after those of other clients.
 
 All nodes decide alike: the session table and its limits change only with log entries, and are part of the snapshot.
 Session 0 belongs to the cluster itself and is not in the table; see `zraft.machines.machine.Proactive`.
 
-From feature level 5 on, all nodes refuse the commands for a machine that is not in force (`user.versions`). Below it, a node that finds
-a command for a machine that it does not have stops. If it skipped the command, its state would differ from that of the others.
+From feature level 5 on, all nodes refuse the commands for a machine that is not enabled (`user.versions`). Below it, a
+node that finds a command for a machine that it does not have stops. If it skipped the command, its state would differ
+from that of the others.
 """
 
 import sys
@@ -84,7 +85,7 @@ OWN_SESSION = 0
 REPLY_BYTES_MAX = 1 << 20
 """Once the answers in a reply reach this size, the remaining queries are deferred: the client sends them again."""
 EFFORT_MAX = 200_000
-"""Once the commands of a batch have had so much `KeyValueStore.effort`, the others are deferred: after about half a second."""
+"""The `KeyValueStore.effort` after which the rest of a batch is deferred: about half a second."""
 _DONE = bytes([Answer.DONE])
 _INVALID = bytes([Answer.INVALID])
 _DEFERRED = bytes([Answer.DEFERRED])
@@ -112,19 +113,11 @@ _NOTHING = Result(Outcome.DONE)
 class Machines:
     """The replicated state of one node.
 
-    Parameters
-    ----------
-    machines
-        All state machines by name; the same on every node.
-    ttl_ms, count_max
-        The configured time to live and number of sessions. The node only proposes them while it leads. The limits in
-        force come from the log.
-    answers_bytes_max
-        See `SessionTable`.
-    on_failure
-        Called with the machine's name and the exception for each one that is not an InvalidRequest; for the node's log.
-    watch
-        Times the calls of machines.
+    `machines` must be the same on every node. `ttl_ms` and `count_max` are the configured limits of sessions, which the
+    node only proposes while it leads; those in effect come from the log. For `answers_bytes_max`, see `SessionTable`.
+
+    `on_failure` gets the machine's name and each exception that is not an InvalidRequest, for the node's log. `watch`
+    times the calls of machines.
     """
 
     def __init__(
@@ -139,7 +132,7 @@ class Machines:
     ) -> None:
         self._machines = dict(machines)
         self.own = OwnMachines(machines)
-        """The users' machines, and what of them is in force."""
+        """The users' machines, and their enabled schemas."""
         self._all_observers = {name: each for name, each in sorted(machines.items()) if isinstance(each, Observer)}
         """The machines that follow elections and membership changes, ordered by name."""
         self._proactive = {name: each for name, each in sorted(machines.items()) if isinstance(each, Proactive)}
@@ -195,12 +188,7 @@ class Machines:
     def applying(self, entry: Entry, *, batch: Batch | None = None) -> Work[Result]:
         """Apply the next committed entry. Until that is done, the state must not be read; it may be restored.
 
-        Parameters
-        ----------
-        entry
-            The entry that follows the last one applied.
-        batch
-            The decoded data of a COMMAND entry, if the caller has it already.
+        `batch` is the decoded data of a COMMAND entry, if the caller has it already.
 
         Raises
         ------
@@ -364,7 +352,10 @@ class Machines:
         return results is not None
 
     def _apply_next(self, batch: Batch, at: Applied, answers: "_Answers") -> Work[bytes]:
-        """Return the answer that follows `answers`, which may grow before; the same on every node, even if the machine raises."""
+        """Apply the next command of a batch, and return the answer that follows `answers`, which may grow meanwhile.
+
+        The answer is the same on every node, even if the machine raises.
+        """
         store = self._pausing.get(batch.machine)
         try:
             try:
@@ -419,7 +410,8 @@ class Machines:
         if len(answer) <= ANSWER_BYTES_MAX or answer[0] != Answer.DONE:
             return answer[:ANSWER_BYTES_MAX]
         error = AnswerTooLong(
-            f"it was carried out, but the answer of the machine {name} has {len(answer):,} bytes; {ANSWER_BYTES_MAX:,} at most"
+            f"it was carried out, but the answer of the machine {name} has {len(answer):,} bytes;"
+            f" {ANSWER_BYTES_MAX:,} at most"
         )
         if self._on_failure is not None:
             self._on_failure(name, error)
@@ -451,7 +443,7 @@ class Machines:
         return Result(Outcome.DONE, entry.index)
 
     def session_change(self, closes: int = 0, key: Key | None = None) -> SessionChange:
-        """Return the change that this node proposes as leader: end session `closes`, or for 0 register a new one of `key`."""
+        """Return the session change to propose as leader: end session `closes`, or for 0 register one for `key`."""
         if key is None:
             return SessionChange(closes, self._ttl_ms, self._count_max)
         return OwnedSessionChange(closes, self._ttl_ms, self._count_max, key.public)
@@ -493,11 +485,11 @@ class Machines:
 
     @property
     def proactive(self) -> Iterable[str]:
-        """Names of the machines that may have errands."""
+        """Names of the machines that may have scheduled commands."""
         return [name for name in self._proactive if self.has_begun(name)]
 
     def next_scheduled(self, name: str, random: Random) -> ScheduledCommand | None:
-        """Return the next errand of a proactive machine; None if it has none or fails."""
+        """Return the next scheduled command of a proactive machine; None if it has none or fails."""
         try:
             return failures.check_scheduled(self._proactive[name].errand(random))
         except BaseException as error:  # noqa: BLE001 - otherwise it would stop every leader in turn
@@ -588,17 +580,11 @@ class Machines:
     def leap(self, last: EntryId, membership: Membership, *, keeps_sessions: bool) -> None:
         """Skip ahead to `last`, which no earlier log can have reached, and start a new membership.
 
-        A recovered cluster may have lost entries. The numbers assigned in those entries must not be assigned again.
-        Revisions continue at the new index. The numbers of a user's machine are unknown, so they leap as far as the term.
+        A recovered cluster may have lost entries. The numbers assigned in those entries must not be assigned
+        again. Revisions continue at the new index. The numbers of a user's machine are unknown, so they leap as
+        far as the term.
 
-        Parameters
-        ----------
-        last
-            The entry to skip to: after the last one applied, in a later term.
-        membership
-            The membership from here on.
-        keeps_sessions
-            Whether existing client sessions stay valid.
+        `last` must be after the last applied entry, and in a later term.
         """
         assert last.index > self.index and last.term > self.term, f"no leap: {last} after {self.index}@{self.term}"
         revisions, by = self._revisions(), last.term - self.term
@@ -629,7 +615,10 @@ class _Answers:
 def answer_all(
     answering: Callable[[bytes], Work[bytes]], queries: list[bytes], is_late: Callable[[], bool]
 ) -> Work[Result]:
-    """Answer the queries of one request in order, at least one; defer the rest after `REPLY_BYTES_MAX`, or once `is_late`."""
+    """Answer the queries of one request in order, at least one.
+
+    The rest is deferred after `REPLY_BYTES_MAX`, or once `is_late` returns True.
+    """
     answers: list[bytes] = []
     size = 0
     for query in queries:
@@ -646,8 +635,8 @@ def _apply_whole(
 ) -> bytes:
     """Call a machine that cannot pause, with the same room for recursion on every node, and return the result.
 
-    As long as `goes_on` allows it, a plain result is added to `answers` instead, and the next command follows at once. For a
-    short command, that saves more time than it takes itself.
+    As long as `goes_on` allows it, a plain result is added to `answers` instead, and the next command follows at once.
+    For a short command, that saves more time than it takes itself.
     """
     given, last = answers.given, len(commands) - 1
     limit, room = sys.getrecursionlimit(), failures.stack_depth() + failures.FRAMES_MAX - 1
@@ -666,6 +655,6 @@ def _apply_whole(
 
 def _no_memory(at: Applied, machine: str, what: str) -> ZraftError:
     return ZraftError(
-        f"entry {at.index} of the log: the state machine {machine!r} had not the memory for {what}; this node stops rather than"
-        " differ from the others: give it more, and start it again"
+        f"entry {at.index} of the log: the state machine {machine!r} had not the memory for {what};"
+        " this node stops rather than differ from the others: give it more, and start it again"
     )

@@ -1,4 +1,4 @@
-"""What happens in a cluster as lines that are printed once: those of the screen, the output of scripts, and that it is ready.
+"""Reports a cluster as lines that are printed once: the screen's timeline, the output of scripts, and readiness.
 
 The screen rewrites its lines as it learns more. A printed line cannot be taken back, so each one waits a moment first.
 """
@@ -33,12 +33,7 @@ EVENTS_MAX = 2_000
 class Chronicle:
     """Turns events into lines. No I/O.
 
-    Parameters
-    ----------
-    nodes
-        The nodes that are watched.
-    began_ms
-        When the monitor was started, by the clock of `add` and `take`.
+    `began_ms` is when the monitor was started, by the clock of `add` and `take`.
     """
 
     def __init__(self, nodes: Sequence[NodeId], began_ms: float) -> None:

@@ -1,4 +1,4 @@
-"""Notices that a configuration file defines another cluster now, as after ``zraft cluster up --fresh``; or its name does."""
+"""Notices that a configuration file or a DNS name leads to another cluster, as after ``zraft cluster up --fresh``."""
 
 import os
 

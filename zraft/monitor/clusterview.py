@@ -34,10 +34,7 @@ class ClusterView:
     * it is the first known leader of its term,
     * its events still arrive.
 
-    Parameters
-    ----------
-    nodes
-        Names of the nodes, in the order of the rows; events of other nodes are ignored.
+    `nodes` gives the order of the rows; events of other nodes are ignored.
     """
 
     def __init__(self, nodes: Iterable[NodeId]) -> None:

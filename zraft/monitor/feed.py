@@ -97,17 +97,10 @@ class ScreenFeed(Protocol):
 
 
 class LiveFeed:
-    """The events of a running cluster, from its nodes and from the supervisor on this machine.
+    """The events of a running cluster, from its nodes and from the supervisor on this host.
 
-    Parameters
-    ----------
-    config
-        The endpoints of the nodes.
-    nodes
-        The nodes to watch. Those that join later are watched too.
-    warn
-        Told once that another cluster answers, which the configuration does not describe. Without it, `take` raises
-        `ClusterReplaced`.
+    Nodes that join later are watched too. `warn` is told once if a cluster answers that the configuration does not
+    describe; without it, `take` raises `ClusterReplaced`.
     """
 
     def __init__(self, config: Config, nodes: Sequence[NodeId], warn: Callable[[str], None] | None = None) -> None:

@@ -81,14 +81,9 @@ class _Kept:
 class MonitorModel:
     """Collects events, and makes scenes of them.
 
-    Parameters
-    ----------
-    nodes
-        The nodes to show, in order.
-    only
-        Show only these nodes; empty for all. The verdict always is on the whole cluster.
-    counts_silence
-        Whether a node that says nothing for some seconds is down. That is not so for recorded events, which lack the status of each second.
+    `only`, unless empty, limits the nodes that are shown; the verdict is always on the whole cluster. With
+    `counts_silence`, a node that is silent for some seconds counts as down. That is wrong for recorded events, which
+    lack the periodic status.
     """
 
     def __init__(self, nodes: Iterable[NodeId], *, only: Iterable[NodeId] = (), counts_silence: bool = True) -> None:
@@ -105,7 +100,7 @@ class MonitorModel:
         self._processes_at: dict[NodeId, int] = {}
         """When the supervisor has recorded that, in milliseconds since 1970."""
         self._gone: dict[NodeId, NodeId] = {}
-        """Nodes whose connection has broken, until they say something; each with the node that has its address, if any."""
+        """Disconnected nodes, until their next event; each with the node that now has its address, if any."""
         self._events = _Kept()
         self._votes = _Kept()
         self._happened: list[Happening] | None = None

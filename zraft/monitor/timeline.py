@@ -1,7 +1,7 @@
 """What happened to a cluster: one line for each thing that people want to know, from the many events of its nodes.
 
-An election makes thirty events on five nodes, and is one line here: who leads, who voted for it, and what became of the leader before. Lines
-that would repeat themselves are folded into one.
+An election makes thirty events on five nodes, and is one line here: who leads, who voted for it, and what became of the
+leader before. Lines that would repeat themselves are folded into one.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -58,12 +58,7 @@ def is_relevant(event: Event) -> bool:
 def happenings(events: Iterable[Event], *, folds: bool = True) -> list[Happening]:
     """Return what happened, oldest first.
 
-    Parameters
-    ----------
-    events
-        What nodes and supervisor have recorded, in any order.
-    folds
-        Whether to fold lines that repeat themselves. Lines that are printed cannot be taken back for that.
+    `events` may be in any order. `folds` merges repeated lines, which is impossible once they are printed.
     """
     ordered = sorted(events, key=lambda event: event.wall_ms)
     supervised = {event.node for event in ordered if event.kind == "process"}
@@ -240,7 +235,8 @@ def _of_node(event: Event, is_supervised: bool) -> Happening | None:
 def _split_restarts(events: Sequence[Event], *, looks_ahead: bool) -> tuple[list[Happening], list[Event]]:
     """Return one line for each planned restart, and the events that belong to none.
 
-    The supervisor marks the restarts that it was asked for. With `looks_ahead`, a clean stop that a start follows is a restart too.
+    The supervisor marks the restarts that it was asked for. With `looks_ahead`, a clean stop that a start follows is
+    a restart too.
     """
     stops: dict[NodeId, list[Event]] = {}
     restarts: list[list[Event]] = []
@@ -326,7 +322,7 @@ def _of_process(event: Event, what: str, reason: str) -> Happening | None:
 
 
 def _fold(lines: Sequence[Happening]) -> list[Happening]:
-    """Fold the failures of a leader script that fails on one node after the other, and the crashes of a node that ends again and again."""
+    """Merge repeated lines: a leader script that fails on one node after another, and a node in a crash loop."""
     folded: list[Happening] = []
     for (kind, _), group in groupby(lines, key=_what_repeats):
         together = list(group)

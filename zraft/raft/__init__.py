@@ -1,8 +1,8 @@
 """Raft, explained through the code that implements it. No previous knowledge is needed.
 
-Several machines keep one list of entries, the *log*. All of them must hold the same entries in the same order. Any
-machine may crash and restart, and messages may be lost, duplicated, delayed or reordered. Each machine applies the
-entries in order to its own state. So all machines have the same state, and the cluster works as long as more than half
+Several hosts keep one list of entries, the *log*. All of them must hold the same entries in the same order. Any
+host may crash and restart, and messages may be lost, duplicated, delayed or reordered. Each host applies the
+entries in order to its own state. So all hosts have the same state, and the cluster works as long as more than half
 of them work. Raft reaches this with one idea: elect a leader, and let it alone decide what comes next. All other rules
 ensure two things: at most one leader is accepted at a time, and a new leader holds everything that earlier leaders have
 committed.
@@ -201,7 +201,7 @@ committed or not (`membership`). If a change simply replaced the voters, some no
 voters while others already counted majorities of the new ones. Two such majorities need not share a node, so there
 could be two leaders in one term.
 
-Therefore a change passes through a *joint* membership. While it is in force, every election and every commit needs a
+Therefore a change passes through a *joint* membership. While it is in effect, every election and every commit needs a
 majority of the old voters *and* a majority of the new voters (paper §6, `membership`, `quorum`). The leader appends the
 new membership alone only after the joint one is committed. A leader elected in between finds the joint membership in
 its log and completes the change (`Reconfiguration.committed`).
@@ -237,7 +237,7 @@ Snapshots
 A log that is never shortened grows without limit, and each start replays all of it. The state that results from the
 applied entries is shorter. So each node independently writes its state to a *snapshot* from time to time, and removes
 the entries that the snapshot covers (paper §7, `snapshots`, `Log.compact`). The snapshot names its last entry, so that
-the next entries can be matched with it. It also contains the membership in force at that entry, which may be a joint
+the next entries can be matched with it. It also contains the membership in effect at that entry, which may be a joint
 one. Two snapshots are kept, and the log from the end of the older one.
 
 If a follower needs entries that the leader's log no longer has, the leader sends its newest snapshot, in pieces. Each
@@ -275,9 +275,10 @@ keeps its promises without the entries. It judges candidates by the log that it 
 With each answer to a heartbeat it tells its leader from which index on it needs the entries again
 (`State.lacks_entries`, `Reconfiguration.entries_lost`).
 
-A disk that is rolled back as a whole cannot detect that. But the leader knows what the node has acknowledged, and names the last
-such entry in each heartbeat. A node that lacks it records it in the same place (`Raft.rolled_back`). Until that heartbeat the
-node is a voter that has forgotten its promises: if the leader fails first, an acknowledged entry can be lost.
+A disk that is rolled back as a whole cannot detect that. But the leader knows what the node has acknowledged, and
+names the last such entry in each heartbeat. A node that lacks it records it in the same place (`Raft.rolled_back`).
+Until that heartbeat the node is a voter that has forgotten its promises: if the leader fails first, an acknowledged
+entry can be lost.
 
 A copy of a disk has the same `disk_id`. Copies are told apart by their addresses (`moves`).
 

@@ -125,18 +125,8 @@ class Voter(State):
 class Raft(Voter):
     """One node of a Raft cluster, without any I/O.
 
-    Parameters
-    ----------
-    settings
-        The settings of this node.
-    recovered
-        What recovery found on disk.
-    bootstrap
-        The membership with which the cluster began.
-    random
-        A seeded random generator for this node.
-    now
-        The time, in milliseconds of a clock that never jumps.
+    `recovered` is what was found on disk, and `bootstrap` the membership with which the cluster began. `random` is
+    seeded for this node. `now` is in milliseconds of a clock that never jumps.
     """
 
     def __init__(
@@ -338,7 +328,7 @@ class Raft(Voter):
         return False
 
     def change_membership(self, change: Change, now: float) -> EntryId:
-        """Begin a membership change as leader; return the entry that brings it into force (paper §6).
+        """Begin a membership change as leader; return the entry that puts it into effect (paper §6).
 
         Raises
         ------

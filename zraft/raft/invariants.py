@@ -55,7 +55,7 @@ def check(raft: Raft) -> None:
     if log.uncommitted_bytes < 0:
         _broken("the amount of uncommitted data is not negative", raft)
     if raft.memberships.changed_at > log.last_index:
-        _broken("the membership in force is in the log", raft)
+        _broken("the current membership is in the log", raft)
     if isinstance(role, Leader):
         _check_leader(raft, role)
     elif role.leader == raft.id:

@@ -73,7 +73,7 @@ class Leader:
 
     @property
     def time_ms(self) -> int:
-        """Cluster time: continues from the log or the last heartbeat, and counts only periods in which a quorum answered."""
+        """Cluster time: continues from the log or the last heartbeat, and advances only while a quorum answers."""
         own = self.rounds.confirmed_sent_at - self.timer_from
         return max(self.state.log.last_time_ms, self._time_base_ms + int(own))
 

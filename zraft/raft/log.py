@@ -21,12 +21,8 @@ from zraft.raft.types import ENTRY_BYTES, Entry, EntryId, EntryKind, HardState, 
 class Log:
     """A node's log (paper §5.3).
 
-    Parameters
-    ----------
-    entries
-        The durable entries that recovery found, without a gap.
-    base, base_time_ms
-        The entry right before the first one, and its cluster time; (0, 0) unless a snapshot covers a prefix.
+    It begins with the durable `entries` that recovery found, which have no gap. `base` is the entry right before them,
+    (0, 0) unless a snapshot covers a prefix, and `base_time_ms` is its cluster time.
     """
 
     def __init__(self, entries: Sequence[Entry] = (), base: EntryId | None = None, base_time_ms: int = 0) -> None:
@@ -225,10 +221,7 @@ class Writes:
     The node continues to work during a write. So entries that are being written may be truncated, and others may take
     their places, before the disk reports the write. `reported` accounts for that.
 
-    Parameters
-    ----------
-    durable
-        The term and vote that recovery found.
+    `durable` has the term and vote that recovery found.
     """
 
     def __init__(self, durable: HardState) -> None:

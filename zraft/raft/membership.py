@@ -1,8 +1,8 @@
-"""The membership in force at a node, and the memberships that a requested change leads to (paper §6).
+"""The membership in effect at a node, and the memberships that a requested change leads to (paper §6).
 
 "A server always uses the latest configuration in its log, regardless of whether the entry is committed." So a
-membership is in force as soon as its entry is appended. If the entry is truncated, the previous membership is in force
-again.
+membership is in effect as soon as its entry is appended. If the entry is truncated, the previous membership is
+in effect again.
 
 A change of voters passes through a *joint* membership, in which every decision needs a majority of the old voters and a
 majority of the new ones. So two disjoint majorities can never decide, even if nodes use different memberships.
@@ -30,13 +30,13 @@ class Memberships:
 
     The first one is that with which the cluster began, or that of a snapshot (paper §7).
 
-    Invariants: there is at least one; indices increase; the last one is in force.
+    Invariants: there is at least one; indices increase; the last one is in effect.
     """
 
     def __init__(self, first: Membership, index: Index = 0) -> None:
         self._known: list[tuple[Index, Membership]] = [(index, first)]
         self.current = first
-        """The membership in force."""
+        """The current membership: the newest in the log."""
         self.changed_at: Index = index
         """Index of its entry; 0 for the one that the cluster began with; for one from a snapshot, the snapshot's
         end."""
@@ -55,11 +55,11 @@ class Memberships:
         self.changed_at, self.current = self._known[-1]
 
     def at(self, index: Index) -> Membership:
-        """Return the membership in force at `index`, which must not be compacted."""
+        """Return the membership in effect at `index`, which must not be compacted."""
         return next(known for changed_at, known in reversed(self._known) if changed_at <= index)
 
     def compacted(self, index: Index) -> None:
-        """Remove the memberships that were no longer in force at `index`."""
+        """Remove the memberships that were no longer in effect at `index`."""
         while len(self._known) > 1 and self._known[1][0] <= index:
             del self._known[0]
 
@@ -80,7 +80,7 @@ class Memberships:
         return any(before is None or _roles(known) != _roles(before) for _, known in newest)
 
     def others(self, commit_index: Index) -> Iterator[Membership]:
-        """Yield what may be in force again: the newest committed membership, and all later ones but the current one."""
+        """Yield the memberships that a truncation may restore: from the newest committed one, without the current."""
         for index, known in reversed(self._known):
             if known is not self.current:
                 yield known

@@ -97,8 +97,10 @@ class AppendEntriesResponse(msgspec.Struct, frozen=True, array_like=True):
     """On success, the last index that is equal to the leader's log and durable here. On refusal, the `prev.index` that
     does *not* match."""
     hint: EntryId
-    """On success, the entry at `match_index`. On refusal, the follower's last entry that could still match the leader's log
-    (paper §5.3)."""
+    """On success, the entry at `match_index`.
+
+    On refusal, the follower's last entry that could still match the leader's log (paper §5.3).
+    """
     disk_id: str
 
 
@@ -112,11 +114,14 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
     round: Index
     """Number of the heartbeat round; increases within a term."""
     required: Schemas | None = None
-    """The users' machines in force, for a receiver that lacks some of them. It cannot take part, and says so."""
+    """The enabled schemas of users' machines, for a receiver that lacks some. It cannot take part, and says so."""
     time_ms: Index = 0
     """Cluster time. The next leader continues from it, so an idle period since the last entry is not lost."""
     promised: EntryId | None = None
-    """The last entry that the receiver has acknowledged to this leader. If its log lacks that, its disk was rolled back."""
+    """The last entry that the receiver has acknowledged to this leader.
+
+    If its log lacks that, its disk was rolled back.
+    """
     promised_by: str = ""
     """The data directory that has done so. A blank one has promised nothing."""
 

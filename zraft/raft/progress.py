@@ -14,7 +14,10 @@ from zraft.raft.messages import CHUNK_BYTES_MAX
 from zraft.raft.types import EntryId, Index, Schemas, Snapshot
 
 SLOW_BYTES_PER_MS = 50
-"""The speed of a slow network, 0.4 Mbit/s. Heartbeats overtake a long message there, so their answers do not show it lost."""
+"""The speed of a slow network, 0.4 Mbit/s.
+
+Heartbeats overtake a long message there, so their answers do not show it lost.
+"""
 _DOUBLINGS_MAX = 3
 
 
@@ -41,7 +44,7 @@ class Progress:
         self.match_index: Index = 0
         """Highest index known to be durable there and equal to ours; never decreases within a term."""
         self.promised: EntryId | None = None
-        """The last entry that it has acknowledged to this leader. It stays if the follower turns out to have lost it."""
+        """The last entry that the follower has acknowledged to this leader, even if it turns out to have lost it."""
         self.next_index: Index = next_index
         """Next index to send."""
         self.inflight: deque[Index] = deque()

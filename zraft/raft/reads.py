@@ -84,10 +84,7 @@ class ForwardedReads:
     a follower waits, no read would ever be confirmed. The leader confirms an attempt only after everything that arrived
     before it. So an answer confirms the reads that were first part of this attempt or an earlier one, and no others.
 
-    Parameters
-    ----------
-    random
-        Provides the number of the first attempt; each later attempt adds one.
+    `random` provides the number of the first attempt; each later attempt adds one.
     """
 
     def __init__(self, random: Random) -> None:

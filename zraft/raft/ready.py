@@ -11,8 +11,9 @@ class Note(msgspec.Struct, frozen=True):
 
     kind: str
     """pre_vote_requested, vote_requested, vote_granted, vote_refused, majority_won, candidacy_lost, term_update,
-    outdated_term, leader_reset, round_lost, data_lost, data_back, entries_lost, rolled_back, refilled, disk_stalled, strange,
-    moving, transfer, told_to_stand, membership, membership_change, snapshot_sent or snapshot_installed."""
+    outdated_term, leader_reset, round_lost, data_lost, data_back, entries_lost, rolled_back, refilled, disk_stalled,
+    strange, moving, transfer, told_to_stand, membership, membership_change, snapshot_sent or snapshot_installed.
+    """
     data: dict[str, int | str | bool | tuple[NodeId, ...] | None]
     """The values of the event, by name."""
 
@@ -60,7 +61,10 @@ class Write(msgspec.Struct, frozen=True):
     """The log now begins right after the end of this snapshot, which is durable. Earlier entries are no longer needed.
     If the log on disk ends before that point, all of it is removed."""
     lost: EntryId | None = None
-    """An entry that this node has acknowledged, and that its log lacks; for `Recovered.acknowledged`. It comes with a `hard_state`."""
+    """An entry that this node has acknowledged, and that its log lacks; for `Recovered.acknowledged`.
+
+    It comes with a `hard_state`.
+    """
 
     @property
     def touches_disk(self) -> bool:

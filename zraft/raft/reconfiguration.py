@@ -1,6 +1,6 @@
 """The leader's work on the membership: registers nodes, adds learners, promotes them, and completes changes.
 
-A change is in force at this node as soon as it is appended, committed or not (`membership`). The current leader
+A change is in effect at this node as soon as it is appended, committed or not (`membership`). The current leader
 completes it, even if an earlier leader began it. So this module stores nothing that a new leader could not find in its
 log. The exception is the progress of learners, which each leader measures itself.
 """
@@ -43,14 +43,8 @@ class _Departure(NamedTuple):
 class Reconfiguration:
     """The members, as the leader of one term sees them.
 
-    Parameters
-    ----------
-    state
-        The state of this node.
-    append
-        Appends an entry to the leader's log.
-    met
-        The data directories from which the voters answered the candidate.
+    `append` appends an entry to the leader's log. `met` has the data directories from which the voters
+    answered the candidate.
     """
 
     def __init__(self, state: State, append: Callable[[EntryKind, bytes], EntryId], met: dict[NodeId, str]) -> None:
@@ -77,11 +71,11 @@ class Reconfiguration:
 
     @property
     def current(self) -> Membership:
-        """The membership in force."""
+        """The current membership."""
         return self._state.memberships.current
 
     def counts(self, peer: NodeId) -> bool:
-        """Return whether `peer` gets entries and its answers count: its data directory is registered, and it is not moving."""
+        """Return whether `peer` gets entries and counts: its data directory is registered, and it is not moving."""
         current = self._state.memberships.current
         if current.moves and peer in moves.moving(current):
             return False
@@ -151,7 +145,7 @@ class Reconfiguration:
     # -- changes -------------------------------------------------------------------------------------------------------
 
     def change(self, change: Change, first_own_index: Index) -> EntryId:
-        """Begin a change of membership, and return the entry that brings it into force.
+        """Begin a change of membership, and return the entry that puts it into effect.
 
         Raises
         ------
@@ -183,7 +177,10 @@ class Reconfiguration:
     def move(
         self, node: NodeId, to: Endpoints, old: Iterable[Endpoints], first_own_index: Index, *, is_ordered: bool
     ) -> None:
-        """Begin to move a member to another address; see `moves`. Raises `Refused` unless the other voters can store that."""
+        """Begin to move a member to another address; see `moves`.
+
+        Raises `Refused` unless the other voters can store that.
+        """
         self._check_free(first_own_index)
         state, voters = self._state, self.current.voters
         others = [each for each in voters if each != node and (each == state.id or self.answers(each))]

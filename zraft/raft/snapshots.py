@@ -13,13 +13,7 @@ KEPT = 2
 
 
 class Snapshots:
-    """The kept snapshots, and the one being received.
-
-    Parameters
-    ----------
-    kept
-        The snapshots on disk, oldest first.
-    """
+    """The snapshots on disk, oldest first, and the one being received."""
 
     def __init__(self, kept: tuple[Snapshot, ...]) -> None:
         self.kept = list(kept)

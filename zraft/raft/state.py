@@ -67,7 +67,10 @@ class Settings(msgspec.Struct, frozen=True):
     wall_ms_at_zero: int = 0
     """Wall-clock time at `now` = 0, in milliseconds since 1970; only for information."""
     first_sooner: int = 1
-    """How many times shorter the election timeout is in a new cluster. It never had a leader, so there is none whose messages may be late."""
+    """How many times shorter the election timeout is in a new cluster.
+
+    It never had a leader, so there is none whose messages may be late.
+    """
     endpoints: Endpoints | None = None
     """Where this process is, by its configuration. None where addresses are only hints."""
     is_joined_host: bool = False
@@ -120,11 +123,17 @@ class State(ABC):
     """
 
     differs = False
-    """Set by the caller: this node's state is not that of the majority, so other nodes should lead, as with `reluctant`."""
+    """Whether this node's state differs from the majority's; set by the caller.
+
+    Other nodes should lead then, as with `reluctant`.
+    """
     abstains = False
     """Whether this node takes no part in elections, for a reason outside the protocol; see `Raft.abstain`."""
     is_ordered_here = False
-    """Set by the caller: the operator has said that this process is the member, although the log has another address."""
+    """Whether the operator has declared this process the member, although the log has another address.
+
+    Set by the caller.
+    """
 
     lacks_any: Callable[[Schemas, Schemas], bool] = staticmethod(lambda offered, required: False)
     """Set by the caller: judges whether a node's machines lack something of `required_machines`."""
@@ -244,12 +253,11 @@ class State(ABC):
     def may_stand(self) -> bool:
         """Whether this node may stand for election.
 
-        The node must hold all entries that it has acknowledged, and be where the others look for it.
-        If its log is empty, it must have a vote. If not, it
-        must have a vote *under its present data directory*, in a membership that is in force or may be in force again.
-        Under another directory it may have made promises that it does not know. So a node that an uncommitted change
-        removes may stand. The others may need its log to continue (thesis §4.2.2), although its own vote does not count
-        then.
+        The node must hold all entries that it has acknowledged, and be where the others look for it. If its log is
+        empty, it must have a vote. If not, it must have a vote *under its present data directory*, in a membership that
+        is in effect or may be in effect again. Under another directory it may have made promises that it does not know.
+        So a node that an uncommitted change removes may stand. The others may need its log to continue (thesis §4.2.2),
+        although its own vote does not count then.
         """
         if self.lacks_entries or self.waits_for_move:
             return False

@@ -34,13 +34,7 @@ class Transfer(msgspec.Struct):
 
 
 class LeadershipTransfer:
-    """Decides when the leader transfers leadership, and to which node.
-
-    Parameters
-    ----------
-    state, reconfiguration
-        Those of the leader.
-    """
+    """Decides when the leader transfers leadership, and to which node."""
 
     def __init__(self, state: State, reconfiguration: Reconfiguration) -> None:
         self._state = state
@@ -113,7 +107,10 @@ class LeadershipTransfer:
         if not reconfiguration.counts(target):
             return f"{target} has lost its data, or is not registered yet"
         if not reconfiguration.progress[target].priority:
-            return f"{target} may not lead: it has priority 0, as a node has after its leader script has failed, or if its state differs; see zraft status"
+            return (
+                f"{target} may not lead: it has priority 0, as a node has after its leader script has failed,"
+                " or if its state differs; see zraft status"
+            )
         if reconfiguration.progress[target].is_busy:
             return f"{target} is still cleaning up; wait until its script has ended"
         return "" if reconfiguration.answers(target) else f"{target} does not answer"

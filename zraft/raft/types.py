@@ -20,15 +20,18 @@ FEATURE_LEVEL = 7
 
 
 class Schema(msgspec.Struct, frozen=True, array_like=True):
-    """What the class of a user's state machine can do: on one node, or in force; see `machines.featurelevel`."""
+    """What the class of a user's state machine offers, on one node or as enabled; see `machines.featurelevel`."""
 
     version: Index = 1
     names: tuple[str, ...] = ()
-    """Its commands, arguments, fields and errors, in words, sorted. ``Record.field`` is a field of a class within it."""
+    """The class's commands, arguments, fields and errors, in words, sorted.
+
+    ``Record.field`` is a field of a class within it.
+    """
     details: tuple[str, ...] = ()
     """Further names, such as its subclasses. Nodes before version 0.11 would report them as a change of the class."""
     annotations: bytes = b""
-    """What its hints take; see `machines.replicated.narrowing`."""
+    """The types that the class's annotations accept; see `machines.replicated.narrowing`."""
     extras: tuple[str, ...] = ()
     """Further names, which nodes before version 0.12 would report so."""
 
@@ -134,7 +137,10 @@ class Order(msgspec.Struct, frozen=True):
     """The operator's word that a member has moved, as one host has it; see `moves.ordered`."""
 
     old: Endpoints | None
-    """Where this host's log had the member then. None for the node of this host, whose configuration has `to` as well."""
+    """The member's endpoints in this host's log when the order was given.
+
+    None for the node of this host, whose configuration has `to` as well.
+    """
     to: Endpoints
 
 
@@ -162,7 +168,10 @@ class Membership(msgspec.Struct, frozen=True):
     http: dict[NodeId, str] | msgspec.UnsetType = msgspec.UNSET
     """URLs of the gateways of these nodes. It is left out if there are none, since older versions do not know it."""
     barred: tuple[NodeId, ...] | msgspec.UnsetType = msgspec.UNSET
-    """Nodes that a request has removed, and that must not join by themselves; the oldest first. Left out like `http`."""
+    """Nodes that a request has removed, and that must not join by themselves; the oldest first.
+
+    Left out like `http`.
+    """
     moves: dict[NodeId, Move] | msgspec.UnsetType = msgspec.UNSET
     """The members that have moved to another address. Left out like `http`."""
 
@@ -185,7 +194,7 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True):
     time_ms: int
     """Cluster time of that entry."""
     membership: Membership
-    """The membership in force at that entry (paper §7)."""
+    """The membership in effect at that entry (paper §7)."""
     size: int
     """Number of bytes; at least 1."""
     sha256: bytes
@@ -203,7 +212,7 @@ class Recovered(msgspec.Struct, frozen=True):
     base_time_ms: int = 0
     """Cluster time of that entry."""
     membership: Membership | None = None
-    """The membership in force at `base`; None for the one that the cluster began with."""
+    """The membership in effect at `base`; None for the one that the cluster began with."""
     snapshots: tuple[Snapshot, ...] = ()
     """The kept snapshots, oldest first; the state machines have been restored from the last one."""
     acknowledged: EntryId = EntryId(0, 0)

@@ -2,7 +2,7 @@
 
 Nodes run the production code: the replica with its Raft core, the log, sessions, state machines and script scheduling.
 Only clock, network, disk and guard are simulated. Time is a heap of events, and all randomness comes from one seed. The
-same seed gives the same run, event by event, on any machine, so a seed is a complete bug report.
+same seed gives the same run, event by event, on any host, so a seed is a complete bug report.
 
 A simulation has two phases. In the safety phase, faults happen, and no invariant may be violated. In the liveness phase
 the faults have ended, and the cluster must make progress in time.
@@ -26,8 +26,8 @@ Reading order
 What is simulated
 =================
 
-An *event* is one item of the heap, such as a message that arrives, a sync that ends, a turn of an event loop, a fault or
-a step of a client. An item that has become obsolete, such as a timer that was reset, does not count.
+An *event* is one item of the heap, such as a message that arrives, a sync that ends, a turn of an event loop, a fault
+or a step of a client. An item that has become obsolete, such as a timer that was reset, does not count.
 
 A *node* has three actors with queues between them: the event loop, the disk thread and the guard. So a disk can stall
 while heartbeats continue, and scripts run while the loop hangs. Work takes no virtual time, so its budget is spent at
@@ -38,7 +38,7 @@ process ends before that, the write is interrupted at any operation. Bits can fl
 slot of the log covers. The log must then refuse to start, or start and know what it lacks (`Durable.replace_damaged`).
 Lost, misdirected and stale sectors are not simulated: the log can only refuse to start, or not notice them.
 
-A *suspended machine* stops with its disk and guard, while its clock continues, like CLOCK_BOOTTIME.
+A *suspended host* stops with its disk and guard, while its clock continues, like CLOCK_BOOTTIME.
 
 Not simulated are real sockets and their authentication, processes and their signals, and lack of memory. Tests with
 real processes cover them.

@@ -59,14 +59,7 @@ class Summary:
 def campaign(recipes: Iterable[Recipe], *, jobs: int, budget_s: float = float("inf")) -> Iterator[Finished]:
     """Run simulations, `jobs` at a time, and yield each with its report when it ends.
 
-    Parameters
-    ----------
-    recipes
-        The simulations. They start in this order, and may end in another.
-    jobs
-        Number of worker processes. With 1, all simulations run in this process.
-    budget_s
-        No simulation starts after so many seconds.
+    They start in order, and may end in another. With one job, all run in this process. None starts after `budget_s`.
 
     Raises
     ------
@@ -121,21 +114,13 @@ def _exit_on_interrupt() -> None:
 
 
 class Shrinker:
-    """Makes a failure smaller: removes kinds of faults, then time, then clients and nodes, as long as it stays the same.
+    """Shrinks a failing run while it fails the same way: removes kinds of faults, then time, then clients and nodes.
 
     It is the same failure if the same invariant is violated, or the same type of exception is raised. The seed never
     changes. As each kind of fault has its own random generator, the remaining faults happen almost as before.
 
-    Parameters
-    ----------
-    recipe
-        The simulation that fails.
-    report
-        Its report.
-    attempt
-        Runs a plan; normally `run.run`.
-    has_time
-        Called before each simulation. The shrinker stops when it returns False.
+    `attempt` runs a plan; normally it is `run.run`. `has_time` is asked before each simulation, and False
+    ends the search.
 
     Attributes
     ----------

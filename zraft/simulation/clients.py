@@ -35,7 +35,7 @@ from zraft.wire.codec import REPLY_KINDS, Codec
 from zraft.wire.requests import Answer, Batch, CloseSession, Commands, From, OpenSession, Outcome, Queries, Reply
 
 LOCK_CLIENTS = 3
-"""How many clients stand in line for a lock."""
+"""How many clients compete for a lock."""
 WAITING_MAX = 32
 """A client of the open loop creates no more commands while so many wait."""
 RANDOM_NODE_SHARE = 0.2
@@ -56,14 +56,8 @@ PADDING_MAX = 300
 class Workload:
     """All clients of a simulation.
 
-    Parameters
-    ----------
-    context
-        What all parts of the simulation share.
-    session_clients
-        How many clients use the code of the product, in addition to those of the plan.
-    coordinates
-        Whether there are clients that stand in line for a lock, and clients that watch.
+    Beside the clients of the plan, `session_clients` clients use the product's code. With `coordinates`, there are also
+    clients that wait for a lock, and clients that watch.
 
     Attributes
     ----------
@@ -121,13 +115,6 @@ class Workload:
 
 class Client:
     """One client. After a crash it continues under a new name.
-
-    Parameters
-    ----------
-    workload
-        Its history is written, and its generator creates the requests.
-    number
-        Identifies the client.
 
     Attributes
     ----------
@@ -336,22 +323,12 @@ class Client:
 class Request:
     """A request of a client, with all its attempts.
 
-    It behaves like `zraft.client.transport.session`. Each attempt has its own id. After a timeout another node is asked, and
-    hints to the leader are followed. The request has certainly failed only if each attempt was refused
-    (`open_attempts`).
+    It behaves like `zraft.client.transport.session`. Each attempt has its own id. After a timeout another
+    node is asked, and hints to the leader are followed. The request has certainly failed only if each attempt
+    was refused (`open_attempts`).
 
-    Parameters
-    ----------
-    client
-        The client that makes the request.
-    message
-        The message; each attempt replaces its `id`.
-    operations
-        The operations of the history that belong to the request.
-    batch
-        The encoded batch, for commands. It is the same in every attempt.
-    patience_ms
-        Time after which the client gives up.
+    Each attempt replaces the `id` of `message`; the encoded `batch` stays the same. The client gives
+    up after `patience_ms`.
     """
 
     def __init__(
@@ -415,10 +392,7 @@ class Request:
     def answered(self, reply: Reply, place: tuple[int, int]) -> None:
         """Handle the answer to one of the attempts.
 
-        Parameters
-        ----------
-        place
-            Term and index of the last entry that the node had applied.
+        `place` is the term and index of the last entry that the node had applied.
         """
         if self.has_ended or reply.id not in self._attempts:
             return
@@ -476,13 +450,6 @@ class RequestGenerator:
 
     Each written value contains a token that is used once, so a value that no client has written is detected. Conditions
     use the last value or revision that any client has seen, so that many of them hold.
-
-    Parameters
-    ----------
-    plan
-        Gives the number of keys, and the user's state machine if there is one.
-    random
-        Random generator.
     """
 
     def __init__(self, plan: Plan, random: Random, newer: Random | None = None) -> None:
@@ -514,7 +481,7 @@ class RequestGenerator:
         return Kind.READ if reads else Kind.WRITE, (machine, [create() for _ in range(count)])
 
     def learn(self, operation: Operation) -> None:
-        """Remember the value of a key, or the values that a user's machine has given, from the answer to an operation."""
+        """Remember the values in an operation's answer: the value of a key, or the results of a user's machine."""
         if self._own_calls is not None and operation.machine == USER_MACHINE and operation.answer[0] == Answer.DONE:
             self._own_calls.learn(operation.request, operation.answer[1:])
         if operation.machine == kv.MACHINE and operation.answer[0] == Answer.DONE:

@@ -12,12 +12,7 @@ from zraft.simulation.plan import Plan
 class Simulation:
     """All nodes of a simulated cluster. None is started yet.
 
-    Parameters
-    ----------
-    plan
-        Everything that the simulation depends on.
-    record
-        Called with the virtual time and an event of a node; None to run faster, without events.
+    `record` gets the virtual time and each event of a node; None runs faster, without events.
 
     Attributes
     ----------
@@ -34,8 +29,11 @@ class Simulation:
         self.clones: dict[NodeId, SimulatedNode] = {}
         """The copies of nodes that run at another address."""
         self.restoring: NodeId | None = None
-        """The node that has lost data, until it has all entries and is a voter again, or is removed. Until then no other
-        node loses data and the membership does not change otherwise: the cluster could lose its majority for ever."""
+        """The node that has lost data, until it has all entries and is a voter again, or is removed.
+
+        Until then no other node loses data and the membership does not change otherwise: the cluster could lose its
+        majority for ever.
+        """
         if watched is not None and record is not None:
             self.context.observer = Observer(self.nodes, watched, record)
 

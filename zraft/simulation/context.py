@@ -20,11 +20,6 @@ CLUSTER_ID = 0x51B
 class Context:
     """What nodes, clients, faults and checks of one simulation share.
 
-    Parameters
-    ----------
-    plan
-        Everything that the simulation depends on.
-
     Attributes
     ----------
     random : SeededRandom

@@ -16,7 +16,7 @@ from zraft.simulation.violation import Violation
 from zraft.wire.scriptlease import PeerMessage
 
 ABSENCE_SPANS = 4
-"""The process that counts as a cloned member stays away so many times as long as other faults last: enough for a move."""
+"""How long the process that counts as a cloned member stays down, in durations of other faults: enough for a move."""
 WAIT_TIMEOUTS = 5
 """How many election timeouts a fault waits for its moment."""
 LOOKS_PER_HEARTBEAT = 4
@@ -34,14 +34,7 @@ class Copy(NamedTuple):
 class Copies:
     """Takes copies of disks, and uses them later.
 
-    Parameters
-    ----------
-    simulation
-        The cluster.
-    random
-        Chooses the nodes.
-    undo_later
-        Calls a function after so many spans of a fault, or when all faults end.
+    `undo_later` calls a function after a number of fault durations, or when all faults end.
     """
 
     def __init__(
@@ -66,7 +59,10 @@ class Copies:
     # -- clones --------------------------------------------------------------------------------------------------------
 
     def clone(self) -> bool:
-        """Start a copy of a node at another address, where it stays. Or stop one of the two for a while, so that the other may move."""
+        """Start a clone of a node at another address, or stop the clone or its original for a while.
+
+        The clone stays at its address. While one of the two is down, the other may move the member.
+        """
         simulation, random = self._simulation, self._random
         if simulation.clones and chance(random, 0.7):
             id = random.choice(list(simulation.clones))
@@ -110,7 +106,10 @@ class Copies:
     # -- rollbacks -----------------------------------------------------------------------------------------------------
 
     def roll_back(self) -> bool:
-        """Put an older disk under a follower, as soon as its leader has all its acknowledgements; it is counted then."""
+        """Schedule the rollback of a follower's disk, for when its leader has all its acknowledgements.
+
+        The fault is counted only then.
+        """
         node = self._simulation.nodes[self._random.choice(self._context.ids)]
         if (copy := self._older_copy(node) or copy_of(node)) is not None:
             age_ms = self._random.uniform(0, self._context.plan.election_upper_ms)
@@ -169,9 +168,10 @@ def start_clone(simulation: Simulation, node: SimulatedNode, copy: Copy) -> Simu
 
 
 class _Rollback:
-    """One follower from its rollback until a heartbeat has told it. No protocol survives a leader that fails before that.
+    """A follower from the rollback of its disk until a heartbeat reveals it.
 
-    So the follower hears only these heartbeats meanwhile, and gets its `present` disk back if none comes in time.
+    No protocol survives a leader that fails before that. So the follower hears only these heartbeats meanwhile, and
+    gets its `present` disk back if none comes in time.
     """
 
     def __init__(

@@ -23,7 +23,7 @@ Changes = list[tuple[int, bytes | None]]
 
 
 class Ended(BaseException):
-    """The process or machine ended during a disk operation."""
+    """The process or host ended during a disk operation."""
 
 
 class Inode:
@@ -106,12 +106,7 @@ class DiskFile:
 class Disk:
     """The directory tree of one node; implements `storage.filesystem.FileSystem`.
 
-    Parameters
-    ----------
-    name
-        Name of the node.
-    hits
-        Counts failed operations, by kind of fault.
+    `hits` counts failed operations, by kind of fault.
 
     Attributes
     ----------
@@ -237,10 +232,8 @@ class Disk:
     def flip_bit(self, random: Random, end: tuple[str, int]) -> str:
         """Flip a written bit of the log or a snapshot, and return the name of the file.
 
-        Parameters
-        ----------
-        end
-            Where the log ends: the file and the offset. In half of the cases the bit is in the last sector before it.
+        `end` is the file and offset at which the log ends. In half of the cases the bit is in the last
+        sector before it.
         """
         path, size = end
         if chance(random, 0.5):
@@ -336,16 +329,8 @@ def apply_change(content: bytearray, offset: int, data: bytes | None) -> None:
 def remaining(durable: bytes | bytearray, size: int, changes: Changes, kind: str, random: Random) -> bytes:
     """Return the content of a file after a power loss.
 
-    Parameters
-    ----------
-    durable
-        The synced content.
-    size
-        The visible size before the power loss.
-    changes
-        The unsynced changes.
-    kind
-        One of `plan.POWER_FAULTS`.
+    `durable` is the synced content, `changes` are unsynced, and `size` is the visible size before the loss. `kind` is
+    one of `plan.POWER_FAULTS`.
     """
     content = bytearray(durable)
     if kind in ("lose_all", "names_kept") or not changes:

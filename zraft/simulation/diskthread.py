@@ -34,14 +34,7 @@ NOT_STARTED_SHARE = 0.3
 class DiskThread:
     """The disk thread of one process; implements `WriteQueue`.
 
-    Parameters
-    ----------
-    storage, disk, durable
-        The log, the disk below it, and what is known to be durable there.
-    timeline, plan, random
-        Decide when syncs end.
-    ring
-        Called when `completed` or `news` has new results.
+    `ring` is called when `completed` or `news` has new results.
 
     Attributes
     ----------

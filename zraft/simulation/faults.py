@@ -45,11 +45,6 @@ OPERATOR = b"operator"
 class Nemesis:
     """Causes the faults of a plan. Each kind has its own random times, and several can overlap.
 
-    Parameters
-    ----------
-    simulation
-        The cluster to disturb.
-
     Attributes
     ----------
     operator : Operator
@@ -268,7 +263,7 @@ class Nemesis:
         return undo is None or self._undo_later(undo)
 
     def _pause(self, process: Process, *, whole_machine: bool) -> bool:
-        """Pause a process for a while, or its whole machine with disk and guard."""
+        """Pause a process for a while, or its whole host with disk and guard."""
         if process.paused:
             return False
         process.paused = True

@@ -1,7 +1,7 @@
 """The guard of a simulated process, and the scripts that it runs, in virtual time.
 
 Like the real guard, it takes the orders and sends the reports of `hooks.guard.protocol`, and is independent of its
-node. It continues while the node is paused, and ends the script lease at its deadline by the machine's clock. When the
+node. It continues while the node is paused, and ends the script lease at its deadline by the host's clock. When the
 node has exited, it ends the running script and runs the cleanup script. When nothing of a script is left, it sends a
 notice to all other nodes. It may miss a deadline by as much as the configuration allows.
 
@@ -15,7 +15,7 @@ from typing import Any
 from zraft.raft.types import NodeId, Term
 from zraft.simulation.context import Context
 from zraft.simulation.plan import KILL_MARGIN_MS
-from zraft.simulation.timeline import STALE, Action, MachineClock
+from zraft.simulation.timeline import STALE, Action, HostClock
 from zraft.wire.codec import Codec
 from zraft.wire.scriptlease import Notice
 
@@ -34,24 +34,13 @@ CLEANUP_EVENTS = ("follower", "stop")
 class SimulatedGuard:
     """The guard of one process; implements `replica.environment.Guard`.
 
-    Parameters
-    ----------
-    node, clock, codec
-        Name, clock and codec of the node.
-    context
-        What all parts of the simulation share.
-    random
-        Decides how long scripts run, and how late the guard is.
-    report
-        Called with each report.
-    predecessor
-        The guard of the previous process. Its scripts must have ended before this guard starts its first.
+    `predecessor` is the guard of the previous process. Its scripts must have ended before this guard starts its first.
     """
 
     def __init__(
         self,
         node: NodeId,
-        clock: MachineClock,
+        clock: HostClock,
         codec: Codec,
         context: Context,
         *,
@@ -77,7 +66,7 @@ class SimulatedGuard:
         self._lease: dict[str, Any] | None = None
         """The current script lease, with the number of its run."""
         self._deadline: float | None = None
-        """When the lease ends unless it is renewed, by the machine's clock; None for never."""
+        """When the lease ends unless it is renewed, by the host's clock; None for never."""
         self._closing = ""
         """Why the lease is being ended; empty if it is not."""
         self._lapsed: Term = 0
@@ -90,9 +79,9 @@ class SimulatedGuard:
         """Preferred next leaders if the node exits."""
         self._orphaned = self._stopping = self._killed = False
         self._asleep = False
-        """Whether the machine is suspended."""
+        """Whether the host is suspended."""
         self._missed: list[Action] = []
-        """Actions that became due while the machine was suspended."""
+        """Actions that became due while the host was suspended."""
 
     # -- the interface Guard -------------------------------------------------------------------------------------------
 
@@ -130,7 +119,7 @@ class SimulatedGuard:
         self._notify_next_guard()
 
     def sleep(self) -> None:
-        """Suspend the guard with its machine."""
+        """Suspend the guard with its host."""
         self._asleep = True
         self._scripts.suspended(self)
 
@@ -350,7 +339,7 @@ class SimulatedGuard:
         self._after(PIPE_MS, arrive)
 
     def _after(self, delay_ms: float, action: Action) -> None:
-        """Carry out `action` after a delay by the machine's clock, or when the machine resumes."""
+        """Carry out `action` after a delay by the host's clock, or when the host resumes."""
 
         def due() -> object:
             if self._asleep:

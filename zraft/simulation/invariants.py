@@ -132,12 +132,7 @@ class Observed(Protocol):
 class InvariantChecker:
     """Checks everything that must hold on and between nodes.
 
-    Parameters
-    ----------
-    digest_entries
-        The states of nodes are compared every so many entries.
-    empty_state
-        Returns the replicated state before the first entry.
+    The states of nodes are compared every `digest_entries` entries.
 
     Attributes
     ----------
@@ -386,11 +381,8 @@ class InvariantChecker:
     def check_applied(self, process: Observed, entry: Entry, result: Result, batch: tuple[int, int] | None) -> None:
         """Check an applied entry and its result.
 
-        Parameters
-        ----------
-        batch
-            Session and sequence number, if the entry's commands were carried out; None if it has none or was a
-            duplicate.
+        `batch` is the session and sequence number if the entry's commands were carried out; None if it has none, or
+        was a duplicate.
         """
         index = entry.index
         if index > len(self.committed):
@@ -531,7 +523,7 @@ def check_membership_change(raft: Raft, entry: Entry) -> None:
 
 
 def _membership_before(raft: Raft, index: Index) -> Membership | None:
-    """Return the membership in force before `index`; None if this log does not contain it."""
+    """Return the membership in effect before `index`; None if this log does not contain it."""
     log = raft.log
     for earlier in range(index - 1, log.base.index, -1):
         found = log.entry(earlier)
@@ -543,22 +535,14 @@ def _membership_before(raft: Raft, index: Index) -> Membership | None:
 class StateDigests:
     """Compares replicated states and snapshots of all nodes, by the index of their last entry (I4, I16).
 
-    Parameters
-    ----------
-    committed
-        All committed entries; the checker adds to it.
-    checked
-        Counts the checks, by invariant.
-    digest_entries
-        States are compared every so many entries.
-    empty_state
-        Returns the replicated state before the first entry.
+    States are compared every `digest_entries` entries. `committed` and `checked` are shared with the
+    `InvariantChecker`.
 
     Attributes
     ----------
     by_value : bool
-        Whether to compare only the digests of the machines, as real nodes do. A user's machine may write a pickle, gzip or links,
-        whose bytes differ for equal states.
+        Whether to compare only the digests of the machines, as real nodes do. A user's machine may write a pickle, gzip
+        or links, whose bytes differ for equal states.
     """
 
     def __init__(
@@ -624,20 +608,11 @@ class _Run:
     lasting: bool
     """Its effects last after it has ended, until a `follower` or `stop` script has undone them."""
     suspended: bool = False
-    """Its machine was suspended during the run. An overlap with it is allowed."""
+    """The script's host was suspended during the run. An overlap with it is allowed."""
 
 
 class LeaderScripts:
     """Checks that `leader` scripts never overlap, in true time (I23).
-
-    Parameters
-    ----------
-    leaders
-        The leader of each term.
-    committed
-        All committed entries.
-    checked
-        Counts the checks, by invariant.
 
     Attributes
     ----------
@@ -700,6 +675,6 @@ class LeaderScripts:
         self._runs.pop(guard, None)
 
     def suspended(self, guard: object) -> None:
-        """Record that the machine of a guard is suspended."""
+        """Record that the host of a guard is suspended."""
         if guard in self._runs:
             self._runs[guard].suspended = True

@@ -1,4 +1,7 @@
-"""The leases of a simulated client: drives the product's `Renewals` in virtual time, as `zraft.client.transport.keepalive` does."""
+"""Keeps the leases of a simulated client alive.
+
+It drives the product's `Renewals` in virtual time, as `zraft.client.transport.keepalive` does.
+"""
 
 from zraft.client.leases import Lease, Renewals
 from zraft.machines.kv import commands as kv
@@ -23,7 +26,7 @@ class SimulatedKeeper(Renewals):
         return lease
 
     def revoke(self, lease: Lease) -> None:
-        """End a lease. If that fails, it runs out."""
+        """Revoke a lease. If that fails, the lease expires."""
         if self.remove(lease):
             self._client.request(Kind.WRITE, kv.MACHINE, kv.encode(kv.Revoke(lease.number)))
 

@@ -48,17 +48,7 @@ class Requests(Protocol):
 
 
 class Liveness:
-    """Runs the liveness phase.
-
-    Parameters
-    ----------
-    simulation
-        The cluster at the end of its safety phase.
-    nemesis
-        The source of faults; it is stopped.
-    requests
-        The source of client requests; None if there is none.
-    """
+    """Runs the liveness phase, which follows the safety phase and stops the faults of `nemesis`."""
 
     def __init__(self, simulation: Simulation, nemesis: Nemesis, requests: Requests | None) -> None:
         self._simulation = simulation

@@ -1,8 +1,8 @@
-"""Clients of a simulation that stand in line for a lock, with the product's code of `zraft.client.locks` and `leases`.
+"""Clients of a simulation that compete for a lock, with the product's code of `zraft.client.locks` and `leases`.
 
-A holder may proclaim values, as the leader of an election does. It may crash, be paused or be cut off, and another program may
-delete its key. The clients note until when a lease was to last, and when they held the lock: until they gave it back, or until
-the product set `lost`. `checkers.leases` compares that with the log.
+A holder may proclaim values, as the leader of an election does. It may crash, be paused or be cut off, and another
+program may delete its key. The clients note until when a lease was to last, and when they held the lock: until they
+gave it back, or until the product set `lost`. `checkers.leases` compares that with the log.
 """
 
 from collections.abc import Callable, Generator
@@ -28,13 +28,13 @@ from zraft.simulation.watcher import SimulatedWatcher
 LOCK = b"lock"
 """The name of the lock."""
 WAIT_TTLS = 2.0
-"""A client leaves the line after so many times to live at most."""
+"""The longest wait of a client for the lock, in TTLs."""
 ABSENT_TTLS = 1.5
 """A holder is paused or cut off for so many times to live at most."""
 STEPS_MAX, STEP_TTLS = 4, 0.5
 """A holder takes up to so many steps, each of which lasts up to so many times to live."""
 PROCLAIM_SHARE, EVICTION_SHARE, FAULT_SHARE = 0.3, 0.2, 0.15
-"""Shares of steps with a new value, of turns in which the key is deleted, and of steps with each fault that the plan has."""
+"""Probabilities: that a step proclaims a value, that a holder's key is deleted, and of each planned fault per step."""
 
 Step = tuple[Kind, str, bytes] | float
 """A command or query for a machine; or how long to sleep, in milliseconds."""
@@ -68,7 +68,7 @@ class Hold(msgspec.Struct):
 
 
 class SimulatedWaiter(QueueEntry):
-    """A place in the line, with the requests of `client` and the watches of `watcher`."""
+    """An entry in the lock's queue, with the requests of `client` and the watches of `watcher`."""
 
     def __init__(self, client: SessionClient, watcher: SimulatedWatcher, lease: Lease) -> None:
         super().__init__(LOCK, lease)
@@ -77,7 +77,7 @@ class SimulatedWaiter(QueueEntry):
     @property
     def revision(self) -> int:
         """Up to which revision the holder was told what became of its key."""
-        assert self._own is not None, "it has its turn"
+        assert self._own is not None, "the waiter holds the lock"
         return self._own.next - 1
 
     def _watch(self, key: bytes, revision: int) -> Watch:
@@ -123,7 +123,7 @@ class LockClient(SessionClient):
         self._is_asleep = self._is_woken = False
 
     def continue_later(self) -> None:
-        """Begin the next turn after a random time."""
+        """Compete for the lock again after a random time."""
         self._program = self._acquire_repeatedly()
         self._continue(None)
 
@@ -154,7 +154,7 @@ class LockClient(SessionClient):
         self._end_hold()
         super()._crash()
 
-    # -- the program -------------------------------------------------------------------------------------------------------
+    # -- the program ---------------------------------------------------------------------------------------------------
 
     def _acquire_repeatedly(self) -> Program:
         while True:
@@ -170,7 +170,7 @@ class LockClient(SessionClient):
             lease.on_renewal = partial(self._note, lease)
             self._note(lease)
             waiter = SimulatedWaiter(self, self._watcher, lease)
-            with suppress(Unavailable):  # The place in the line was lost.
+            with suppress(Unavailable):  # The queue entry was lost.
                 yield from self._wait_in_queue(waiter)
             lease.on_renewal = None
             waiter.leave()
@@ -222,7 +222,7 @@ class LockClient(SessionClient):
         """Draw a time in milliseconds."""
         return self._random.uniform(0, ttls * lease.ttl_s * 1_000)
 
-    # -- what happens to a holder ------------------------------------------------------------------------------------------
+    # -- what happens to a holder --------------------------------------------------------------------------------------
 
     def _cause_fault(self, lease: Lease) -> None:
         """Draw whether the holder crashes, is paused or is cut off, if the plan has such faults."""

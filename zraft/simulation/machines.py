@@ -1,8 +1,8 @@
 """The state machines of a simulated cluster: the key-value store, append-only lists, and optionally a user's own.
 
-A user's machine is named by its class, as with ``zraft cluster up --machine``. The calls of a `Replicated` class are drawn
-from its hints, see `own.calls`. Clients use any other class through two optional methods. Each takes a seeded random
-generator, and must not use any other randomness:
+A user's machine is named by its class, as with ``zraft cluster up --machine``. The calls of a `Replicated` class are
+drawn from its annotations, see `own.calls`. Clients use any other class through two optional methods. Each takes a
+seeded random generator, and must not use any other randomness:
 
 ``simulated_commands(random) -> list[bytes]``
     Return the commands of one batch.
@@ -44,10 +44,7 @@ Requests = Callable[[Random], list[bytes]]
 def create_machines(path: str = "") -> dict[str, StateMachine]:
     """Return new, empty machines by name.
 
-    Parameters
-    ----------
-    path
-        ``pkg.mod:Class`` of the user's machine; empty for none.
+    `path` is ``pkg.mod:Class`` of the user's machine; empty for none.
 
     Raises
     ------

@@ -79,16 +79,7 @@ class Packet:
 class Network:
     """All links between nodes and clients.
 
-    Parameters
-    ----------
-    timeline
-        Virtual time.
-    plan
-        Gives the delays and the rates of faults.
-    random
-        Generator for delays and faults.
-    hits
-        Counts the faults that happened, by kind.
+    `plan` gives the delays and the rates of faults, and `hits` counts the faults by kind.
 
     Attributes
     ----------
@@ -141,7 +132,10 @@ class Network:
         return [other for there, back, other in pairs if there and back and there.cuts and back.cuts]
 
     def send(self, source: Name, addressee: Name, frames: list[bytes], address: Name | None = None) -> bool:
-        """Send a message, to `address` if the source has one. Return False if the link refuses it; a lost message returns True."""
+        """Send a message, to `address` if the source has one.
+
+        Return False if the link refuses it; a lost message returns True.
+        """
         target: Name = self.followed.get(addressee, addressee) if address is None else address
         target = self.misdirected.get((source, target), target) if self.misdirected else target
         link = self._links.get((source, target)) or self.link(source, target)
@@ -217,7 +211,7 @@ class Network:
         return restore
 
     def misdirect(self, sources: Iterable[Name], reached: Mapping[str, str]) -> Callable[[], None]:
-        """Let the messages of `sources` for each key of `reached` arrive at its value. Return a function that undoes it."""
+        """Deliver the messages of `sources` for each key of `reached` to its value; return an undo function."""
         self.misdirected = {(source, node): other for source in sources for node, other in reached.items()}
         return self.misdirected.clear
 

@@ -1,6 +1,7 @@
 """Commands and queries of a simulation that need feature level 1: transactions, ranges, old revisions and compactions.
 
-They change keys of their own, so that `checkers.linearizability` can judge the others one by one. `checkers.replay` judges these.
+They change keys of their own, so that `checkers.linearizability` can judge the others one by one.
+`checkers.replay` judges these.
 """
 
 from random import Random
@@ -15,13 +16,7 @@ SHARE = 0.3
 
 
 class NewerRequests:
-    """Creates random requests.
-
-    Parameters
-    ----------
-    random
-        Random generator.
-    """
+    """Creates random requests."""
 
     def __init__(self, random: Random) -> None:
         self._random = random

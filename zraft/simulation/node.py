@@ -1,4 +1,4 @@
-"""A simulated node: a machine with a clock and a disk, and the process that runs on it.
+"""A simulated node: a host with a clock and a disk, and the process that runs on it.
 
 The process runs the production code: `replica.replica.Replica` with everything below it, and the real log on a
 simulated disk. Only the event loop is new; it does the same steps as that of `node.server`. A process has three actors
@@ -36,7 +36,7 @@ from zraft.simulation.machines import USER_MACHINE
 from zraft.simulation.network import Name
 from zraft.simulation.observer import CLUSTER, UNSEEN
 from zraft.simulation.plan import hook_settings
-from zraft.simulation.timeline import STALE, MachineClock, chance, log_uniform
+from zraft.simulation.timeline import STALE, HostClock, chance, log_uniform
 from zraft.simulation.violation import Violation
 from zraft.storage import generationfile
 from zraft.storage.datadirectory import start_from
@@ -97,7 +97,7 @@ class SimulatedNode:
         context.addresses += [address] if address else []
         self.hears: Callable[[PeerMessage], bool] | None = None
         self.random = context.random.of(f"node/{self.address}")
-        self.clock = MachineClock(context.timeline, self.random.uniform(0, 1e6))
+        self.clock = HostClock(context.timeline, self.random.uniform(0, 1e6))
         self.disk = Disk(id, context.hits)
         self.durable: Durable | None = None
         self.process: Process | None = None
@@ -234,10 +234,7 @@ class SimulatedNode:
     def lose_power(self, kind: str) -> bool:
         """End the process and its guard by a power loss. Return False if no process runs.
 
-        Parameters
-        ----------
-        kind
-            Decides which unsynced writes remain; one of `plan.POWER_FAULTS`.
+        `kind`, one of `plan.POWER_FAULTS`, decides which unsynced writes remain.
         """
         if self.process is None:
             return False
@@ -311,13 +308,6 @@ class SimulatedNode:
 class Process:
     """A process of a node, from recovery to its end. Implements `replica.environment.Host`.
 
-    Parameters
-    ----------
-    node
-        The node on which it runs.
-    storage
-        The recovered log.
-
     Attributes
     ----------
     notes : Notes
@@ -342,7 +332,7 @@ class Process:
         assert node.durable is not None, "a process has a data directory"
         self.durable = node.durable
         self.codec: Codec = Codec(context.cluster_id, node.id, node.boots)
-        self.clock: MachineClock = node.clock
+        self.clock: HostClock = node.clock
         self.storage = storage
         self.slowness = 1.0
         self.paused = False
@@ -399,7 +389,7 @@ class Process:
         return Addresses(own, own, recorded=first) if is_joined else Addresses(first | own)
 
     def address_of(self, node: NodeId) -> str | None:
-        """Return where this process sends the messages for a node, as `node.peers` does; None if it has no connection."""
+        """Return where this process sends messages for `node`, as `node.peers` does; None without a connection."""
         current = self.raft.memberships.current
         if (node in current.members or not current.members) and (at := self._addresses.one(node, current)):
             self._links[node] = at.peer
@@ -500,7 +490,7 @@ class Process:
         return self._addressee.warnings()
 
     def lookup(self) -> None:
-        """Return no survey: the nodes are listed."""
+        """Return None: the nodes are listed, so there is no DNS lookup."""
 
     def unfit(self) -> str:
         """Return no reason against leadership: every simulated node is fit to lead."""

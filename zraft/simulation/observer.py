@@ -56,17 +56,7 @@ class WatchedTimeline(Timeline):
 
 
 class Observer:
-    """Records the events of the nodes, a status of each every second, and what the faults do to their processes.
-
-    Parameters
-    ----------
-    nodes
-        The nodes of the cluster, by name.
-    timeline
-        Its virtual time.
-    record
-        Gets the events.
-    """
+    """Records the events of the nodes, a status of each every second, and what the faults do to their processes."""
 
     def __init__(self, nodes: Mapping[NodeId, WatchedNode], timeline: WatchedTimeline, record: Record) -> None:
         self._nodes, self._timeline, self._record = nodes, timeline, record

@@ -198,20 +198,17 @@ class Plan(msgspec.Struct, frozen=True):
     pause_ms: float = 1.0
     """Mean time of a turn whose budget was spent."""
     has_joined_hosts: bool = False
-    """Whether the log has the addresses of all nodes, as after ``zraft join``. Otherwise each node lists the first voters."""
+    """Whether the log has the addresses of all nodes, as after ``zraft join``.
+
+    Otherwise each node lists the first voters.
+    """
 
 
 def draw(seed: int, *, nodes: int | None = None, faults: Iterable[str] | None = None, machine: str = "") -> Plan:
     """Draw the plan of a seed.
 
-    Parameters
-    ----------
-    nodes
-        Number of voters at the start; None draws it.
-    faults
-        Kinds that may happen; None allows all. Each allowed kind is then drawn as usual.
-    machine
-        ``pkg.mod:Class`` of a user's state machine to test.
+    `nodes` is the number of initial voters; None draws it. `faults` limits the kinds that may be drawn; None allows
+    all. `machine` is ``pkg.mod:Class`` of a user's state machine to test.
 
     Raises
     ------

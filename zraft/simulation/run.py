@@ -4,7 +4,8 @@ In the safety phase faults happen. No invariant may be violated, but the cluster
 phase the faults have ended, and the cluster must make progress in time. Then the checkers compare what clients were
 told with the log.
 
-A user's machine has its `Trial` first. If the cluster fails after that, a second one looks for the cause in its commands.
+A user's machine has its `Trial` first. If the cluster fails after that, a second one looks for the cause
+in its commands.
 """
 
 import os
@@ -179,7 +180,7 @@ def _judge_coordination(simulation: Simulation, workload: Workload, judgement: J
     checked = context.checker.checked
     checked["I14"] = leases.check_expiries(promises, context.committed, context.applied_at, drift)
     leases.check_keys(store.space)
-    leases.check_line(store.space)
+    leases.check_queue(store.space)
     history = store.space.history
     forgotten = 0 if history is None else max(history.first, history.compacted)
     checked["C4"] = watches.check(workload.watch_clients, judgement.changes, forgotten)

@@ -1,8 +1,8 @@
 """A client of a simulation that runs the client's own protocol code, `zraft.client.transport.session`.
 
-The clients of `clients` are written for the simulator alone: they do more than a real client would, such as several requests at once in one
-session. This one shows that the product's client keeps its word: ``Unavailable`` means that nothing happened, and no command is applied
-twice, also when connections break, sessions expire and answers are lost.
+The clients of `clients` are written for the simulator alone: they do more than a real client would, such as several
+requests at once in one session. This one shows that the product's client keeps its word: ``Unavailable`` means that
+nothing happened, and no command is applied twice, also when connections break, sessions expire and answers are lost.
 """
 
 import itertools
@@ -59,19 +59,7 @@ class RecordedCall(Call[bytes]):
 
 
 class SessionClient:
-    """One client. After a crash it continues under a new name.
-
-    Parameters
-    ----------
-    context
-        What all parts of the simulation share.
-    number
-        Identifies the client.
-    history
-        Gets an operation for each call.
-    generator
-        Creates the requests.
-    """
+    """One client. After a crash it continues under a new name."""
 
     def __init__(self, context: Context, number: int, history: History, generator: Source) -> None:
         self.context = context
@@ -184,7 +172,7 @@ class SessionClient:
         self._begin()
         self.continue_later()
 
-    # -- what `client.connection` does with sockets --------------------------------------------------------------------
+    # -- what `client.transport.connection` does with sockets ----------------------------------------------------------
 
     def _send(self) -> None:
         """Send what is due, and sleep until something happens."""

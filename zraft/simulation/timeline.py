@@ -1,4 +1,4 @@
-"""Virtual time, the clocks of simulated machines, and seeded randomness.
+"""Virtual time, the clocks of simulated hosts, and seeded randomness.
 
 Virtual time is a heap of planned events. An event takes no time: `now` changes only when the next event is taken off
 the heap. Events with the same time happen in the order in which they were planned.
@@ -73,17 +73,12 @@ class Timeline:
         return self._trace.hexdigest()
 
 
-class MachineClock:
-    """The clock of one machine; implements `Clock`. It may run fast or slow, and its wall time may jump.
+class HostClock:
+    """The clock of one host; implements `Clock`. It may run fast or slow, and its wall time may jump.
 
-    It continues while processes start and stop, and while the machine is suspended.
+    It continues while processes start and stop, and while the host is suspended.
 
-    Parameters
-    ----------
-    timeline
-        True time.
-    offset_ms
-        What the clock shows at true time 0. It differs between machines, as they do not start at the same time.
+    `offset_ms` is what the clock shows at true time 0. It differs between hosts, as they do not start at the same time.
     """
 
     def __init__(self, timeline: Timeline, offset_ms: float) -> None:
@@ -98,11 +93,11 @@ class MachineClock:
         """Difference between wall time and `now_ms`."""
 
     def now_ms(self) -> float:
-        """Return the milliseconds since the machine started."""
+        """Return the milliseconds since the host started."""
         return self._shown + (self._timeline.now - self._since) * self.rate
 
     def wall_ms(self) -> int:
-        """Return the milliseconds since 1970 by this machine's wall clock."""
+        """Return the milliseconds since 1970 by this host's wall clock."""
         return int(self.now_ms()) + self.wall_offset_ms
 
     def true_time(self, shown_ms: float) -> float:

@@ -1,14 +1,16 @@
 """The invariants, each with its number, and the exception for a violation.
 
-Numbers never change: reports, tests and planted bugs refer to them. I19 (repair of damaged nodes) is reserved for a feature
-that does not exist yet.
+Numbers never change: reports, tests and planted bugs refer to them. I19 (repair of damaged nodes) is reserved for a
+feature that does not exist yet.
 """
 
 from typing import Final
 
 INVARIANTS: Final = {
     "I1": "a term has at most one leader, elected by votes that were given to it",
-    "I2": "logs with a common entry are equal before it; a leader only appends; indexes have no gap, and terms never fall",
+    "I2": (
+        "logs with a common entry are equal before it; a leader only appends; indexes have no gap, and terms never fall"
+    ),
     "I3": "a new leader has every committed entry",
     "I4": "the same entries give the same results and the same state on every node",
     "I5": "the entry committed at an index never changes",
@@ -17,7 +19,7 @@ INVARIANTS: Final = {
     "I8": "term, vote, commit index and applied index never go back; the durable term survives a restart",
     "I9": "applied <= committed <= last, and no node is assumed to have more entries than its disk",
     "I10": "a leader commits through an entry of its own term, and before any other node",
-    "I11": "the last membership in the log is in force; one change at a time; successive quorums intersect",
+    "I11": "the last membership in the log is in effect; one change at a time; successive quorums intersect",
     "I13": "a read sees everything that was committed when it was requested",
     "I14": "a lease does not end before its time, ends if it is not kept alive, and its keys go with it",
     "I15": "a batch of a session is applied once",
@@ -27,12 +29,14 @@ INVARIANTS: Final = {
     "I20": "a request is answered at most once, and there is no answer without a request",
     "I21": "queues are bounded, and their sizes are counted correctly",
     "I22": "damaged input is rejected, and nothing else raises an exception",
-    "I23": "a leader script runs alone, under a committed lease of the term's leader, with a higher token than all before",
+    "I23": (
+        "a leader script runs alone, under a committed lease of the term's leader, with a higher token than all before"
+    ),
     "I24": "a leadership transfer ends by its deadline",
     "I25": "nodes with equal states never report a difference",
     "I26": "a node handles only the messages that were sent to it",
     "I27": "fewer than twice discovery.expect empty nodes found at most one cluster",
-    "I28": "a cluster has at least discovery.expect founders, and each of them keeps its pledge",
+    "I28": "a cluster has at least discovery.expect initial voters, and each of them keeps its pledge",
     "I29": "no entry and no term passes from one generation to another",
     "I30": "no fencing token is given twice, in any generations",
     "I31": "a node stays out only for another generation that has served, and never after it has had a leader",
@@ -52,15 +56,7 @@ INVARIANTS: Final = {
 
 
 class Violation(AssertionError):
-    """An invariant does not hold.
-
-    Parameters
-    ----------
-    id
-        Number of the invariant; a key of `INVARIANTS`.
-    found
-        What was found instead.
-    """
+    """The invariant `id`, a key of `INVARIANTS`, does not hold; `found` says what was found instead."""
 
     def __init__(self, id: str, found: str) -> None:
         super().__init__(f"{id} does not hold: {INVARIANTS[id]}: {found}")

@@ -1,7 +1,7 @@
 """Clients of a simulation that watch the key-value store, with the product's code of `zraft.client.watches`.
 
-Such a client has one watch for the whole simulation, and others that begin and end, so that they overlap in keys and are at
-different revisions. `checkers.watches` compares what each has shown with the log.
+Such a client has one watch for the whole simulation, and others that begin and end, so that they overlap in keys and
+are at different revisions. `checkers.watches` compares what each has shown with the log.
 """
 
 from functools import partial

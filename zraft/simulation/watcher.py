@@ -1,4 +1,7 @@
-"""The watches of a simulated client: drives the product's `WatchQueries` in virtual time, as `zraft.client.watching.watcher.Watcher` does."""
+"""Runs the watches of a simulated client.
+
+It drives the product's `WatchQueries` in virtual time, as `zraft.client.watching.watcher.Watcher` does.
+"""
 
 from zraft.client.calls.operations import Program
 from zraft.client.watches import SILENCE_S, Watch, WatchQueries
@@ -14,17 +17,7 @@ SETTLE_MS = 2.0
 
 
 class SimulatedWatcher:
-    """All watches of one process.
-
-    Parameters
-    ----------
-    context
-        What all parts of the simulation share.
-    process
-        Has its timers and its connection.
-    name
-        Its name in the network.
-    """
+    """All watches of one process."""
 
     def __init__(self, context: Context, process: ClientProcess, name: str) -> None:
         self._context = context

@@ -28,14 +28,8 @@ from zraft.storage.writequeue import Draft, Stored
 def start_from(storage: Storage, restore: Callable[[Iterable[bytes]], None], log: Callable[[str], None]) -> Recovered:
     """Restore the state machines from the newest intact snapshot, and return what the Raft core starts from.
 
-    Parameters
-    ----------
-    storage
-        Just opened.
-    restore
-        Replaces the state by that of a snapshot.
-    log
-        Called with a line for each damaged snapshot that an older one replaces, and for a log whose end is damaged.
+    `storage` must be just opened. `log` gets a line for each damaged snapshot that an older one replaces, and for a log
+    whose end is damaged.
 
     Raises
     ------
@@ -77,8 +71,8 @@ def _describe_loss(last: EntryId) -> str:
     if not last.index:
         return "no entry that this node has acknowledged is lost"
     return (
-        f"acknowledged entries up to {last.index} of term {last.term} are lost; until a leader sends them, this node votes for"
-        " no candidate that lacks them"
+        f"acknowledged entries up to {last.index} of term {last.term} are lost;"
+        " until a leader sends them, this node votes for no candidate that lacks them"
     )
 
 
@@ -101,20 +95,8 @@ def create_from_snapshot(
     The result is as if the node had received the snapshot from a leader and nothing since; it has not voted. All of it
     is durable except the directory's own name.
 
-    Parameters
-    ----------
-    fs
-        The directory. It is created if need be, and stays locked.
-    snapshot
-        As `describe_snapshot` returns it.
-    pieces
-        Its data, in pieces of any size.
-    cluster_id, node, disk_id
-        The owner of the directory. The membership of `snapshot` should contain the node with that `disk_id`.
-    segment_bytes
-        Size of the log's first file.
-    generation
-        The content of the generation file; None for no such file.
+    The directory is created if need be, and stays locked. `snapshot` comes from `describe_snapshot`, and its membership
+    should contain `node` with `disk_id`. `generation` is the content of the generation file; None writes none.
 
     Raises
     ------
@@ -145,7 +127,7 @@ def create_from_snapshot(
 def create_from_entries(
     directory: Path, entries: list[Entry], *, cluster_id: int, node: NodeId, disk_id: str, segment_bytes: int
 ) -> None:
-    """Create a data directory whose log has `entries`, durably; the other parameters are those of `create_from_snapshot`."""
+    """Durably create a data directory whose log has `entries`; see `create_from_snapshot` for the other arguments."""
     with failures.as_storage_error("write", str(directory)):
         make_directory(directory.parent)
     with closing(OsFileSystem(directory)) as fs, failures.as_storage_error("write", str(directory)):
@@ -261,8 +243,8 @@ def refuse_if_unfinished(directory: Path) -> None:
             draft = unfinished_path(directory, suffix)
             if os.path.lexists(draft):
                 raise StorageError(
-                    f"{directory}: holds no log, and {draft} was left by an interrupted command; finish that: {command};"
-                    f" remove {draft} only if its content is not needed"
+                    f"{directory}: holds no log, and {draft} was left by an interrupted command; finish that:"
+                    f" {command}; remove {draft} only if its content is not needed"
                 )
 
 

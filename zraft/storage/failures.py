@@ -65,12 +65,7 @@ def as_storage_error(what: str, directory: str) -> Iterator[None]:
 def advice_for_command(*, elsewhere: bool = False, has_quorum: bool = True) -> Iterator[None]:
     """Adapt the advice in messages of the block to a command that runs while the node does not.
 
-    Parameters
-    ----------
-    elsewhere
-        The command can also write to another place.
-    has_quorum
-        Whether the cluster may have a quorum; without one, no member can be replaced.
+    `elsewhere` says that the command can also write to another place. Without `has_quorum`, no member can be replaced.
     """
     again, place = _AGAIN.set("run the command again"), _elsewhere.set(elsewhere)
     quorum = _has_quorum.set(has_quorum)
@@ -119,17 +114,17 @@ def log_damaged(directory: str, name: str, offset: int, reason: str, node: str) 
 def log_too_old(directory: str, name: str, snapshot_term: int, term: int, node: str) -> StorageError:
     """Return the error for a log that lacks the term of a snapshot beside it. Nothing has been changed by then."""
     return StorageError(
-        f"{directory}/{name}: is of term {snapshot_term}, but the log knows no term above {term}: the end of the log is lost,"
-        f" with acknowledged entries and votes of this node; nothing was changed: put back an intact copy of {directory}"
-        f"{_or_replace('it', node)}"
+        f"{directory}/{name}: is of term {snapshot_term}, but the log knows no term above {term}: the end of the log"
+        " is lost, with acknowledged entries and votes of this node; nothing was changed:"
+        f" put back an intact copy of {directory}{_or_replace('it', node)}"
     )
 
 
 def log_missing(directory: str, trace: str, node: str) -> StorageError:
     """Return the error for a directory without a log, though the file `trace` shows that there was one."""
     return StorageError(
-        f"{directory}: the log is lost: {trace!r} shows that there was one; acknowledged entries and votes of this node are"
-        f" lost with it; put its files back (*.wal){_or_replace(directory, node)}"
+        f"{directory}: the log is lost: {trace!r} shows that there was one; acknowledged entries and votes of this"
+        f" node are lost with it; put its files back (*.wal){_or_replace(directory, node)}"
     )
 
 
@@ -148,6 +143,7 @@ def _or_replace(directory: str, node: str) -> str:
 def replace_command(node: str) -> str:
     """Return the command with which a node that has lost its data joins again.
 
-    If the node is one of `zraft cluster up` and has failed with this advice, the command also sets its data aside and starts it.
+    If the node is one of `zraft cluster up` and has failed with this advice, the command also sets its data aside
+    and starts it.
     """
     return f"zraft member replace {node}"

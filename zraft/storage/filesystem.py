@@ -138,13 +138,7 @@ class OsFileSystem:
 
     Files are created with mode 0600, directories with 0700. Symbolic links below the root are not followed.
 
-    Parameters
-    ----------
-    root
-        The directory.
-    writable
-        Whether files are opened for writing too. If not, read permission is enough, and nothing in the directory
-        changes.
+    Unless it is `writable`, read permission is enough, and nothing in the directory changes.
     """
 
     def __init__(self, root: Path, *, writable: bool = True) -> None:

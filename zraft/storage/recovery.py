@@ -77,10 +77,7 @@ class Recovered(msgspec.Struct):
 class Replay:
     """Applies records in the order of the log, and rejects what no correct node writes.
 
-    Parameters
-    ----------
-    first_index
-        Where the log begins: 1, or the index in the oldest segment's header if older segments are gone.
+    `first_index` is 1, or the index in the oldest segment's header if older segments are gone.
     """
 
     def __init__(self, first_index: Index = 1) -> None:
@@ -284,14 +281,7 @@ class Found(msgspec.Struct):
 class Recovery:
     """Reads a data directory once.
 
-    Parameters
-    ----------
-    fs
-        The data directory; messages call it ``str(fs)``.
-    cluster_id, node
-        The owner that it must have.
-    progress
-        Called with a line of text before each segment is read.
+    The directory must belong to `cluster_id` and `node`. `progress` gets a line before each segment is read.
     """
 
     def __init__(
@@ -519,11 +509,6 @@ class LogRead(NamedTuple):
 
 def read_log(fs: FileSystem) -> LogRead:
     """Read the log in a data directory of any node, without locking or changing anything.
-
-    Parameters
-    ----------
-    fs
-        The data directory; it may be read-only.
 
     Raises
     ------

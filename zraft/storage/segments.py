@@ -275,14 +275,8 @@ class UnusedFile(NamedTuple):
 class NextSegment:
     """The segment that follows the one in use. It is made in steps, so that no write waits long for it.
 
-    Parameters
-    ----------
-    fs
-        The data directory.
-    serial
-        Its serial number, above that of every file there.
-    segment_bytes
-        Its size; at least the first block and one batch.
+    `serial` must be above that of every file in the directory. `segment_bytes` must hold at least the first block
+    and one batch.
     """
 
     def __init__(self, fs: FileSystem, serial: int, segment_bytes: int) -> None:
@@ -350,12 +344,7 @@ class NextSegment:
 class SegmentRecycler:
     """Removes segments that the log no longer needs, and keeps a few for reuse, which is cheaper than a new file.
 
-    Parameters
-    ----------
-    fs
-        The data directory.
-    segment_bytes
-        The size of a segment; files of other sizes are not reused.
+    Only files of `segment_bytes` are reused.
     """
 
     def __init__(self, fs: FileSystem, segment_bytes: int) -> None:

@@ -1,7 +1,7 @@
 """Snapshot files: written by a node or received from the leader; read to restore or to send (paper §7).
 
-`SnapshotFiles` manages the snapshots of a data directory. `NewFile` and `SavedFile` are for a snapshot anywhere else, such
-as a backup. The format is described in the package docstring.
+`SnapshotFiles` manages the snapshots of a data directory. `NewFile` and `SavedFile` are for a snapshot anywhere else,
+such as a backup. The format is described in the package docstring.
 
 A node's own snapshot is written by a forked process (`SnapshotFiles.write`), and then taken over from it (`keep`). A
 simulator has no processes, so it writes the same bytes step by step (`save`, `step`). Everything else happens on the
@@ -143,15 +143,7 @@ def bad_sectors_are_damage() -> Iterator[None]:
 
 
 class SnapshotWriter:
-    """Writes a snapshot file under a temporary name.
-
-    Parameters
-    ----------
-    fs
-        The file system of the file.
-    path
-        Its temporary name; no such file may exist.
-    """
+    """Writes a snapshot file under the temporary name `path`, which must not exist."""
 
     SYNC_EVERY_BYTES = 1 << 20
     """How much is written between two syncs. Syncing a whole snapshot at once would delay the log's sync as long."""
@@ -207,14 +199,7 @@ class SnapshotWriter:
 class NewFile(SnapshotWriter):
     """A snapshot file that gets its name once it is complete.
 
-    Parameters
-    ----------
-    fs
-        Its directory.
-    name
-        Its final name; an existing file of that name is replaced at the end.
-    beside
-        Its temporary name; no such file may exist.
+    It is written as `beside`, which must not exist, and then replaces any file called `name`.
     """
 
     SYNC_EVERY_BYTES = 8 << 20
@@ -252,21 +237,12 @@ class SavedFile(msgspec.Struct, frozen=True):
 class SnapshotFiles:
     """The snapshots of one data directory. Not thread-safe.
 
-    Parameters
-    ----------
-    fs
-        The data directory.
-    cluster_id
-        The cluster that it belongs to.
-    piece_bytes
-        How much of a snapshot goes into one message.
-
     Attributes
     ----------
     kept : list of Snapshot
         The usable snapshots, oldest first.
     piece_bytes : int
-        As given; may be changed at any time.
+        How much of a snapshot goes into one message; may be changed at any time.
     """
 
     def __init__(self, fs: FileSystem, cluster_id: int, *, piece_bytes: int | None = None) -> None:
@@ -370,13 +346,8 @@ class SnapshotFiles:
     def keep(self, draft: Draft, failure: Unsaved | Exception | None) -> None:
         """Take over the snapshot that a process has written with `write`; `take_news` returns the result.
 
-        Parameters
-        ----------
-        draft
-            What the process has written.
-        failure
-            Why there is no snapshot; None if there is one. For `Unsaved`, the rest of the file is removed. An exception
-            is raised: the disk failed.
+        `failure` says why there is no snapshot. For `Unsaved`, the rest of the file is removed. An exception means that
+        the disk failed, and is raised.
         """
         if isinstance(failure, Exception):
             raise failure

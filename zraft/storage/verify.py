@@ -117,8 +117,8 @@ class Findings(msgspec.Struct):
     def repair_advice(self) -> str:
         """What to do about a damaged log."""
         return (
-            f"put back an intact copy of {self.directory}, or keep it aside, start the node without it, and replace this member:"
-            f" {failures.replace_command(self.node or 'NODE')}"
+            f"put back an intact copy of {self.directory}, or keep it aside, start the node without it,"
+            f" and replace this member: {failures.replace_command(self.node or 'NODE')}"
         )
 
 
@@ -242,8 +242,8 @@ class _Reading:
                 found.add_damage(
                     segment_name(header.serial),
                     0,
-                    f"a segment of cluster {header.cluster_id:016x}, node {header.node}, disk_id {header.disk_id}, among those of"
-                    f" cluster {newest.cluster_id:016x}, node {newest.node}, disk_id {newest.disk_id}",
+                    f"a segment of cluster {header.cluster_id:016x}, node {header.node}, disk_id {header.disk_id},"
+                    f" among those of cluster {newest.cluster_id:016x}, node {newest.node}, disk_id {newest.disk_id}",
                 )
 
     def _chain(self) -> list[_Segment]:
@@ -391,8 +391,8 @@ class _Reading:
                 f" {slot.hard_state.term} with {vote}",
                 None
                 if not chain
-                else "start the node: a leader sends the lost entries, and until then the node votes for no candidate that"
-                " lacks them; or put back an intact copy",
+                else "start the node: a leader sends the lost entries,"
+                " and until then the node votes for no candidate that lacks them; or put back an intact copy",
             )
         elif reached != slot.last and found.last < slot.last:
             what = f"entries up to {_shown(slot.last)} were lost; a leader has not sent them again yet"

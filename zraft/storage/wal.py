@@ -105,19 +105,8 @@ class Storage:
     ) -> Self:
         """Lock the data directory, read it back, and begin a new segment in it.
 
-        Parameters
-        ----------
-        fs
-            The data directory; messages call it ``str(fs)``.
-        cluster_id, node
-            The owner of the directory.
-        segment_bytes
-            Size of a segment.
-        new_disk_id
-            Returns 32 random hexadecimal digits. Called only for a blank directory; the id is durable before `open`
-            returns.
-        progress
-            Called with a line of text before each segment is read.
+        `new_disk_id` returns 32 random hexadecimal digits. It is called only for a blank directory, and the id is
+        durable before `open` returns. `progress` gets a line before each segment is read.
 
         Raises
         ------
@@ -380,10 +369,7 @@ class Storage:
 class Tail:
     """The last entry of the log, without the entries: it remembers only where each term begins.
 
-    Parameters
-    ----------
-    base
-        The entry after which the log begins; (0, 0) if it begins at index 1.
+    The log begins after `base`, which is (0, 0) if it begins at index 1.
     """
 
     def __init__(self, base: EntryId) -> None:
@@ -429,14 +415,8 @@ class Tail:
 class SlotWriter:
     """Tracks what is durable, and writes it to the slots one batch later.
 
-    Parameters
-    ----------
-    tail
-        The end of the log.
-    newest
-        The newest slot in the directory when it was opened; it is written again.
-    lost
-        The last entry that the node had acknowledged, if the log no longer reaches it; else (0, 0).
+    `newest` is the newest slot when the directory was opened; it is written again. `lost` is the last entry that the
+    node had acknowledged, if the log no longer reaches it; else (0, 0).
     """
 
     def __init__(self, tail: Tail, newest: Slot | None, lost: EntryId) -> None:

@@ -20,6 +20,6 @@ module         what                                  without the calls of Linux
 `terminal`     give a process group the terminal     the same
 `disk`         write and sync files                  F_FULLFSYNC on macOS, else `fsync`
 `resources`    limits, memory and priority           children keep a raised limit; the use of memory is unknown
-`traffic`      the bytes under way on a connection   unknown; a slow network counts as a silent node
+`traffic`      the bytes in flight on a connection   unknown; a slow network counts as a silent node
 =============  ====================================  ==========================================================
 """

@@ -1,4 +1,4 @@
-"""A clock that never jumps, counts the time in which the machine is suspended, and is the same for all its processes."""
+"""A clock that never jumps, counts the time in which the host is suspended, and is the same for all its processes."""
 
 import os
 import time

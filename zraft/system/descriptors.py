@@ -60,7 +60,10 @@ class Bell:
 
 
 def is_readable(descriptor: int, within_s: float | None) -> bool:
-    """Wait until a descriptor is readable; return False if it is not in time. `select.select` refuses those from 1,024 on."""
+    """Wait until a descriptor is readable; return False on timeout.
+
+    Unlike `select.select`, this takes descriptors from 1,024 on.
+    """
     poll = select.poll()
     poll.register(descriptor, select.POLLIN)
     return bool(poll.poll(None if within_s is None else max(0.0, within_s) * 1_000))

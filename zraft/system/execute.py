@@ -1,4 +1,4 @@
-"""Starts a user's command as a program in C would: with what this process has inherited, and with nothing of Python's."""
+"""Starts a user's command as a C program would: with what this process has inherited, and nothing of Python's."""
 
 import errno
 import os
@@ -28,7 +28,10 @@ def inherited_environment() -> dict[bytes, bytes]:
 
 
 def inherited_descriptors() -> list[int]:
-    """Return the open descriptors that this process has got from its parent. Those of Python close on exec (PEP 446)."""
+    """Return the open descriptors that this process has got from its parent.
+
+    Those of Python close on exec (PEP 446).
+    """
     found = []
     for descriptor in open_descriptors():
         with suppress(OSError):  # It has been closed since.

@@ -11,12 +11,7 @@ from zraft.system.descriptors import Bell
 class ExitWatch:
     """Waits for a child in a thread, and rings a bell when it has ended.
 
-    Parameters
-    ----------
-    wait
-        Waits for the child, and returns its exit code; as `subprocess.Popen.wait` does.
-    bell
-        The bell to ring; by default a new one.
+    `wait` blocks and returns the exit code, as `subprocess.Popen.wait` does. By default, `bell` is a new one.
 
     Raises
     ------

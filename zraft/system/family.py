@@ -1,8 +1,8 @@
 """The descendants of this process: finds them, sends them signals, and collects those that have exited.
 
-On Linux a process can become a *subreaper*: it adopts its orphaned descendants, and finds all of them in ``/proc``. Elsewhere it
-knows only the children and the process groups that it was told to `follow`. As in kill(2), a negative number stands for a
-process group.
+On Linux a process can become a *subreaper*: it adopts its orphaned descendants, and finds all of them in ``/proc``.
+Elsewhere it knows only the children and the process groups that it was told to `follow`. As in kill(2), a negative
+number stands for a process group.
 """
 
 import os
@@ -48,7 +48,10 @@ def knows_only_groups() -> bool:
 
 
 def follow(*pids: int) -> None:
-    """Count children or groups as descendants, until they are collected or forgotten. A subreaper does not need this."""
+    """Count children or groups as descendants, until they are collected or forgotten.
+
+    A subreaper does not need this.
+    """
     if _followed is not None:
         _followed.update(pids)
 
@@ -67,8 +70,8 @@ def living_groups() -> list[int]:
 def own_descendants() -> list[int]:
     """Return the descendants of this process. This never fails, since scripts must be ended in any case.
 
-    While no file can be opened, only children are found. That is enough: once they are killed, their children take their place.
-    If not even that works, it waits until it does.
+    While no file can be opened, only children are found. That is enough: once they are killed, their children take
+    their place. If not even that works, it waits until it does.
     """
     if _followed is not None:
         groups = living_groups()

@@ -27,15 +27,18 @@ def this_process() -> int:
 def halt_unless(process: int) -> None:
     """Never return in another process than that one.
 
-    Other than a thread, a greenlet lives on after a fork. It must neither touch what belongs to the parent, nor end: `threading`
-    has forgotten it, and would print an error.
+    Other than a thread, a greenlet lives on after a fork. It must neither touch what belongs to the parent, nor end:
+    `threading` has forgotten it, and would print an error.
     """
     while this_process() != process:
         threading.Event().wait()
 
 
 def may_run_handlers() -> bool:
-    """Return whether a signal handler of the program can interrupt this thread. That of Python for Ctrl-C does not count."""
+    """Return whether a signal handler of the program can interrupt this thread.
+
+    Python's default handler for Ctrl-C does not count.
+    """
     if threading.get_ident() != threading.main_thread().ident:
         return False
     # `signal.getsignal` would look each result up in an enumeration, which takes twenty times as long.
@@ -47,8 +50,8 @@ def may_run_handlers() -> bool:
 def wait_hearing_signals(wait: Callable[[float], object], timeout_s: float | None) -> bool:
     """Call `wait` with a time limit until it returns something true; return False if `timeout_s` is over first.
 
-    A signal that comes just before a sleep, or that another thread gets, does not wake the main thread. Python would run its
-    handler only after the sleep, so that a program which waits for a lock could ignore Ctrl-C for ever.
+    A signal that comes just before a sleep, or that another thread gets, does not wake the main thread. Python would
+    run its handler only after the sleep, so that a program which waits for a lock could ignore Ctrl-C for ever.
     """
     until = inf if timeout_s is None else monotonic() + timeout_s
     longest_s = HEARS_WITHIN_S if threading.get_ident() == threading.main_thread().ident else threading.TIMEOUT_MAX

@@ -1,4 +1,7 @@
-"""Lines for the journal of systemd, which has its own time, and takes the level from a prefix (systemd.exec(5), sd-daemon(3))."""
+"""Formats log lines for the journal of systemd.
+
+The journal has its own timestamps, and takes the level from a prefix (systemd.exec(5), sd-daemon(3)).
+"""
 
 import os
 
@@ -7,7 +10,10 @@ _DEBUG = 7
 
 
 def is_journal(descriptor: int) -> bool:
-    """Return whether a descriptor leads to the journal. A child inherits the variable, also if its output goes elsewhere."""
+    """Return whether a descriptor leads to the journal.
+
+    A child inherits the variable, also if its output goes elsewhere.
+    """
     try:
         found = os.fstat(descriptor)
     except OSError:

@@ -34,7 +34,7 @@ def lock_page() -> bool:
 
 
 def set_stack_bytes(size: int) -> None:
-    """Give threads that begin later stacks of this size, also those of C libraries; only where pthread_setattr_default_np(3) is."""
+    """Set the stack size of future threads, also those of C libraries, where pthread_setattr_default_np(3) exists."""
     if _library is None:
         return
     attributes = (ctypes.c_long * _ATTRIBUTES_LONGS)()

@@ -19,7 +19,8 @@ def signal_at_parent_exit(number: int) -> bool:
 def die_with_parent(parent: int, *, execs: bool = False) -> None:
     """Have this process killed when `parent` ends; raises OSError if it has already ended.
 
-    Where the kernel cannot do that, a thread does. It would not survive an exec, so a process that `execs` next gets none.
+    Where the kernel cannot do that, a thread does. It would not survive an exec, so a process that `execs`
+    next gets none.
     """
     is_arranged = signal_at_parent_exit(signal.SIGKILL)
     if os.getppid() != parent:
@@ -29,7 +30,10 @@ def die_with_parent(parent: int, *, execs: bool = False) -> None:
 
 
 def die_with_process(parent: int) -> None:
-    """Have a thread kill this process when `parent` ends. The kernel would do so when the thread that started it ends."""
+    """Have a thread kill this process when `parent` ends.
+
+    The kernel would do so when the thread that started it ends.
+    """
     from threading import Thread  # noqa: PLC0415 - guard and keeper start faster without it
 
     Thread(target=_follow, args=(parent,), name="parent watch", daemon=True).start()

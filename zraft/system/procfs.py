@@ -37,8 +37,8 @@ def descendants(root: int) -> list[int]:
 def listed_children(pid: int, threads_max: int | None = None) -> list[int]:
     """Return the children of a process from the lists of the kernel, which contain hidden processes too.
 
-    There is a list for each thread. `threads_max` limits how many are read, since a thousand take 50 ms. The result is empty
-    if the kernel was built without them.
+    There is a list for each thread. `threads_max` limits how many are read, since a thousand take 50 ms. The result is
+    empty if the kernel was built without them.
     """
     found: list[int] = []
     try:

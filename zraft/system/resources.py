@@ -1,4 +1,4 @@
-"""What this process may use of the machine, and what it uses: open files, memory and priority."""
+"""What this process may use of the host, and what it uses: open files, memory and priority."""
 
 import fcntl
 import os
@@ -37,7 +37,10 @@ def raise_file_limit() -> int:
 
 
 def restore_file_limit(pid: int) -> None:
-    """Give a new child the limit from before `raise_file_limit`, if the system can: some programs fail with a high one."""
+    """Give a new child the open-file limit from before `raise_file_limit`, if the system can.
+
+    Some programs fail with a high limit.
+    """
     prlimit = getattr(resource, "prlimit", None)
     if _open_files_before is not None and prlimit is not None:
         with suppress(OSError):  # It has ended already, or a sandbox refuses the call.

@@ -1,4 +1,4 @@
-"""A timer for `poll` that counts the time in which the machine is suspended. The timeout of `poll` itself does not."""
+"""A timer for `poll` that counts the time in which the host is suspended. The timeout of `poll` itself does not."""
 
 import os
 import select
@@ -34,7 +34,10 @@ class BootTimer:
         self._is_armed = libc.call("timerfd_settime", self._fd, _TFD_TIMER_ABSTIME, setting, None) == 0
 
     def wait(self, poll: select.poll) -> list[tuple[int, int]]:
-        """Wait until a descriptor of `poll` is ready or the timer fires; return the ready ones. It may return earlier."""
+        """Wait until a descriptor of `poll` is ready or the timer fires; return the ready ones.
+
+        It may return earlier.
+        """
         if not self._is_armed:
             return poll.poll(None if self._at_ms is None else min(SLICE_MS, max(0.0, self._at_ms - boot_ms())))
         poll.register(self._fd, select.POLLIN)

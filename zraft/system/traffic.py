@@ -4,7 +4,10 @@ import socket
 from struct import Struct
 
 _TCP_INFO = Struct("=24xI24xII60xQQ8xI")
-"""Of ``struct tcp_info`` (linux/tcp.h): unacked, last_data_recv, last_ack_recv, bytes_acked, bytes_received, notsent_bytes."""
+"""The fields that are read from ``struct tcp_info`` (linux/tcp.h).
+
+They are unacked, last_data_recv, last_ack_recv, bytes_acked, bytes_received and notsent_bytes.
+"""
 
 
 def traffic_of(descriptor: int) -> tuple[int, ...]:

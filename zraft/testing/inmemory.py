@@ -34,8 +34,8 @@ class StateChanged(ZraftError, AssertionError):
 def machine(kind: type[Machine]) -> Machine:
     """Return an object with the methods of ``client.machine(kind)``, and a state of its own.
 
-    Beside the errors of a client, its calls raise `StateChanged`, and a `StorageError` if a restart may change the state. A record that
-    comes back as a dict gets a `UserWarning`.
+    Beside the errors of a client, its calls raise `StateChanged`, and a `StorageError` if a restart may change the
+    state. A record that comes back as a dict gets a `UserWarning`.
 
     Raises
     ------

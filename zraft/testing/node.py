@@ -37,7 +37,7 @@ class TestNode:
             if each.uses(self._config.node(_ID).client):
                 each.close()
         for number in self.client.leases.numbers():
-            with suppress(LeaseNotFound):  # It has just run out.
+            with suppress(LeaseNotFound):  # It has just expired.
                 self.client.leases.end(number)
         self.client.kv.transaction(then=[Delete(b"", prefix=True)])
         self.client.command(reset.MACHINE, b"")

@@ -13,7 +13,8 @@ Reading order:
    compare their states.
 6. `sockets`: the only place where sockets are made; their options, binding, and sending without blocking.
 7. `poller` and `waiting`: how a node waits for its sockets, and how a client does.
-8. `names` and `addressing`: the addresses of a host, and whether a connection has reached the node that it is meant for.
+8. `names` and `addressing`: the addresses of a host, and whether a connection has reached the node that it
+   is meant for.
 9. `link` and `subscription`: how a client asks one node, and how it receives its events.
 10. `authenticator` and `handshakes`: whom an encrypted port lets in, and what the other end does if it is refused.
 

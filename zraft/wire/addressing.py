@@ -1,9 +1,10 @@
 """Makes sure that a connection joins the two ends that it is meant to join.
 
-An address is only a hint. Containers come back at each other's addresses, and name servers give old ones. So a connection
-that is meant for one node names it in its handshake (`sockets.addressed_to`), and each message names its sender in its
-header. A node refuses what is meant for another (`replica.addressee`). A client refuses a reply from another node than the
-one that it has asked, since nodes of older versions answer in any case. Either way, the connection is then made again.
+An address is only a hint. Containers come back at each other's addresses, and name servers give old ones. So a
+connection that is meant for one node names it in its handshake (`sockets.addressed_to`), and each message names its
+sender in its header. A node refuses what is meant for another (`replica.addressee`). A client refuses a reply from
+another node than the one that it has asked, since nodes of older versions answer in any case. Either way, the
+connection is then made again.
 """
 
 import zlib
@@ -22,7 +23,7 @@ misled: dict[NodeId, NodeId] = {}
 SENT_BACK_S = 10.0
 """How long `sent_back_by` remembers a refusal."""
 _sent_back: WeakKeyDictionary[Socket, tuple[int | None, str, float]] = WeakKeyDictionary()
-"""For connections to peers that have reached another node: its cluster, its endpoint, and when it has refused a message last."""
+"""For each peer socket that has reached the wrong node: that node's cluster, endpoint, and time of last refusal."""
 
 
 class Misdirected(ProtocolError):
@@ -66,7 +67,7 @@ def was_sent_back(socket: Socket) -> bool:
 
 
 def sent_back_by(socket: Socket) -> int | None:
-    """Return the cluster of the node that `was_sent_back` has lately found where a socket leads; None if it has found none."""
+    """Return the cluster id of the wrong node that `was_sent_back` has lately found at `socket`; else None."""
     if socket not in _sent_back:
         return None
     cluster_id, endpoint, at = _sent_back[socket]
@@ -85,8 +86,8 @@ def renew_peer(socket: Socket) -> None:
 def boot_id_towards(peer: NodeId, boot_id: int) -> int:
     """Return the boot id that a process uses on its connections to `peer`.
 
-    The name of a connection contains the boot id, and a new connection takes the place of an old one of the same name. With
-    one boot id for all peers, a connection for n2 that reaches n3 would silence the one that is meant for n3. Older nodes
-    leave no other room in the name.
+    The name of a connection contains the boot id, and a new connection takes the place of an old one of the same name.
+    With one boot id for all peers, a connection for n2 that reaches n3 would silence the one that is meant for n3.
+    Older nodes leave no other room in the name.
     """
     return boot_id ^ zlib.crc32(peer.encode())

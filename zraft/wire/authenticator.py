@@ -1,7 +1,7 @@
 """Decides who may connect to the encrypted ports of a process: the handler of ZAP (ZeroMQ RFC 27).
 
-libzmq asks once for each connection, when the other end has proved that it has the secret half of a key. The process answers
-in its event loop. So no thread can end and leave the ports open, and while the loop stands, nobody gets in.
+libzmq asks once for each connection, when the other end has proved that it has the secret half of a key. The process
+answers in its event loop. So no thread can end and leave the ports open, and while the loop stands, nobody gets in.
 """
 
 import itertools
@@ -33,14 +33,10 @@ class Keys(Protocol):
 
 
 class Authenticator:
-    """Answers for the ports of one factory. Make it before they are bound, and call `answer` when `socket` is readable.
+    """Decides which keys may connect to the ports of one factory, which must have the secret.
 
-    Parameters
-    ----------
-    factory
-        It must have the secret.
-    refused
-        Called with the port and the reason for each connection that is refused.
+    Create it before the ports are bound, and call `answer` when `socket` is readable. `refused` gets the port and the
+    reason for each refused connection.
     """
 
     def __init__(self, factory: SocketFactory, refused: Callable[[str, str], None]) -> None:
@@ -80,8 +76,8 @@ class Authenticator:
             stranger.close(0)
         if outcome is None:
             raise ConfigError(
-                f"{bound}: cannot test that an unknown key is refused, since this host does not reach that port of its own;"
-                " bring up its loopback device, and allow that in its firewall"
+                f"{bound}: cannot test that an unknown key is refused, since this host does not reach that port of its"
+                " own; bring up its loopback device, and allow that in its firewall"
             )
         if outcome != zmq.EVENT_HANDSHAKE_FAILED_AUTH:
             raise ConfigError(

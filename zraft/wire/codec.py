@@ -137,16 +137,9 @@ def cluster_of(frames: Sequence[bytes]) -> int | None:
 class Codec:
     """Encodes and decodes messages for one sender in one cluster.
 
-    Parameters
-    ----------
-    cluster_id
-        64-bit number of the cluster; 0 if a client does not know it yet, which is accepted only for `Hello`.
-    source
-        Name of this sender, 1 to 64 bytes of UTF-8.
-    boot_id
-        64-bit number of this run of the process.
-    generation
-        The generation of a node, or the newest one that a client has seen.
+    `cluster_id` and `boot_id` have 64 bits. A client that does not know the cluster yet uses 0, which is accepted only
+    for `Hello`. `source` names the sender in 1 to 64 bytes of UTF-8. `generation` is a node's own, or the newest that a
+    client has seen.
     """
 
     def __init__(self, cluster_id: int, source: str, boot_id: int, generation: Generation = ORIGINAL) -> None:
@@ -179,7 +172,7 @@ class Codec:
         return True
 
     def of_sender(self, frames: Sequence[bytes]) -> "Codec":
-        """Return a codec that decodes `frames` whichever cluster they belong to: this one, or that of the other cluster."""
+        """Return a codec for the cluster that `frames` come from; `self` if that is this cluster."""
         cluster_id = cluster_of(frames)
         if cluster_id is None or cluster_id == self.cluster_id:
             return self

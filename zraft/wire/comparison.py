@@ -1,4 +1,4 @@
-"""What nodes exchange to compare their states, and what they tell of a difference; `replica.divergence.node` has the method."""
+"""The messages with which nodes compare their states and report differences; see `replica.divergence.node`."""
 
 from typing import Annotated
 
@@ -11,7 +11,7 @@ ANSWERS, STATE = "answers", "state"
 
 
 class Difference(msgspec.Struct, frozen=True):
-    """Nodes whose copies of a state machine differ; the keys under ``differences`` in ``zraft status`` and ``verify``."""
+    """Nodes whose copies of a state machine differ; an item of ``differences`` in ``zraft status`` and ``verify``."""
 
     machine: str
     seen_in: str
@@ -53,7 +53,10 @@ class Difference(msgspec.Struct, frozen=True):
 
 
 class DigestOrder(msgspec.Struct, frozen=True, array_like=True):
-    """The data of a TICK entry at which each node makes digests of its state. Older versions ignore the data of a TICK."""
+    """The data of a TICK entry at which each node makes digests of its state.
+
+    Older versions ignore the data of a TICK.
+    """
 
     within_ms: Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
     """How long the leader waits for them."""
@@ -113,7 +116,10 @@ class Report(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     is_fresh: bool
     """Whether the node has started, or got a snapshot, since its last report."""
     used: tuple[str, ...] = ()
-    """The users' machines that it has used since their states were last compared. Older versions lack it, and ignore it."""
+    """The users' machines that the node has used since their states were last compared.
+
+    Older versions lack this field, and ignore it.
+    """
 
 
 class Verification(msgspec.Struct, frozen=True):

@@ -35,13 +35,13 @@ class RequestCounts(msgspec.Struct, frozen=True):
 
     received: int = 0
     outcomes: dict[str, int] = {}
-    """How they were answered: the names of `requests.Outcome` in lower case, or ``redirected`` if another node leads."""
+    """Requests by outcome: a name of `requests.Outcome` in lower case, or ``redirected`` if another node leads."""
     duration: Histogram = Histogram()
     """Time from receiving a request until its answer was sent."""
 
 
 class ProcessUse(msgspec.Struct, frozen=True):
-    """What the node's process uses of the machine."""
+    """What the node's process uses of the host."""
 
     started_ms: int = 0
     """When it started, in milliseconds since 1970."""
@@ -77,9 +77,15 @@ class Counters(msgspec.Struct, frozen=True):
     round_trips: dict[NodeId, Histogram] = {}
     """Time until each follower answered a heartbeat; only the leader measures it."""
     dropped: dict[str, dict[str, int]] = {}
-    """Lost messages by socket (``peer``, ``client``, ``event``) and reason: ``invalid``, ``unsent``, or ``fault`` if a test caused it."""
+    """Lost messages by socket (``peer``, ``client``, ``event``) and reason.
+
+    The reason is ``invalid``, ``unsent``, or ``fault`` if a test caused it.
+    """
     scripts: dict[str, dict[str, int]] = {}
-    """Runs of scripts by event and outcome: ``done``, ``failed``, ``killed`` or ``skipped``; ``started`` counts their starts."""
+    """Runs of scripts by event and outcome: ``done``, ``failed``, ``killed`` or ``skipped``.
+
+    ``started`` counts their starts.
+    """
     snapshots: dict[str, int] = {}
     """Snapshots of the node's own state: ``written`` and ``failed``."""
     snapshot_pauses: Histogram = Histogram()

@@ -28,7 +28,7 @@ membership        index, term, voters, outgoing, learners, registered: a members
 transfer          target, done, why: the leader has told its successor to stand for election, or has given up;
                   leader, done, why: this node was told so by the leader
 data_lost         node: this node has come back without its data
-difference        what (found, ended), machine, text: this node differs from others in a state machine, or no longer does;
+difference        what (found, ended), machine, text: a state machine here differs from other nodes, or no longer does;
                   standing, all its differences from here on, with the keys of `comparison.Difference`
 heartbeat         what (sent, received), peer, round: only with events.heartbeats
 rejected          socket, count, reason: dropped input, at a limited rate
@@ -134,20 +134,8 @@ def read_lines(lines: Iterable[bytes]) -> Iterator[Event]:
 class Publisher:
     """Numbers events and passes them to `emit`; keeps the newest for late subscribers.
 
-    Parameters
-    ----------
-    cluster, node
-        Names that every event contains.
-    boot_id
-        64-bit number of this run of the process.
-    wall_ms
-        Returns the wall-clock time.
-    emit
-        Called with every event, in order; must not block.
-    has_audience
-        Returns whether any receiver wants events of this kind.
-    record
-        Called with every event that belongs in the event file, in order; must not block.
+    `emit` gets every event, and `record` those for the event file. Both are called in order, and must not block.
+    `has_audience` returns whether any receiver wants a kind of event.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
 """Connects a socket again after a failed handshake, and finds out why it fails.
 
-After a refusal libzmq never connects again by itself. With a wrong key of the cluster it tries that same key for ever, and
-reports only that the connection was closed, as it does behind a proxy whose server is down.
+After a refusal libzmq never connects again by itself. With a wrong key of the cluster it tries that same key for ever,
+and reports only that the connection was closed, as it does behind a proxy whose server is down.
 """
 
 from math import inf

@@ -1,7 +1,8 @@
 """The `Channel` on which a client asks a node, and the `Connector` that its channels share.
 
-A channel also tells a broken connection, a silent node and a slow network apart. ZeroMQ says nothing of a message until all
-of it has arrived, which takes many seconds on a slow network. The kernel counts the bytes, so a `ConnectionWatch` asks it.
+A channel also tells a broken connection, a silent node and a slow network apart. ZeroMQ says nothing of a message
+until all of it has arrived, which takes many seconds on a slow network. The kernel counts the bytes, so a
+`ConnectionWatch` asks it.
 """
 
 import itertools
@@ -77,7 +78,7 @@ class ConnectionWatch:
         """Readable when `take_reports` has something to do."""
 
     def take_reports(self) -> bool:
-        """Return whether a connection has broken since the last call: answers to earlier requests will not arrive then."""
+        """Return whether a connection has broken since the last call, which loses the answers to earlier requests."""
         self.read_reports()
         has_broken, self._has_broken = self._has_broken, False
         return has_broken
@@ -118,7 +119,7 @@ class ConnectionWatch:
         return max(0.0, ROUND_TRIP_MAX_S - self.traffic().since_data_ms / 1_000)
 
     def is_transferring(self) -> bool:
-        """Return whether a long message has advanced since the last call, in either direction, and may still be under way."""
+        """Return whether a long message, sent or received, has advanced since the last call and may be in flight."""
         if self.take_reports():
             return False
         before, now = self._before, self.traffic()
@@ -148,8 +149,9 @@ class ConnectionWatch:
 class Connector(SocketFactory):
     """What the channels of one client or command share: context, keys, cluster id, codec and request ids.
 
-    `role` names the sender in its messages. With the cluster id 0 it can only send a `Hello`, and any cluster may answer.
-    With `newest`, no older generation than that may serve a request; observers that must see all sides have none.
+    `role` names the sender in its messages. With the cluster id 0 it can only send a `Hello`, and any cluster
+    may answer. With `newest`, no older generation than that may serve a request; observers that must see all
+    sides have none.
     """
 
     def __init__(
@@ -181,17 +183,9 @@ class Connector(SocketFactory):
 class Channel(ConnectionWatch):
     """Sends requests to one node and receives its replies, without waiting. It tries to connect as long as it is open.
 
-    Parameters
-    ----------
-    connector
-        Makes the socket, and knows the cluster.
-    endpoint
-        A node's address for clients, ``tcp://host:port`` or ``ipc://path``. An invalid one raises `zmq.ZMQError`.
-    addressee
-        The node that must get the requests; None if any node of the cluster may.
-    queues
-        Whether requests wait in the socket for a connection. Otherwise nothing piles up for a stopped node, and after a
-        failed `send` it is certain that nothing was sent.
+    An invalid `endpoint` raises `zmq.ZMQError`. `addressee` is the node that must get the requests; None for any node
+    of the cluster. With `queues`, requests wait in the socket for a connection. Otherwise nothing piles up for a
+    stopped node, and a failed `send` has certainly sent nothing.
     """
 
     def __init__(
@@ -203,7 +197,10 @@ class Channel(ConnectionWatch):
         self._connector = connector
         self._addressee = addressee
         self._unanswered = 0
-        """Requests on this connection. Their refusals are awaited before it is replaced, or their outcome would be unknown."""
+        """The number of unanswered requests on this connection.
+
+        Their refusals are awaited before it is replaced, or their outcome would be unknown.
+        """
         self._is_moving = False
         """Whether a connection is being replaced. ZeroMQ would still accept requests for the old one, and lose them."""
         self._queued: list[list[bytes]] | None = [] if queues else None
@@ -211,7 +208,7 @@ class Channel(ConnectionWatch):
         self.cluster_id = self.boot_id = 0
         """Those of the last reply."""
         self.mistake: ProtocolError | None = None
-        """What was wrong with the last message: `Misdirected`, `OtherCluster`, `OlderGeneration`, or that it was no reply."""
+        """The fault of the last message: `Misdirected`, `OtherCluster`, `OlderGeneration`, or that it was no reply."""
         try:
             # A message that waits in the socket needs a connection, at least one that is being made.
             names.connect(self.socket, endpoint, names.ANSWER_S if queues else names.FIRST_WAIT_S)
@@ -256,7 +253,8 @@ class Channel(ConnectionWatch):
     def _has_moved(self) -> bool:
         names.renew(self.socket)
         self.renew()
-        # Asking makes the socket drop its old connection. A send alone does that only every millisecond, and would use it.
+        # Asking makes the socket drop its old connection. A send alone does that only every millisecond, and
+        # would use it.
         self._is_moving = self.absent_since is not None or not sockets.is_connected(self.socket)
         return not self._is_moving
 
@@ -359,8 +357,8 @@ def _wait_for_handshakes(watches: Collection[ConnectionWatch]) -> None:
 def check_cluster(channels: Collection[Channel], *, waits: bool = False) -> None:
     """Raise `ClusterReplaced` if some channels lead to another cluster, and the rest has led nowhere for `ABSENT_S`.
 
-    With `waits`, wait for that time if nothing else is missing. It also raises like `check_keys`. Nodes that are found by
-    a name may merely have moved; only a survey tells.
+    With `waits`, wait for that time if nothing else is missing. It also raises like `check_keys`. Nodes that are found
+    by a name may merely have moved; only a lookup tells.
     """
     if waits:
         _wait_for_handshakes(channels)

@@ -30,5 +30,8 @@ class AddressAnswer(msgspec.Struct, frozen=True, array_like=True):
 
 
 def may_be_clone(message: object) -> bool:
-    """Return whether the sender of a message must not be answered where it says that it is, by a node that does not know it."""
+    """Return whether the sender of `message` may be a clone of a member.
+
+    A node that does not know such a sender must not answer it at the address that it claims.
+    """
     return isinstance(message, AddressClaim | AddressAnswer) or getattr(message, "is_displaced", False)

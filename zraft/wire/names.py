@@ -1,14 +1,14 @@
 """Connects sockets to hosts that are given by name, without waiting for a name server.
 
-ZeroMQ would look a name up in its only I/O thread, at each attempt to connect. While a name server is silent, that stops all connections of
-the process. So `connect` gives it an address instead. Names are looked up in threads of their own, and the last address that was found stays
-in use while a name server does not answer.
+ZeroMQ would look a name up in its only I/O thread, at each attempt to connect. While a name server is silent, that
+stops all connections of the process. So `connect` gives it an address instead. Names are looked up in threads of their
+own, and the last address that was found stays in use while a name server does not answer.
 
-In a cluster that is found by one name, ``tcp://ID@NAME:PORT`` means that address of the name at which the node ID answers. A `Finder`
-asks for it.
+In a cluster that is found by one name, ``tcp://ID@NAME:PORT`` means that address of the name at which the node ID
+answers. A `Finder` asks for it.
 
-Behind NAT, a machine may not reach its own node at its endpoint. So a socket takes the endpoint's entry in `shortcuts`, as soon as a
-process listens there.
+Behind NAT, a host may not reach its own node at its endpoint. So a socket takes the endpoint's entry in `shortcuts`, as
+soon as a process listens there.
 """
 
 import os
@@ -34,7 +34,7 @@ SLOW_ANSWER_S = 6.0
 LAST_ANSWERS_S = 0.3
 """How long it waits for the other names, once most are known."""
 AGAIN_S = 1.0
-"""Time between two look-ups of a name while there is no connection to its host, and between two checks of a connection."""
+"""Interval between DNS lookups of a host while there is no connection to it, and between checks of a connection."""
 MISTAKEN_S = 0.5
 """How long a connection to the wrong node is kept: time for a look-up, and a limit to the rate of attempts."""
 _SHORTCUT_AGAIN_S = 0.25
@@ -147,13 +147,16 @@ def _preferring(preferred: Collection[str], addresses: Iterable[str]) -> tuple[s
 
 
 def _answering(addresses: tuple[str, ...], port: str) -> list[str]:
-    """Return the address that accepts a connection first, if any does. Each begins a moment before the next (RFC 8305)."""
+    """Return the address that accepts a connection first, if any does.
+
+    The attempts are staggered (RFC 8305).
+    """
     import socket  # noqa: PLC0415 - as in `look_up`
 
     tried: dict[Source, str] = {}
     with ExitStack() as probes:
         for address in addresses:
-            with suppress(OSError):  # This machine may have no IPv6.
+            with suppress(OSError):  # This host may have no IPv6.
                 probe = probes.enter_context(socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET))
                 probe.setblocking(False)
                 probe.connect_ex((address, int(port)))
@@ -188,15 +191,21 @@ class _Connection:
 
 
 _running: dict[_Host, object] = {}
-"""The hosts that are being looked up. No lock guards this: a fork would copy it locked, and greenlets need other locks."""
+"""The hosts that are being looked up.
+
+No lock guards this: a fork would copy it locked, and greenlets need other locks.
+"""
 os.register_at_fork(after_in_child=_running.clear)  # Their threads stay with the parent.
 _waiting: set[threading.Event] = set()
 """Set at the end of each look-up."""
 _hosts: dict[str, _Host] = {}
 finders: dict[str, Finder] = {}
-"""For each name, the last one that has found a node. A process has several if it has several keys, and some may be refused."""
+"""For each DNS name, the last `Finder` that has found a node.
+
+A process has several if it has several keys, and some may be refused.
+"""
 shortcuts: dict[str, str] = {}
-"""For endpoints of the nodes of this machine: where they listen."""
+"""For endpoints of the nodes of this host: where they listen."""
 _awaiting_shortcut: "WeakKeyDictionary[zmq.Socket[bytes], tuple[str, float]]" = WeakKeyDictionary()
 """Sockets at whose shortcut no process has listened so far: that shortcut, and when to try it again."""
 _connections: "WeakKeyDictionary[zmq.Socket[bytes], _Connection]" = WeakKeyDictionary()
@@ -205,7 +214,10 @@ _mistaken: "WeakKeyDictionary[zmq.Socket[bytes], float]" = WeakKeyDictionary()
 
 
 def look_up(name: str) -> tuple[str, ...]:
-    """Return the addresses of a host, IPv4 first; raise `socket.gaierror` if none is found. This may take many seconds."""
+    """Return the addresses of a host, IPv4 first; raise `socket.gaierror` if none is found.
+
+    This may take many seconds.
+    """
     import socket  # noqa: PLC0415 - most clusters have addresses, and commands start faster without it
 
     try:
@@ -256,7 +268,7 @@ def place(node: str, name: str, addresses: Collection[str], finder: Finder) -> N
 
 
 def present(endpoint: str) -> str:
-    """Return an endpoint for people and other programs: that of a node that is found by a name has its address, if it is known."""
+    """Return an endpoint for people and other programs; for a node found by DNS, with its address if that is known."""
     host = _hosts.get(host_name(endpoint) or "")
     known = host.addresses if isinstance(host, _Member) else ()
     return with_address(endpoint, known[0]) if known else endpoint
@@ -269,7 +281,7 @@ def prepare(endpoints: Iterable[str]) -> None:
 
 
 def wait_for_most(endpoints: Collection[str]) -> None:
-    """Wait for the addresses of a majority of `endpoints`, so that a slow name server does not look like a dead cluster.
+    """Wait until a majority of `endpoints` is resolved, so that a slow name server does not look like a dead cluster.
 
     A process waits for each name only once.
     """
@@ -325,14 +337,17 @@ def connect(socket: "zmq.Socket[bytes]", endpoint: str, wait_s: float = FIRST_WA
 
 
 def _is_listening(endpoint: str) -> bool:
-    """Return whether a port of this machine accepts connections. Its node may be down, or in a container with ports of its own."""
+    """Return whether a port of this host accepts connections.
+
+    Its node may be down, or in a container with ports of its own.
+    """
     import socket  # noqa: PLC0415 - as in `look_up`
 
     host, _, port = endpoint.removeprefix("tcp://").rpartition(":")
     address = host.strip("[]")
     try:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
-            probe.bind((address, 0))  # It fails for the address of another machine, which must not be waited for.
+            probe.bind((address, 0))  # It fails for the address of another host, which must not be waited for.
             probe.settimeout(_LAST_PROBE_S)
             return probe.connect_ex((address, int(port))) == 0
     except OSError:
@@ -378,7 +393,10 @@ def try_another(socket: "zmq.Socket[bytes]") -> None:
 
 
 def renew(socket: "zmq.Socket[bytes]") -> None:
-    """Connect a socket to the present address of its host, if that has a name. To be called often; it seldom has to do anything."""
+    """Connect a socket to the present address of its host, if that has a name.
+
+    To be called often; it seldom has to do anything.
+    """
     if shortcuts and socket in _awaiting_shortcut:
         _try_shortcut(socket)
     connection = _connections.get(socket)
@@ -410,7 +428,8 @@ def _move(socket: "zmq.Socket[bytes]", endpoint: str | None) -> None:
     connection = _connections.get(socket)
     if before := socket.get_string(zmq.LAST_ENDPOINT) if connection is None else connection.endpoint:
         if socket.get(zmq.TYPE) == zmq.SUB:
-            # A poll makes it read the first frame ahead. libzmq would drop the others, miss them, and abort the process.
+            # A poll makes it read the first frame ahead. libzmq would drop the others, miss them, and
+            # abort the process.
             with suppress(zmq.Again):
                 socket.recv_multipart(zmq.NOBLOCK)
         socket.disconnect(before)
@@ -422,7 +441,7 @@ def _move(socket: "zmq.Socket[bytes]", endpoint: str | None) -> None:
 
 
 def moved_to(endpoint: str, bound: str) -> str:
-    """Return where an endpoint is now, if its host name no longer means the address in `bound`; else empty. It does not wait."""
+    """Return an endpoint's new address if its host name no longer resolves to `bound`; else empty. Never blocks."""
     name = host_name(endpoint)
     if name is None or is_member(endpoint):
         return ""

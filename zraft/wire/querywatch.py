@@ -1,8 +1,9 @@
 """How a client waits until a query of a user's machine has another answer.
 
-It sends all that it waits for to the leader in one `Queries` for `QUERY_WATCHES`, which replaces its previous one. The leader replies
-as soon as one answer differs, or after `QUERY_WATCH_S`: DONE for those that differ, and DEFERRED for the others, which the client
-sends again. The reply has no data. The client gets the new answer by an ordinary query, so that is linearizable.
+It sends all that it waits for to the leader in one `Queries` for `QUERY_WATCHES`, which replaces its previous one. The
+leader replies as soon as one answer differs, or after `QUERY_WATCH_S`: DONE for those that differ, and DEFERRED for the
+others, which the client sends again. The reply has no data. The client gets the new answer by an ordinary query, so
+that is linearizable.
 """
 
 from hashlib import blake2b

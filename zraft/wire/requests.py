@@ -23,7 +23,10 @@ ANSWERS_BYTES_MAX = 12 << 20
 
 Below feature level 3 these are carried out, and lose their answers."""
 ANSWER_BYTES_MAX = 18 << 20
-"""Maximum size of the answer to one command, from feature level 3 on. With the answers before it, it fits into one reply."""
+"""Maximum size of the answer to one command, from feature level 3 on.
+
+With the answers before it, it fits into one reply.
+"""
 CALLS_MAX = 16_384
 """Maximum number of commands in a batch, or of queries in a request."""
 SESSION_TTL_MS = 600_000
@@ -417,7 +420,7 @@ class MachineView(msgspec.Struct, frozen=True):
     version: int
     """That of its class on this node."""
     in_force: int | None
-    """The version in force; None while the machine waits for other members."""
+    """The enabled version; None while the machine waits for other members."""
 
 
 LAST_RESORT = "if a majority is lost for good, the last resort is zraft cluster recover"
@@ -496,21 +499,27 @@ class Status(msgspec.Struct, frozen=True):
     store_bytes: int | None = None
     """What keys, leases and the catalog count for the quota; None from a version before 0.6.0."""
     store_bytes_max: int | None = None
-    """The quota in force; None until all nodes run 0.6.0 or later."""
+    """The quota in effect; None until all nodes run 0.6.0 or later."""
     secrets: list[str] = []
     """The fingerprints of the secrets that it accepts, first the one with which it listens; empty in plain text."""
     machines: dict[str, MachineView] = {}
     """The users' machines that it has, by name."""
     store_is_full: bool = False
-    """Whether the quota still has no room for the last write that it has refused. Not part of ``zraft status --json``."""
+    """Whether the quota still has no room for the last write that it has refused.
+
+    Not part of ``zraft status --json``.
+    """
     voters: list[NodeId] = []
-    """The voters of the membership in force here; empty from a version up to 0.10, and at a node that waits to be added."""
+    """The voters of the node's current membership; empty up to version 0.10, and while the node waits to be added."""
     outgoing: list[NodeId] = []
     """The voters before a change of membership that is not complete."""
     hindered: dict[NodeId, str] = {}
-    """Of a leader: the members that do not help it to commit, each with a `StallReason`. Later versions may have others."""
+    """On a leader: the members that do not help it to commit, each with a `StallReason`.
+
+    Later versions may send other reasons.
+    """
     conflicts: list[str] = []
-    """What is wrong about who is at which address, each a short sentence with the fix. They are among the `warnings` too."""
+    """Address conflicts between nodes, each a short sentence with the fix. They are among the `warnings` too."""
     host: str = ""
     """The name of its host, container or pod; empty from a version up to 0.10."""
     hosts: dict[NodeId, str] = {}
@@ -612,7 +621,7 @@ class BackupPiece(msgspec.Struct, frozen=True):
     time_ms: int
     """Cluster time of that entry."""
     membership: Membership
-    """The membership in force at that entry."""
+    """The membership in effect at that entry."""
     offset: Index
     data: bytes
     sha256: bytes | None = None

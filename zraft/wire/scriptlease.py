@@ -26,7 +26,7 @@ Span = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 
 class ScriptLease(msgspec.Struct, frozen=True, array_like=True, tag="office"):
-    """Data of an OFFICE entry: `node`, the leader of `term`, acquires the script lease."""
+    """Data of a SCRIPT_LEASE entry: `node`, the leader of `term`, acquires the script lease."""
 
     term: Term
     node: NodeId
@@ -39,7 +39,7 @@ class ScriptLease(msgspec.Struct, frozen=True, array_like=True, tag="office"):
 
 
 class Pause(msgspec.Struct, frozen=True, array_like=True, tag="pause"):
-    """Data of an OFFICE entry: role changes no longer start or stop scripts, or do so again."""
+    """Data of a SCRIPT_LEASE entry: role changes no longer start or stop scripts, or do so again."""
 
     paused: bool
 
@@ -88,7 +88,10 @@ class ScriptRun(msgspec.Struct, frozen=True):
     """The newest run of the leader script at one node."""
 
     state: str
-    """``runs``; ``done`` with exit code 0; ``failed``; ``ended`` because the node no longer leads, or in a way that counts as no failure."""
+    """The state of the script: ``runs``, ``done`` (exit code 0), ``failed`` or ``ended``.
+
+    It has ``ended`` if the node no longer leads, or if its exit counts as no failure.
+    """
     term: Term
     ago_ms: int
     """How long it has been in that state."""
@@ -110,12 +113,12 @@ _decode_notice = msgspec.msgpack.Decoder(Notice).decode
 
 
 def entry_data(change: ScriptLease | Pause) -> bytes:
-    """Return `change` as the data of an OFFICE entry."""
+    """Return `change` as the data of a SCRIPT_LEASE entry."""
     return _encode(change)
 
 
 def read_entry(data: bytes) -> ScriptLease | Pause:
-    """Decode the data of an OFFICE entry; raises msgspec.MsgspecError or ValueError if it is invalid."""
+    """Decode the data of a SCRIPT_LEASE entry; raises msgspec.MsgspecError or ValueError if it is invalid."""
     change: ScriptLease | Pause = _decode_entry(data)
     return change
 
@@ -195,7 +198,7 @@ class LeaseState(msgspec.Struct):
         return self.paused and held is not None and held.unbounded and held.lease.term == term
 
     def apply(self, data: bytes, term: Term, time_ms: int) -> bool:
-        """Apply an OFFICE entry; return False if it is invalid, which all nodes decide in the same way."""
+        """Apply a SCRIPT_LEASE entry; return False if it is invalid, which all nodes decide in the same way."""
         try:
             change = read_entry(data)
         except (msgspec.MsgspecError, ValueError):

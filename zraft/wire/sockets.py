@@ -46,15 +46,19 @@ ON_TCP: SocketOptions = {
 }
 """Also for tcp endpoints: close connections whose other end is gone. On ipc the kernel reports that.
 
-A heartbeat is data that the other machine must acknowledge. If it does not within TCP_MAXRT, the kernel closes the connection. ZeroMQ's
-own timeout must be long: it runs while a long message arrives, which can take a minute on a slow link.
+A heartbeat is data that the other host must acknowledge. If it does not within TCP_MAXRT, the kernel closes the
+connection. ZeroMQ's own timeout must be long: it runs while a long message arrives, which can take a minute on
+a slow link.
 """
 MESSAGES_MAX = 4_096
 """High-water mark in both directions. A client needs much less: it has two batches and a few reads in progress."""
 PEER_QUEUE_MAX = 1_000
 """Messages that may wait for one peer. At this limit the DEALER refuses more, and the Raft core probes again."""
 _ADDRESSEE = "X-To"
-"""The property of a connection that names its addressee. ZeroMQ sends it in the handshake (zmq_setsockopt(3), ZMQ_METADATA)."""
+"""The property of a connection that names its addressee.
+
+ZeroMQ sends it in the handshake (zmq_setsockopt(3), ZMQ_METADATA).
+"""
 _CURVE_BYTES, _HANDSHAKE_BYTES = 33, 1_024
 """How much longer CURVE makes each frame, and room for its handshake. Both count towards MAXMSGSIZE."""
 
@@ -89,7 +93,7 @@ class SocketFactory:
         return socket
 
     def to_server(self, endpoint: str, addressee: str | None, options: SocketOptions) -> Socket:
-        """Return a DEALER for requests to a node or a supervisor; only `addressee` accepts them, unless that is None."""
+        """Return a DEALER for requests to a node or a supervisor; with an `addressee`, no other accepts them."""
         queues: SocketOptions = {zmq.SNDHWM: MESSAGES_MAX, zmq.RCVHWM: MESSAGES_MAX}
         return self.open(zmq.DEALER, endpoint, CONNECTING | queues | addressed_to(addressee) | options)
 
@@ -105,7 +109,7 @@ class SocketFactory:
         return self.to_server(endpoint, peer, options)
 
     def close(self, linger_ms: int | None = None) -> None:
-        """Close all sockets, and wait `linger_ms` at most for unsent messages; by default as long as each socket says."""
+        """Close all sockets, waiting up to `linger_ms` for unsent messages; by default each socket's own linger."""
         self._context.destroy(linger_ms)
 
 
@@ -140,7 +144,10 @@ def is_tcp(endpoint: str) -> bool:
 
 
 def monitor(socket: Socket, events: int) -> Socket:
-    """Return a socket that has `reports` of these events of `socket`. Call `socket.disable_monitor` before it is closed."""
+    """Return a socket that has `reports` of these events of `socket`.
+
+    Call `socket.disable_monitor` before it is closed.
+    """
     address = f"inproc://monitor-{next(_monitors)}"
     socket.monitor(address, events)
     made: Socket = socket.context.socket(zmq.PAIR)
@@ -196,7 +203,7 @@ def bind_held(socket: zmq.Socket[bytes], endpoint: str, purpose: str = "socket")
 
 
 def own_address(endpoint: str, purpose: str) -> str:
-    """Return an endpoint of this machine with an address instead of a host name: one that others can reach, if there is one.
+    """Resolve the host name in a local endpoint, preferring an address that other hosts can reach.
 
     Raises
     ------
@@ -216,8 +223,8 @@ def own_address(endpoint: str, purpose: str) -> str:
     except OSError as error:
         if error.errno == EAI_AGAIN:
             raise Unavailable(
-                f"{endpoint}: {name} cannot be looked up now, since no name server answers; try again, or add the address at"
-                " which the node listens to its entry in the configuration: listen: 0.0.0.0"
+                f"{endpoint}: {name} cannot be looked up now, since no name server answers; try again,"
+                " or add the address at which the node listens to its entry in the configuration: listen: 0.0.0.0"
             ) from None
         raise ConfigError(f"{endpoint}: there is no host {name} for the {purpose}; correct the name") from None
     best = min(addresses, key=lambda each: (ip_address(each.partition("%")[0]).is_loopback, not is_own(each)))
@@ -225,7 +232,7 @@ def own_address(endpoint: str, purpose: str) -> str:
 
 
 def is_own(address: str) -> bool:
-    """Return whether this machine has an address."""
+    """Return whether this host has an address."""
     import socket  # noqa: PLC0415 - as in `names.look_up`
 
     try:

@@ -29,16 +29,9 @@ class Heard(NamedTuple):
 
 
 class Subscription:
-    """The sockets for one node. They reconnect without limit.
+    """The sockets that receive the events of one node. They reconnect without limit.
 
-    Parameters
-    ----------
-    connector
-        Makes the sockets.
-    node, client, events
-        The node and its endpoints.
-    kinds
-        Only events of these kinds; empty for all. Nodes do not even make events that no subscriber wants.
+    `kinds`, unless empty, selects the events. Nodes do not even make events that no subscriber wants.
     """
 
     def __init__(self, connector: Connector, node: NodeId, client: str, events: str, kinds: Collection[str]) -> None:

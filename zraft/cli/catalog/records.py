@@ -97,12 +97,7 @@ def print_record(record: Record, *, as_json: bool) -> None:
 def print_registered(record: Record, given: Mapping[str, object], *, as_json: bool) -> None:
     """Print the result of a registration, and a note if the record existed before with other values.
 
-    Parameters
-    ----------
-    record
-        The record in the catalog.
-    given
-        The fields on the command line; None for those that were not given.
+    `given` has the fields of the command line, with None for those that were left out.
     """
     fields = plain(record)
     others = [name for name, value in given.items() if value is not None and fields[name] != value]

@@ -217,8 +217,9 @@ def export(
 ) -> None:
     """Print keys and values for zraft kv import.
 
-    All keys that begin with PREFIX, at one revision, as the JSON array of zraft kv list --json with one entry to a line. Bytes that
-    are not UTF-8 are in key_base64 or value_base64. Progress goes to standard error, and --timeout is for each request.
+    All keys that begin with PREFIX, at one revision, as the JSON array of zraft kv list --json with one entry to a
+    line. Bytes that are not UTF-8 are in key_base64 or value_base64. Progress goes to standard error, and --timeout is
+    for each request.
 
     Exit code 3: the export is incomplete, and zraft kv import refuses it.
     """
@@ -244,13 +245,14 @@ def import_file(
 ) -> None:
     """Write all keys and values of FILE.
 
-    FILE is the output of zraft kv export, zraft kv list --json, etcdctl get -w json or consul kv export. All of it is checked
-    before anything is written. Its keys are overwritten, and other keys stay. Progress goes to standard error, and --timeout is
-    for each request.
+    FILE is the output of zraft kv export, zraft kv list --json, etcdctl get -w json or consul kv export. All of it is
+    checked before anything is written. Its keys are overwritten, and other keys stay. Progress goes to standard error,
+    and --timeout is for each request.
 
     An import is many transactions. If it stops half-way, it says how far it came, and can be repeated.
 
-    Exit codes: 2 FILE is wrong, or 3 the cluster is unavailable, and nothing was written; 4 an outage stopped it; 6 the store is full.
+    Exit codes: 2 FILE is wrong, or 3 the cluster is unavailable, and nothing was written; 4 an outage stopped it; 6 the
+    store is full.
     """
     from zraft.cli.kv import transfer  # noqa: PLC0415 - as above
 
@@ -264,12 +266,13 @@ def import_file(
 def txn(*, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
     """Carry out a transaction, from standard input.
 
-    Three parts, each ended by an empty line: conditions such as value("a") = "1", mod("a") > "7", version, create or lease;
-    what to do if all of them hold: put KEY VALUE, get KEY [END], del KEY [END]; and what to do otherwise. All of it happens in one
-    revision, or nothing. Input that ends within a line or within the conditions is refused, and so is text after the third part.
+    Three parts, each ended by an empty line: conditions such as value("a") = "1", mod("a") > "7", version, create or
+    lease; what to do if all of them hold: put KEY VALUE, get KEY [END], del KEY [END]; and what to do otherwise. All of
+    it happens in one revision, or nothing. Input that ends within a line or within the conditions is refused, and so is
+    text after the third part.
 
-    Options as in etcdctl. put: --lease, --ignore-value, --ignore-lease, --prev-kv. del: --prefix, --from-key, --prev-kv. get:
-    --prefix, --from-key, --rev, --limit, --sort-by, --order, --keys-only.
+    Options as in etcdctl. put: --lease, --ignore-value, --ignore-lease, --prev-kv. del: --prefix, --from-key,
+    --prev-kv. get: --prefix, --from-key, --rev, --limit, --sort-by, --order, --keys-only.
 
     Exit code 1: a condition was false, and the third part was carried out.
     """

@@ -16,14 +16,7 @@ from zraft.machines.kv.commands import Change, printable, printable_word
 def follow(watch: Watch, command: Sequence[str], shown: Callable[[Change], dict[str, Any]] | None) -> None:
     """Print every change until Ctrl-C, one to a line; with `command`, run that for each instead.
 
-    Parameters
-    ----------
-    watch
-        The changes.
-    command
-        A program and its arguments; empty for none.
-    shown
-        Turns a change into an object, to print JSON; None for text.
+    `shown` turns a change into an object to print as JSON; None prints text.
     """
     if command:
         _run_for_each(watch, command)

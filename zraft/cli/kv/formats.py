@@ -108,7 +108,10 @@ def exported(entries: Iterable[KeyValue]) -> Iterator[str]:
 
 
 def read(file: BinaryIO, limits: Limits, named: Format | None = None) -> Contents:
-    """Read and check a whole file, whose format is recognised unless it is `named`; raise `ConfigError` at the first fault."""
+    """Read and check a whole file; raise `ConfigError` at the first fault.
+
+    The format is detected unless it is `named`.
+    """
     found, entries = _entries(_utf8(file, limits), named)
     values: dict[bytes, bytes] = {}
     leased, flagged, has_values = set(), 0, False

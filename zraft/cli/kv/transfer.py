@@ -102,7 +102,8 @@ def import_file(client: Client, path: str, named: Format | None, *, with_leased:
     _write(client, puts)
     if left_out:
         streams.say(
-            f"note: left out {keys_text(len(left_out))} with a lease; --leased imports such keys, and those with a TTL, to stay for good"
+            f"note: left out {keys_text(len(left_out))} with a lease;"
+            " --leased imports such keys, and those with a TTL, to stay for good"
         )
     if contents.flagged:
         streams.say(f"note: left out the flags of {keys_text(contents.flagged)}; zraft has no flags")

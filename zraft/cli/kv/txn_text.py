@@ -87,8 +87,8 @@ def parts(file: BinaryIO) -> list[list[str]]:
         raise ConfigError("the input ends before the empty line after the conditions, so nothing was done")
     if len(found) == len(PARTS) and found[0] and not found[1] and any(line.split()[0] != "get" for line in found[2]):
         raise ConfigError(
-            "two empty lines follow the conditions, so the writes would happen if these are false; nothing was done; remove"
-            " one of them, or end the third part with an empty line too if that is meant"
+            "two empty lines follow the conditions, so the writes would happen if these are false; nothing was done;"
+            " remove one of them, or end the third part with an empty line too if that is meant"
         )
     if len(found) > len(PARTS):
         _check_rest(file, left)
@@ -118,7 +118,8 @@ def _check_rest(file: BinaryIO, left: int) -> None:
     if text := rest.strip():
         line = text.partition(b"\n")[0].rstrip().decode("utf-8", "surrogateescape")
         raise ConfigError(
-            f"{_short(line)}: text after the third part, so nothing was done; each empty line ends a part, so write only one between them"
+            f"{_short(line)}: text after the third part, so nothing was done;"
+            " each empty line ends a part, so write only one between them"
         )
     if len(rest) > left:
         raise TooLarge(_TOO_LONG)
@@ -177,7 +178,8 @@ def step(line: str) -> Step:
         return _step(*_arguments(line))
     except ValueError as error:
         raise ConfigError(
-            f"{_short(line)}: {error}; write put KEY VALUE [--lease=ID], get KEY [END] [--prefix] or del KEY [END] [--prefix]"
+            f"{_short(line)}: {error}; write put KEY VALUE [--lease=ID], get KEY [END] [--prefix] or del KEY"
+            " [END] [--prefix]"
         ) from None
 
 

@@ -67,8 +67,9 @@ def monitor(
 ) -> None:
     """Watch the cluster live: its health and its events.
 
-    The screen says whether all is well and what to do, shows the nodes, and has a line for each thing that happened. The
-    key ? lists all keys; q ends it. It can be started before the cluster, and continues when the cluster stops and starts.
+    The screen says whether all is well and what to do, shows the nodes, and has a line for each thing that
+    happened. The key ? lists all keys; q ends it. It can be started before the cluster, and continues when the
+    cluster stops and starts.
 
     If the output is not a terminal, the events are printed as lines, with log lines and committed entries.
 
@@ -116,7 +117,10 @@ def _is_screen() -> bool:
 
 
 def _nodes(config_file: Path | None, only: Sequence[NodeId]) -> tuple[Config, list[NodeId]]:
-    """Return the configuration, with nodes that joined later if `only` names one, and the names of the nodes to show."""
+    """Return the configuration and the names of the nodes to show.
+
+    The configuration includes nodes that joined later if `only` names one.
+    """
     config = find_config(config_file)
     if only and not {*only} <= {each.id for each in config.nodes}:
         config, _ = ask_all(config)

@@ -33,24 +33,8 @@ _URGENT = frozenset(("role", "stopping", "process", "gone", "fault"))
 class MonitorApp:
     """Shows a cluster until the user quits.
 
-    Parameters
-    ----------
-    feed
-        Where the events come from.
-    screen
-        Where to draw, and where keys come from.
-    nodes
-        The nodes to show, in order.
-    only
-        Show only these of them; empty for all.
-    refresh_ms
-        How often to draw while nothing happens.
-    colour
-        Whether to use colours.
-    counts_silence
-        As for `MonitorModel`.
-    recorder
-        Where to record what arrives; None for nowhere.
+    `nodes`, `only` and `counts_silence` are as for `MonitorModel`. While nothing happens, the screen is
+    drawn every `refresh_ms`.
     """
 
     def __init__(
@@ -183,7 +167,10 @@ class MonitorApp:
         self._look = self._look._replace(note="FROZEN" if frozen else "")
 
     def _step(self, count: int) -> None:
-        """Show one event more or less, not counting the status of each second. After the last one, a recording has the next."""
+        """Step one event forward or back, skipping the periodic status events.
+
+        After the last event, a recording supplies the next.
+        """
         assert self._frozen_at is not None, "the screen is not frozen"
         is_step = False
         while not is_step:

@@ -1,7 +1,8 @@
 """The screen of ``zraft monitor``: draws a `Scene` as lines of text.
 
-The first line says whether the cluster is well, in words. Below are one line for each node, and one for each thing that happened. A large
-terminal also shows the last election, who reaches whom, or the last output of a leader script that fails.
+The first line says whether the cluster is well, in words. Below are one line for each node, and one for each thing
+that happened. A large terminal also shows the last election, who reaches whom, or the last output of a leader
+script that fails.
 """
 
 import time
@@ -76,18 +77,7 @@ def frame(
 ) -> list[str]:
     """Return the lines of the screen: at most `height`, none longer than `columns`.
 
-    Parameters
-    ----------
-    scene
-        What is known.
-    look
-        What to show of it.
-    columns, height
-        The size of the terminal.
-    texts
-        Log lines or events, for the views that show them.
-    colour
-        Whether to use colours.
+    `texts` are log lines or events, for the views that show them.
     """
     style = _Style(colour=colour)
     top = [*_verdict(scene, look, columns, style), "", *_table(scene, look, columns, style)]
@@ -274,7 +264,10 @@ def _election(term: int, candidacy: Candidacy) -> str:
         "transfer": "leadership transfer",
     }.get(str(candidacy.cause), "unknown")
     outcome = "asks for votes" if candidacy.outcome == "unknown" else candidacy.outcome
-    return f"  term {term}  {candidacy.node} {outcome}{took}   for: {' '.join(candidacy.votes_for)}{against}   cause: {cause}"
+    return (
+        f"  term {term}  {candidacy.node} {outcome}{took}"
+        f"   for: {' '.join(candidacy.votes_for)}{against}   cause: {cause}"
+    )
 
 
 def _timers(nodes: Iterable[NodeRow]) -> list[str]:

@@ -1,4 +1,4 @@
-"""Shows events on the screen of ``zraft monitor``: as they arrive, from a recording, or from what the nodes have kept."""
+"""Shows events on the screen of ``zraft monitor``: live, from a recording, or from what the nodes have kept."""
 
 import os
 import sys

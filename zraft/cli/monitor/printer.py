@@ -27,14 +27,7 @@ CHECK_EVERY_MS = 200
 class EventPrinter:
     """Prints one line per event to standard output.
 
-    Parameters
-    ----------
-    render
-        Returns the line of an event.
-    wants
-        Which events to print.
-    notice
-        Returns the line that reports lost events; None to print none, because JSON has sequence numbers.
+    `notice` returns the line that reports lost events. It is None for JSON, which has sequence numbers.
     """
 
     kinds: tuple[str, ...] = ()
@@ -103,18 +96,10 @@ def line_printer(*, as_json: bool) -> "Callable[[int], EventPrinter]":
 
 
 def watch(config: Config, nodes: Sequence[NodeId], printer: EventPrinter, *, tail: int) -> bool:
-    """Print events until SIGINT, SIGTERM or SIGHUP, or until another cluster has taken the place of this one; return whether it was that.
+    """Print events until SIGINT, SIGTERM or SIGHUP, or until the cluster is replaced; return whether it was.
 
-    Parameters
-    ----------
-    config
-        The endpoints of the nodes.
-    nodes
-        The nodes to watch. If they are all nodes of `config`, nodes that join later are watched too.
-    printer
-        Prints them.
-    tail
-        How many past events of each node to print first.
+    The last `tail` events of each node come first. If `nodes` are all nodes of `config`, nodes that join later
+    are watched too.
     """
     sources = Sources(config, nodes, lambda: Feed(tail, is_shown, is_whole=not printer.kinds), printer.kinds)
     file = ClusterFile(config)

@@ -49,14 +49,7 @@ _read_line = msgspec.json.Decoder(_Line).decode
 
 
 class Recorder:
-    """Writes a recording; a context manager.
-
-    Parameters
-    ----------
-    path
-        A stream, or a file that does not exist yet.
-    cluster, nodes
-        What is recorded.
+    """Writes a recording to a stream or a new file; a context manager.
 
     Raises
     ------
@@ -123,14 +116,7 @@ def read(path: Path) -> tuple[str, list[NodeId], list[Arrival]]:
 class Player:
     """Delivers recorded events to the screen, at the speed at which they arrived, or faster; a `ScreenFeed`.
 
-    Parameters
-    ----------
-    arrivals
-        The events, the earliest first.
-    speed
-        How many times faster than they arrived.
-    skips_pauses
-        Whether to cut long times without any event, as in the events of a whole night.
+    `arrivals` are earliest first. `skips_pauses` cuts long times without any event, as in the events of a whole night.
     """
 
     def __init__(self, arrivals: Sequence[Arrival], *, speed: float = 1.0, skips_pauses: bool = False) -> None:

@@ -39,8 +39,8 @@ _KEY = re.compile(r"\x1b(?:\[[0-9;]*[A-Za-z~]|O[A-Z])?|.", re.DOTALL)
 class Screen:
     """Draws frames on the whole terminal, and reads its keys.
 
-    It is a context manager: it switches to the alternate screen, and restores the terminal when the block ends. A child process does that if this
-    process is killed.
+    It is a context manager: it switches to the alternate screen, and restores the terminal when the block ends. A child
+    process does that if this process is killed.
     """
 
     _shown: tuple[os.terminal_size | None, list[str]] = None, []
@@ -99,7 +99,8 @@ class Screen:
         """
         size, shown = self._shown
         before = shown if len(shown) == len(frame) and size == self.size else [None] * len(frame)
-        # What follows the cursor is cleared before the text: after a full line, the cursor still stands on its last character.
+        # What follows the cursor is cleared before the text: after a full line, the cursor still stands on
+        # its last character.
         clear = [_CLEAR_LINE] * (len(frame) - 1) + [_CLEAR_BELOW]
         sent = ["" if old == new else each + new for old, new, each in zip(before, frame, clear, strict=True)]
         self._write(_HOME + "\r\n".join(sent))
@@ -123,13 +124,7 @@ def read_keys(data: bytes) -> list[str]:
 
 
 class _Restorer:
-    """A child process that restores the terminal if this process ends without doing so, as after SIGKILL.
-
-    Parameters
-    ----------
-    restore
-        Restores the terminal.
-    """
+    """A child process that restores the terminal if this process ends without doing so, as after SIGKILL."""
 
     def __init__(self, restore: Callable[[], None]) -> None:
         reader, self._writer = os.pipe()
@@ -143,7 +138,10 @@ class _Restorer:
         os.close(reader)
 
     def _watch(self, reader: int, restore: Callable[[], None]) -> None:
-        """Wait for the end of the parent. The terminal belongs to the shell then, so writing to it must not stop this process."""
+        """Wait until the parent process ends, and restore the terminal if it has not.
+
+        The terminal belongs to the shell then, so writing to it must not stop this process.
+        """
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGTSTP, signal.SIGTTOU, signal.SIGQUIT):
             signal.signal(number, signal.SIG_IGN)
         if not os.read(reader, 1):

@@ -7,8 +7,9 @@ Reading order:
 `service`, `member`, `failures`, `fields`
     How a method is declared, the node for which it answers, etcd's errors, and its forms of keys and entries.
 `kv`, `watch`, `lease`, `lock`, `election`, `cluster`, `maintenance`, `auth`, `health`
-    One module for each service, as functions from message to message. `line` is what locks and elections share, `grants`
-    creates leases, `ranges` reads page by page, `backlogs` bounds what waits for watches, and `alarms` is what `maintenance` reports.
+    One module for each service, as functions from message to message. `lockqueue` is what locks and elections share,
+    `grants` creates leases, `ranges` reads page by page, `backlogs` bounds what waits for watches, and `alarms` is
+    what `maintenance` reports.
 `api`, `leadership`
     What holds for every call: rights, limits, deadlines, and errors.
 `overjson`, `jsontext`

@@ -15,7 +15,7 @@ from zraft.gateway.etcd import auth, cluster, election, health, kv, lease, lock,
 from zraft.gateway.etcd.backlogs import Backlogs
 from zraft.gateway.etcd.failures import Code, Failure, denied, failure_of, no_leader, refusal, too_many
 from zraft.gateway.etcd.leadership import Leadership
-from zraft.gateway.etcd.lockqueue import Lines
+from zraft.gateway.etcd.lockqueue import LockQueues
 from zraft.gateway.etcd.member import Member
 from zraft.gateway.etcd.service import Call, Common, Kind, Method, Requests, Send
 from zraft.gateway.logins import Logins
@@ -35,7 +35,7 @@ CALLS_MAX, CALLS_BYTES_MAX = 10_000, 128 << 20
 STREAMS_MAX = 10_000
 """How many streams may be open, including the calls that wait for a lock or an election."""
 SNAPSHOTS_MAX = 2
-"""How many snapshots may be under way."""
+"""How many snapshots may be in flight."""
 Result = TypeVar("Result")
 
 
@@ -45,7 +45,7 @@ class Api:
     def __init__(self, backend: Backend, settings: Settings, logins: Logins, budget: Budget) -> None:
         member, snapshots = Member(backend, settings), asyncio.Semaphore(SNAPSHOTS_MAX)
         probes = Health(backend, settings.timeout_s)
-        self.common = Common(member, logins, Lines(backend.store), set(), Backlogs(), snapshots, probes)
+        self.common = Common(member, logins, LockQueues(backend.store), set(), Backlogs(), snapshots, probes)
         self.budget = budget
         self._calls, self._streams = _InFlight(CALLS_MAX), _InFlight(STREAMS_MAX)
         self._calls_bytes = 0
@@ -127,7 +127,10 @@ class Api:
         self._streams.end()
 
     def end_calls(self) -> None:
-        """End all that waits for the cluster, with the same error; also a stream that does, to leave its line."""
+        """End all calls that wait for the cluster, with the same error.
+
+        That includes waiting streams, so that they leave the queues of their locks.
+        """
         self._calls.end()
         self._streams.end()
 

@@ -1,9 +1,12 @@
-"""Replaces an invalid ``:authority`` before libnghttp2 sees it, which would reset the stream. The gateway never reads that header.
+"""Replaces an invalid ``:authority`` before libnghttp2 sees it, which would reset the stream.
+
+The gateway never reads that header.
 
 Some of etcd's own clients send such a value, and etcd takes it: etcdctl 3.4 sends ``http://host:port`` for the service
 Maintenance, and the Go client 3.5.0 sends ``#initially=[host:port]`` with every call.
 
-A client of gRPC has one authority for a connection. So the first request decides, and other connections pay nothing after it.
+A client of gRPC has one authority for a connection. So the first request decides, and other connections pay
+nothing after it.
 """
 
 import re

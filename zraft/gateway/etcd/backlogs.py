@@ -1,4 +1,7 @@
-"""The changes that wait for the streams of a gateway. Each stream has a limit, and a much lower one while all together are many."""
+"""The changes that are buffered for the streams of a gateway.
+
+Each stream has a limit, which is much lower while the total backlog is large.
+"""
 
 import threading
 

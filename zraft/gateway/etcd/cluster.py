@@ -37,7 +37,10 @@ async def list_members(call: Call, request: pb.MemberListRequest) -> pb.MemberLi
 
 
 def _is_reachable(url: str, listed: pb.Member, member: Member, reached_at: str) -> bool:
-    """Return whether a URL may lead the caller to that member. One on loopback does only if both are on the gateway's host."""
+    """Return whether the caller may reach the `listed` member at `url`.
+
+    A URL on loopback works only if both are on the gateway's host.
+    """
     if not is_loopback(host_of(url)):
         return True
     own = [host_of(node.peer) for node in member.backend.config.nodes if node.id == member.backend.node]
@@ -59,7 +62,10 @@ _declare_change("Promote", "use zraft member promote")
 
 
 async def members(member: Member, *, is_linearizable: bool = False) -> list[pb.Member]:
-    """Return the members as the leader sees them. Without a leader the configuration will do, unless `is_linearizable`."""
+    """Return the members as the leader sees them.
+
+    Without a leader the configuration will do, unless `is_linearizable`.
+    """
     backend, known = member.backend, None
     if is_linearizable:
         known = await backend.run(backend.client.members.list)

@@ -1,4 +1,4 @@
-"""The service Election, for clients that do not stand in line by themselves."""
+"""The service Election, for clients that do not implement the queue of candidates themselves."""
 
 from contextlib import aclosing
 
@@ -16,7 +16,7 @@ service = Service("v3electionpb.Election")
 @service.method("Campaign", "election/campaign", pb.CampaignRequest, Right.WRITE, Kind.WAITING)
 async def campaign(call: Call, request: pb.CampaignRequest) -> pb.CampaignResponse:
     """Stand for election, and answer once the client leads."""
-    entry, _ = await call.common.lines.acquire(call.user, request.name, request.lease, request.value)
+    entry, _ = await call.common.queues.acquire(call.user, request.name, request.lease, request.value)
     leader = pb.LeaderKey(name=request.name, key=entry.key, rev=entry.token, lease=entry.lease)
     return pb.CampaignResponse(header=call.member.header(entry.joined_at), leader=leader)
 

@@ -54,14 +54,8 @@ def timeout_of(text: bytes | None) -> float | None:
 class Messages:
     """Reads the messages of one request.
 
-    Parameters
-    ----------
-    stream
-        Has its bytes.
-    encoding
-        The header ``grpc-encoding``.
-    bytes_max
-        The size of a message, also after it is unpacked. A longer one is refused before it has arrived.
+    `encoding` is the header ``grpc-encoding``. `bytes_max` limits a message, also after decompression; a longer one is
+    refused before it has arrived.
     """
 
     __slots__ = ("_bytes_max", "_encoding", "_stream")
@@ -72,7 +66,10 @@ class Messages:
         self._stream, self._encoding, self._bytes_max = stream, encoding, bytes_max
 
     async def read(self, *, is_owed: bool) -> bytes | None:
-        """Return the next message, or None after the last; raise a `Failure` for a bad one. Only an owed one must begin in time."""
+        """Return the next message, or None after the last; raise a `Failure` for a bad one.
+
+        The wait for its beginning has a timeout only if it `is_owed`.
+        """
         stream, arrived = self._stream, self._stream.arrived
         if not arrived and not await self._fill(1, SILENCE_S if is_owed else None):
             return None

@@ -27,5 +27,5 @@ async def grant_lease(store: AsyncClient, user: User, seconds: int, number: int 
 
 
 def _new_number() -> int:
-    """As in etcd the numbers rise, so that the keys of a line are listed in the order of their leases."""
+    """As in etcd the numbers rise, so that the keys of a lock are listed in the order of their leases."""
     return (time.time_ns() // 1_000) << 11 | secrets.randbits(11)

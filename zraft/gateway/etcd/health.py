@@ -1,6 +1,7 @@
-"""The service ``grpc.health.v1.Health``, for load balancers and probes. It needs no right, as the paths of `probes` need none.
+"""The service ``grpc.health.v1.Health``, for load balancers and probes.
 
-The service with the empty name is that of ``/livez``: as in etcd, it does not depend on a quorum.
+It needs no right, as the paths of `probes` need none. The service with the empty name is that of ``/livez``: as in
+etcd, it does not depend on a quorum.
 """
 
 import asyncio

@@ -36,7 +36,7 @@ QUIET_S, PING_S = 120.0, 60.0
 UNREAD_S = 180.0
 """How long a client may take nothing from its connection."""
 _CLEANUP_S = 0.5
-"""How long a cancelled call may take at the end of the gateway, to leave the line of a lock."""
+"""How long a cancelled call may take at the end of the gateway, to leave the queue of a lock."""
 _STREAM_WINDOW = 128 << 10
 _CONNECTION_WINDOW = 1 << 30
 """More than twice the windows of all streams, so that a stream which is not read holds up no other."""
@@ -244,7 +244,9 @@ class _Connection(asyncio.Protocol):
 
 
 class Stream:
-    """One request and its answer; also a `budget.Outlet`. Once it has closed, its task is cancelled and nothing is sent.
+    """One request and its answer; also a `budget.Outlet`.
+
+    Once it has closed, its task is cancelled and nothing is sent.
 
     Attributes
     ----------
@@ -272,7 +274,7 @@ class Stream:
         self._sent: asyncio.Future[None] | None = None
         connection.server.streams += 1
 
-    # -- the request -----------------------------------------------------------------------------------------------------
+    # -- the request ---------------------------------------------------------------------------------------------------
 
     def add(self, data: bytes, *, has_ended: bool) -> None:
         """Take what has arrived."""
@@ -318,7 +320,7 @@ class Stream:
             self._unacknowledged -= size
             self._connection.order(self._h2.acknowledge_received_data, size, self._number)
 
-    # -- the answer ------------------------------------------------------------------------------------------------------
+    # -- the answer ----------------------------------------------------------------------------------------------------
 
     @property
     def unsent(self) -> int:

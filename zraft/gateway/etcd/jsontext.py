@@ -1,4 +1,7 @@
-"""Writes a message as JSON in short pieces. `json_format` is Python, and cannot pause, so it gets a long message part by part."""
+"""Writes a message as JSON in short pieces.
+
+`json_format` is Python, and cannot pause, so it gets a long message part by part.
+"""
 
 import json
 from collections.abc import Iterator, Sequence
@@ -32,7 +35,10 @@ def pieces_of(message: Message) -> Iterator[str]:
 
 
 def pieces_of_parts(kind: type[Message], parts: list[bytes]) -> Iterator[str]:
-    """Yield the text of `Call.parts`, and empty that list. Parts after the first have nothing but entries of a range."""
+    """Yield the text of `Call.parts`, and empty that list.
+
+    Parts after the first have nothing but entries of a range.
+    """
     parts.reverse()
     head = kind.FromString(parts.pop())
     if not parts:

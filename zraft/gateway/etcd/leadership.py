@@ -1,6 +1,7 @@
 """Whether the cluster has a leader, for the calls with the metadata ``hasleader``.
 
-A leader that answers a linearizable read settles that. Until one does, the gateway's node is asked for how long it has known none.
+A leader that answers a linearizable read settles that. Until one does, the gateway's node is asked for how long it
+has known none.
 """
 
 import asyncio
@@ -21,7 +22,10 @@ FRESH_S = 1.0
 ASK_S = 0.05
 """How long to wait for the leader before each question to the node."""
 CALL_TIMEOUTS, STREAM_TIMEOUTS = 1, 3
-"""After how many election timeouts without a leader a call is refused, and a stream ends. A usual failover is shorter."""
+"""After how many election timeouts without a leader a call is refused, and a stream ends.
+
+A usual failover is shorter.
+"""
 
 
 class Leadership:
@@ -82,7 +86,10 @@ class Leadership:
         return True
 
     async def _missing_s(self) -> float:
-        """Return for how long the gateway's node has known no leader; all nodes that answer, if it speaks for the leader."""
+        """Return for how long the gateway's node has known no leader.
+
+        A gateway that speaks for the leader goes by all nodes that answer.
+        """
         backend = self._backend
         statuses: list[Status | None] = []
         with suppress(ZraftError):  # Then the read decides.

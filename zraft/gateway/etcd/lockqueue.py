@@ -1,6 +1,7 @@
-"""Waits in the line of a lock or an election, for a client whose lease holds the place.
+"""Waits in the queue of a lock or an election on behalf of a client, under that client's lease.
 
-It is the line of `zraft.client.locks`, and of etcd's own clients: a key for each, and the oldest has its turn.
+It is the queue of `zraft.client.locks`, and of etcd's own clients: a key for each waiter, and the oldest key
+holds the lock.
 """
 
 import asyncio
@@ -23,7 +24,7 @@ LEASE_S = 60
 
 
 class QueueEntry(NamedTuple):
-    """A place in a line."""
+    """A client's key in the queue of a lock or an election."""
 
     key: bytes
     lease: int
@@ -35,20 +36,23 @@ class QueueEntry(NamedTuple):
     """Whether this call has created the key."""
 
 
-class Lines:
-    """The calls of one gateway that wait for their turns."""
+class LockQueues:
+    """The calls of one gateway that wait for locks or elections."""
 
     def __init__(self, store: AsyncClient) -> None:
         self._store = store
         self._calls: Counter[bytes] = Counter()
-        """By key. A client that repeats its call has two for a moment, and the end of the first must leave the key."""
+        """The number of waiting calls, by key.
+
+        A client that repeats its call has two for a moment, and the end of the first must leave the key.
+        """
         self._told: set[bytes] = set()
-        """Those of these keys for which a call has returned a turn."""
+        """The keys in `_calls` whose client has been told that it holds the lock."""
 
     async def acquire(self, user: User, name: bytes, lease: int, value: bytes | None = None) -> tuple[QueueEntry, int]:
-        """Join a line, and return the place and the store's revision once all before it have gone.
+        """Join a queue; return the entry and the store's revision once all earlier entries have gone.
 
-        A call that ends before that leaves the line. With a `value`, that replaces the one of an earlier call.
+        A call that ends before that leaves the queue. A `value` replaces the value of an earlier call.
         """
         if not name:
             raise InvalidRequest("the name is empty")
@@ -97,12 +101,15 @@ class Lines:
                         return
 
     async def _leave(self, joining: asyncio.Task[QueueEntry], *, has_waited: bool) -> None:
-        """Remove the key of a call that has failed, unless its client has the turn from another call, or still waits."""
+        """Remove the key of a failed call, unless its client holds the lock through another call, or still waits."""
         entry = await joining
         if (entry.is_new or has_waited) and self._calls[entry.key] <= 1 and entry.key not in self._told:
             await self._store.kv.transaction(when=[still_there(entry.key, entry.token)], then=[Delete(entry.key)])
 
 
 def still_there(key: bytes, token: int) -> Compare:
-    """Return the condition that a place has not been lost. No place has the token 0, which a missing key would match."""
+    """Return the condition that a queue entry still exists.
+
+    It is false for the token 0, which no entry has, and which a missing key would match.
+    """
     return Compare(key, "create_revision", "=" if token > 0 else "<", max(0, token))

@@ -74,7 +74,10 @@ async def alarm(call: Call, request: pb.AlarmRequest) -> pb.AlarmResponse:
 
 @service.method("Defragment", "maintenance/defragment", pb.Empty, Right.ADMINISTER)
 async def defragment(call: Call, request: pb.Empty) -> pb.Done:
-    """Answer if the node does. Its store is in memory, and its files are written in one piece, so nothing is fragmented."""
+    """Only check that the node answers: there is nothing to defragment.
+
+    Its store is in memory, and its files are written in one piece.
+    """
     await call.member.status()
     return pb.Done()
 

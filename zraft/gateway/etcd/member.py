@@ -91,8 +91,8 @@ class Member:
     async def read_own(self, query: Range) -> Found:
         """Read from the node's own state, which needs no leader.
 
-        A member of etcd has applied each write that it has answered. So a node that is behind this gateway gets a moment
-        to catch up.
+        A member of etcd has applied each write that it has answered. So a node that is behind this gateway gets a
+        moment to catch up.
         """
         answered = query.revision if query.revision and query.uncounted else self._newest.revision  # A later page.
         with suppress(FutureRevision):

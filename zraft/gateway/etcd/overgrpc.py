@@ -30,7 +30,10 @@ class GrpcServer:
         self.http2 = Http2Server(self._begin, api.budget)
 
     def _begin(self, stream: Stream, given: Headers) -> Coroutine[Any, Any, None] | None:
-        """Return the work for a call, unless its headers are enough to refuse it. So nothing is kept for such a caller."""
+        """Return the coroutine that serves a call, unless its headers are enough to refuse it.
+
+        So nothing is kept for a refused caller.
+        """
         headers = dict(given)
         if (refusal := framing.refusal_of(headers)) is not None:
             stream.finish(refusal)

@@ -132,8 +132,8 @@ def _requests(method: Method, body: bytes) -> Iterator[Message]:
 def _check(document: object, kind: Any) -> int:
     """Raise an error for what protobuf would drop in silence: bytes that are not base64, and unknown names of an enum.
 
-    Return the length of the longest list of messages, with those in them. Only a transaction has such lists, and one that is too
-    long is refused here, since to convert it would take seconds.
+    Return the length of the longest list of messages, with those in them. Only a transaction has such lists, and one
+    that is too long is refused here, since to convert it would take seconds.
     """
     if not isinstance(document, dict):
         raise TypeError(f"a {kind.name} is a JSON object")

@@ -1,6 +1,7 @@
 """Reads a range of any size, page by page and within the budget.
 
-Each page is encoded at once, as an answer of its own with nothing but entries. In protobuf, messages in a row are one message.
+Each page is encoded at once, as an answer of its own with nothing but entries. In protobuf, messages in a row
+are one message.
 """
 
 import asyncio
@@ -25,7 +26,10 @@ ReadPage = Callable[[Range], Awaitable[Found]]
 
 
 async def read_range(call: Call, query: Range, read_page: ReadPage) -> Found:
-    """Return a range. The entries of one that has several pages are in `Call.parts` instead; raise `NoRoom` if they do not fit."""
+    """Read a range of keys.
+
+    If it has several pages, its entries go to `Call.parts` instead. Raises `NoRoom` if they do not fit.
+    """
     attempts = 1
     while True:
         pages = Pages(query)

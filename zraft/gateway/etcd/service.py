@@ -12,7 +12,7 @@ from zraft.gateway.budget import Room
 from zraft.gateway.etcd import messages_pb2 as pb
 from zraft.gateway.etcd.backlogs import Backlogs
 from zraft.gateway.etcd.failures import denied, unimplemented
-from zraft.gateway.etcd.lockqueue import Lines
+from zraft.gateway.etcd.lockqueue import LockQueues
 from zraft.gateway.etcd.member import Member
 from zraft.gateway.logins import Logins
 from zraft.gateway.probes import Health
@@ -29,12 +29,12 @@ class Common(NamedTuple):
 
     member: Member
     logins: Logins
-    lines: Lines
+    queues: LockQueues
     watches: set[AsyncWatch]
     """Those of all streams."""
     backlogs: Backlogs
     snapshots: asyncio.Semaphore
-    """Held by each snapshot that is under way."""
+    """Held by each snapshot that is in flight."""
     health: Health
 
 

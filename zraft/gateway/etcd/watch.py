@@ -1,9 +1,10 @@
 """The service Watch: one stream carries many watches.
 
-A client that has lost its stream goes on after the last revision that a message has named. So no message has a part of a
-revision, and none names a revision before all changes up to it have been sent.
+A client that has lost its stream goes on after the last revision that a message has named. So no message has a part of
+a revision, and none names a revision before all changes up to it have been sent.
 
-A client that does not read holds up `Send`. Its watches then pause together, and later get the rest from the history of the store.
+A client that does not read holds up `Send`. Its watches then pause together, and later get the rest from the history
+of the store.
 """
 
 import asyncio

@@ -10,7 +10,7 @@ export class Asking {
   #name;
   #options;
   #draw;
-  #round = null; // Ends the question under way, and those after it; null while nothing is asked.
+  #round = null; // Ends the request in flight, and those after it; null while nothing is asked.
   #timer = 0;
 
   // `name` is that of the route and of the part. `draw` takes an answer, and returns after how many ms to ask again.

@@ -70,20 +70,20 @@ function drawLocks({locks, count, age_s: ageS}) {
 }
 
 function drawLock({name, taken_by: takenBy, places, count}) {
-  const line = places.map(drawPlace);
-  if (takenBy !== null) line.unshift(placeOf('taken', 'by the key ', make('code', {}, takenBy)));
-  if (count > places.length) line.push(placeOf('', `and ${number(count - places.length)} more`));
-  return make('li', {}, make('code', {class: 'name'}, name), make('ol', {}, ...line));
+  const queue = places.map(drawContender);
+  if (takenBy !== null) queue.unshift(queueItem('taken', 'by the key ', make('code', {}, takenBy)));
+  if (count > places.length) queue.push(queueItem('', `and ${number(count - places.length)} more`));
+  return make('li', {}, make('code', {class: 'name'}, name), make('ol', {}, ...queue));
 }
 
-function drawPlace({holds, host, pid, token, lease, value, kind, since_ms: sinceMs}) {
+function drawContender({holds, host, pid, token, lease, value, kind, since_ms: sinceMs}) {
   const since = sinceMs ? ` since ${new Date(sinceMs).toISOString().slice(0, 19).replace('T', ' ')} UTC` : '';
   const who = host === null ? `lease ${lease}` : `${host}, pid ${pid}`;
-  return placeOf(holds ? 'holds' : 'waits', make('bdi', {}, who), ' ', make('span', {class: 'aside'}, `${kind ? `${kind}${since}, ` : ''}token ${token}`),
+  return queueItem(holds ? 'holds' : 'waits', make('bdi', {}, who), ' ', make('span', {class: 'aside'}, `${kind ? `${kind}${since}, ` : ''}token ${token}`),
     ...(value ? [make('code', {class: 'value'}, value)] : []));
 }
 
-function placeOf(does, ...about) {
+function queueItem(does, ...about) {
   return make('li', {class: does}, make('b', {}, does), make('span', {}, ...about));
 }
 

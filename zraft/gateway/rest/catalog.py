@@ -1,7 +1,8 @@
-"""The catalog of brokers, topics, partitions and producers, with the paths and field names of an older metadata service.
+"""The catalog of brokers, topics, partitions and producers, with the paths and fields of an older metadata service.
 
-Requests are taken as its clients send them: numbers also as text, and an empty text for what is not set. Each path works with and without a
-slash at its end. A missing record is answered with 404 and a text, any other error with an object that has a ``message``.
+Requests are taken as its clients send them: numbers also as text, and an empty text for what is not set. Each path
+works with and without a slash at its end. A missing record is answered with 404 and a text, any other error with an
+object that has a ``message``.
 """
 
 import re
@@ -92,16 +93,8 @@ def _route(
 ) -> Callable[[Endpoint], Endpoint]:
     """Register a function for a path with and without a slash at its end, so that no redirect loses a body.
 
-    Parameters
-    ----------
-    method, path
-        What the function answers.
-    codes
-        The errors that it can answer, apart from 422 and 503, which all can.
-    model
-        The type of a successful answer, if the function does not return it itself.
-    changes
-        Whether it changes data, and so needs the right to write.
+    `codes` are its errors apart from 422 and 503, which all routes have. `model` is the type of a successful answer, if
+    the function does not return that itself. A route that `changes` data needs the right to write.
     """
     documented = _answers(*codes, model=model)
 
@@ -201,7 +194,8 @@ async def register_topic(backend: Cluster, topic: TopicRequest) -> str:
                 raise
     if len(name) > commands.NAME_CHARS_MAX:
         raise InvalidRequest(
-            f"the name is too long; there is room for {commands.NAME_CHARS_MAX} of A-Z a-z 0-9 . -, and for fewer of other characters"
+            f"the name is too long; there is room for {commands.NAME_CHARS_MAX} of A-Z a-z 0-9 . -,"
+            " and for fewer of other characters"
         )
     return (await backend.result(backend.client.catalog.topic.submit_register(name))).uuid
 
@@ -377,7 +371,8 @@ async def fetch_for_client(backend: Cluster) -> Response:
 async def fetch_changes(backend: Cluster, offset: Annotated[Offset | Seconds | str | None, Body()] = None) -> Response:
     """Return what has changed since a time, with what was deleted; everything if that is not known any more.
 
-    Send the timestamp or the revision of the answer with the next request. A timestamp has seconds, so changes of the same second are repeated.
+    Send the timestamp or the revision of the answer with the next request. A timestamp has seconds, so changes of the
+    same second are repeated.
     """
     known = offset if isinstance(offset, Offset) else Offset(timestamp=offset)
     revision = await _revision(backend, known.timestamp) if known.revision is None else known.revision

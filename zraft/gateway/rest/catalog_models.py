@@ -77,7 +77,10 @@ Replicas = Annotated[list[BrokerName], Field(max_length=REPLICAS_MAX)]
 
 
 def _documented(chars_max: int, pattern: str) -> Any:
-    """Put the rules of the catalog for a text into the schema; the catalog itself checks them, and says what is wrong."""
+    """Put the catalog's rules for a text into the OpenAPI schema.
+
+    The catalog itself checks them, and says what is wrong.
+    """
     return Field(json_schema_extra={"maxLength": chars_max, "pattern": pattern})
 
 

@@ -1,7 +1,7 @@
 """Nodes, positions, elections, leaders and logs, as a proxy before an escort simulation shows them.
 
-Each answer has a status, data, and a message in words. Without a leader, an answer has what the nodes that answer know, and the message says
-that it is not confirmed.
+Each answer has a status, data, and a message in words. Without a leader, an answer has what the nodes that answer know,
+and the message says that it is not confirmed.
 """
 
 from collections.abc import Callable, Mapping
@@ -240,8 +240,9 @@ def _host_and_port(endpoint: str) -> tuple[str | None, int | None]:
 async def _same_origin(request: Request) -> None:
     """Refuse a GET request that the page of another site has caused, as by an image or a link.
 
-    Over plain HTTP to another machine, a browser does not say which site that was, so it is refused whatever has caused it. A page can
-    leave out the referrer and choose ``Accept``, but it can neither rename the browser nor remove its languages.
+    Over plain HTTP to another host, a browser does not say which site that was, so it is refused whatever has
+    caused it. A page can leave out the referrer and choose ``Accept``, but it can neither rename the browser nor
+    remove its languages.
     """
     headers = request.headers
     is_browser = "referer" in headers or ("accept-language" in headers and "Mozilla/" in headers.get("user-agent", ""))

@@ -141,7 +141,7 @@ async def _value_of(request: Request) -> bytes:
 
 
 async def _change(backend: Backend, conditions: Preconditions, step: Put | Delete) -> tuple[int, int]:
-    """Do `step` if the conditions hold; return the key's mod revision before that, or 0, and the store's revision after it."""
+    """Do `step` if the conditions hold; return the key's previous mod revision or 0, and the store's new revision."""
     key, limits = raw(step.key), backend.store.limits
     try:
         done = await backend.store.kv.transaction(then=[Range(key, keys_only=True), conditions.guard(key, step)])

@@ -1,4 +1,7 @@
-"""``If-Match`` and ``If-None-Match`` for a key, as RFC 9110 defines them in section 13. The tag of a key is its mod revision."""
+"""``If-Match`` and ``If-None-Match`` for a key, as RFC 9110 defines them in section 13.
+
+The tag of a key is its mod revision.
+"""
 
 import re
 from typing import NamedTuple

@@ -76,7 +76,7 @@ class RaftRoute(EnvelopeRoute):
         try:
             answers = [status for status in (await backend.statuses()).values() if status is not None]
         except (Unavailable, AccessDenied):
-            answers = []  # The gateway has too many requests under way, or its key is revoked.
+            answers = []  # The gateway has too many requests in flight, or its key is revoked.
         leader = next((status.leader for status in answers if status.leader is not None), None)
         fields = ErrorFields(
             code=code.name,

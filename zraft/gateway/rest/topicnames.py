@@ -2,10 +2,11 @@
 
 Below feature level 2, that is also ``Topic Name -1``. A topic that was registered then keeps its encoded name.
 
-A name that every catalog accepts is stored as it is. Any other name is stored as `_MARK`, followed by the name with `_20` in place of a space,
-and so on for each byte in UTF-8 that is neither a letter, a digit, a dot nor a hyphen.
+A name that every catalog accepts is stored as it is. Any other name is stored as `_MARK`, followed by the name with
+`_20` in place of a space, and so on for each byte in UTF-8 that is neither a letter, a digit, a dot nor a hyphen.
 
-A name that already has this form, and so would be taken for another name, is encoded once more. So no two names are stored alike.
+A name that already has this form, and so would be taken for another name, is encoded once more. So no two names
+are stored alike.
 """
 
 import re

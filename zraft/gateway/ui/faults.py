@@ -1,6 +1,6 @@
 """The buttons of the page that harm the cluster for a test: ``POST /faults/kill``, and so on.
 
-Each asks the supervisor on this machine, as ``zraft cluster`` does, and answers with the line that this command prints.
+Each asks the supervisor on this host, as ``zraft cluster`` does, and answers with the line that this command prints.
 """
 
 from typing import Any, Literal

@@ -1,7 +1,8 @@
 """The keys under a prefix as the page lists them: a few at a time, each with the beginning of its value.
 
-A node can leave values out, but cannot shorten them. So the keys are read without values, and a value is read only if it has changed
-since it was last shown. An open page thus costs the leader little for any number of keys, and for long values that stay.
+A node can leave values out, but cannot shorten them. So the keys are read without values, and a value is read only if
+it has changed since it was last shown. An open page thus costs the leader little for any number of keys, and for long
+values that stay.
 """
 
 import codecs
@@ -46,13 +47,7 @@ _UNREAD = _Shown(0, None)
 
 
 class KeyList:
-    """Lists keys for all pages.
-
-    Parameters
-    ----------
-    store
-        The way to the cluster.
-    """
+    """Lists keys for all pages."""
 
     def __init__(self, store: AsyncClient) -> None:
         self._store = store
@@ -62,14 +57,8 @@ class KeyList:
     async def page(self, prefix: bytes, start: bytes, *, back: bool) -> dict[str, Any]:
         """Return the keys from `start` on, how many there are, and how many come before them.
 
-        Parameters
-        ----------
-        prefix
-            Only keys that begin so.
-        start
-            Empty for the first keys. If there are none from there on, the last ones are returned.
-        back
-            Return the keys before `start` instead; the last ones if that is empty.
+        Only keys with `prefix` count. If there are none from `start` on, the last ones are returned. With `back`,
+        return the keys before `start` instead, or the last ones if `start` is empty.
         """
         if start and not start.startswith(prefix):
             raise InvalidRequest("start must begin with prefix")
@@ -133,7 +122,7 @@ def _row(entry: KeyValue, shown: _Shown) -> dict[str, Any]:
 
 
 def beginning(value: bytes) -> dict[str, Any]:
-    """Return the beginning of a value as text, as decoded msgpack, or else in hexadecimal; and the size of the whole."""
+    """Return the beginning of a value as text, decoded msgpack or hexadecimal, and the value's full size."""
     head, size = value[:TEXT_BYTES], size_text(len(value))
     try:
         text = codecs.getincrementaldecoder("utf-8")().decode(head, final=head == value)  # Never half a character.
@@ -161,7 +150,10 @@ def _from_msgpack(value: bytes) -> str | None:
 
 
 def typed(text: str) -> bytes:
-    """Return the key that `printable` shows as `text`. A backslash that begins none of its escapes stands for itself."""
+    """Return the key that `printable` shows as `text`.
+
+    A backslash that begins none of its escapes stands for itself.
+    """
 
     def meant(escape: re.Match[str]) -> str:
         if escape["byte"]:

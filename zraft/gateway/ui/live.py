@@ -1,7 +1,8 @@
 """The stream of events from which the page draws: ``GET /live``.
 
-One thread follows the cluster for all pages together, from when the first one opens. Each page gets the whole scene first, and then its parts
-as they change. A page that does not read them is dropped; it comes back by itself, and gets the whole scene again.
+One thread follows the cluster for all pages together, from when the first one opens. Each page gets the whole scene
+first, and then its parts as they change. A page that does not read them is dropped; it comes back by itself, and gets
+the whole scene again.
 """
 
 import asyncio
@@ -163,14 +164,8 @@ def scene_message(parts: Mapping[str, bytes]) -> bytes:
 class Watcher:
     """Follows the cluster in a thread of its own.
 
-    Parameters
-    ----------
-    config
-        The cluster. If another one takes its place in the file, that is followed.
-    has_audience
-        Returns whether scenes are wanted.
-    send
-        Called with each scene, in the thread.
+    The thread calls `send` with each scene, while `has_audience` returns True. If the configuration file comes to
+    describe another cluster, that is followed.
     """
 
     def __init__(self, config: Config, has_audience: Callable[[], bool], send: Send) -> None:

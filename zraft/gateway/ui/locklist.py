@@ -12,21 +12,18 @@ from zraft.gateway.ui.keylist import TEXT_BYTES, beginning
 from zraft.machines.kv.commands import printable
 
 LOCKS_MAX, PLACES_MAX = 100, 10
-"""How many locks are shown, and how many programs in the line of each."""
+"""How many locks are shown, and how many programs in the queue of each."""
 FRESH_S = 1.0
 """How long all pages get the same list, at least."""
 QUERIES_PER_S = 500
-"""A list takes a query for each lease, and up to three for each program. It is kept so long that there are no more than these."""
+"""The list is cached long enough to stay within this rate of queries.
+
+A list takes a query for each lease, and up to three for each program.
+"""
 
 
 class LockList:
-    """Lists locks and elections for all pages.
-
-    Parameters
-    ----------
-    store
-        The way to the cluster.
-    """
+    """Lists locks and elections for all pages."""
 
     def __init__(self, store: AsyncClient) -> None:
         self._store = store
@@ -43,22 +40,22 @@ class LockList:
     async def _read(self) -> None:
         leases = await self._store.leases.numbers()
         found = await self._store.locks()
-        lines = [list(line) for _, line in groupby(found, attrgetter("name"))]
-        self._listed = {"locks": [_lock(line) for line in lines[:LOCKS_MAX]], "count": len(lines)}
+        queues = [list(queue) for _, queue in groupby(found, attrgetter("name"))]
+        self._listed = {"locks": [_lock(queue) for queue in queues[:LOCKS_MAX]], "count": len(queues)}
         self._read_at, self._fresh_s = time.monotonic(), max(FRESH_S, (len(leases) + 3 * len(found)) / QUERIES_PER_S)
 
 
-def _lock(line: list[Contender]) -> dict[str, Any]:
-    first = line[0]
+def _lock(queue: list[Contender]) -> dict[str, Any]:
+    first = queue[0]
     return {
         "name": printable(first.name),
         "taken_by": None if first.behind is None else printable(first.behind),  # A key that is no program's.
-        "places": [_place(each) for each in line[:PLACES_MAX]],
-        "count": len(line),
+        "places": [_contender(each) for each in queue[:PLACES_MAX]],
+        "count": len(queue),
     }
 
 
-def _place(each: Contender) -> dict[str, Any]:
+def _contender(each: Contender) -> dict[str, Any]:
     value = beginning(each.value)
     return {
         "holds": each.holds,

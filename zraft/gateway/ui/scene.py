@@ -1,7 +1,7 @@
 """What the page shows, as JSON: the parts of a scene, and the messages that travel between nodes.
 
-The page keeps what it has been told and gets only the parts that change. So a part has no value that changes by itself, such as an age, unless
-the page shows it.
+The page keeps what it has been told and gets only the parts that change. So a part has no value that changes by itself,
+such as an age, unless the page shows it.
 """
 
 from collections import deque
@@ -64,19 +64,16 @@ class PictureModel(MonitorModel):
 
 
 def refused_parts(config: Config, why: str) -> dict[str, bytes]:
-    """Return the scene of a gateway that the cluster does not let in. It shows no nodes, since nothing is known of them."""
+    """Return the scene of a gateway that the cluster does not let in.
+
+    It shows no nodes, since nothing is known of them.
+    """
     verdict = {"level": "KEY REFUSED", "text": "The cluster refuses the key of this gateway.", "advice": why}
     return Picture(config).parts(0.0, 0) | {"verdict": _encode(verdict), "nodes": _encode([])}
 
 
 class Picture:
-    """Collects events, and returns what the page shows of them.
-
-    Parameters
-    ----------
-    config
-        The cluster.
-    """
+    """Collects events, and returns what the page shows of them."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
@@ -165,7 +162,7 @@ class Picture:
         return msgspec.structs.replace(election, leader=leader, candidacies=tuple(known))
 
     def _faultable(self) -> list[NodeId]:
-        """Return the nodes that can be killed, paused and cut off here: those of the supervisor on this machine."""
+        """Return the nodes that can be killed, paused and cut off here: those of the supervisor on this host."""
         allowed = self._has_supervisor and self._config.cluster.faults != "disabled"
         return [node.id for node in self._config.nodes] if allowed else []
 
@@ -201,8 +198,9 @@ def store_part(use: StoreUse | None) -> dict[str, Any]:
 def move_of(event: Event, heartbeat_ms: int) -> dict[str, Any] | None:
     """Return the message between two nodes that an event tells of; None if it tells of none.
 
-    Each follower says once a second when its election timer was last reset. If that is not longer ago than two heartbeats take, the leader's
-    heartbeat has just arrived. Events for each single heartbeat are published only with `events.heartbeats`, and would cost more.
+    Each follower says once a second when its election timer was last reset. If that is not longer ago than two
+    heartbeats take, the leader's heartbeat has just arrived. Events for each single heartbeat are published only with
+    `events.heartbeats`, and would cost more.
     """
     data = event.data
     if event.kind == "vote":
@@ -243,7 +241,7 @@ def node_part(node: NodeRow, wall_ms: int) -> dict[str, Any]:
 
 
 def script_state(nodes: Iterable[NodeRow]) -> tuple[NodeId, str, bool, str]:
-    """Return on which node the leader script is, what it does there, whether that is bad, and its last words if it failed."""
+    """Return the leader script's node, its state, whether that is bad, and its last output if it failed."""
     known = {node.name: node.status for node in nodes if node.status is not None}
     silent = {node.name for node in nodes if node.state in _SILENT}
     up = [status for name, status in known.items() if name not in silent]

@@ -1,6 +1,7 @@
 """How many writes a second the store has had in the last minutes.
 
-The revision of the store rises by one with each write. The gateway reads it from its start on, so that a page has the past when it opens.
+The revision of the store rises by one with each write. The gateway reads it from its start on, so that a page has the
+past when it opens.
 """
 
 import asyncio
@@ -29,12 +30,8 @@ class Sample(NamedTuple):
 class WriteRate:
     """Follows the revision of the store.
 
-    Parameters
-    ----------
-    store
-        The way to the cluster.
-    may_be_refused
-        Whether the gateway has a key of a client, which may lack the role ``read``. It then begins when a page asks.
+    `may_be_refused` says that the gateway has a client's key, which may lack the role ``read``. Sampling then begins
+    only when a page asks.
     """
 
     def __init__(self, store: AsyncClient, *, may_be_refused: bool = False) -> None:
@@ -63,7 +60,7 @@ class WriteRate:
             await asyncio.sleep(EVERY_S)
 
     def answer(self) -> dict[str, Any]:
-        """Return the rates and the newest revision; raise the error with which that could not be read, if there was one."""
+        """Return the write rates and the newest revision; raise the error if the revision could not be read."""
         self._may_try.set()
         if self._error is not None:
             raise self._error.with_traceback(None)
@@ -75,9 +72,10 @@ class WriteRate:
 
 
 def spans(samples: list[Sample], now_s: float) -> list[tuple[float, float, float]]:
-    """Return for each time between two samples how many seconds ago it began and ended, and its writes a second; oldest first.
+    """Return the intervals between samples, oldest first: start and end in seconds ago, and writes a second.
 
-    Times beside a sample without a revision are left out: a cluster that was recovered meanwhile has leapt over revisions.
+    Times beside a sample without a revision are left out: a cluster that was recovered meanwhile has
+    leapt over revisions.
     """
     return [
         (

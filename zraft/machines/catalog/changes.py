@@ -172,10 +172,7 @@ def _ledger_chunks(head: tuple[int, int], rows: list[Row]) -> Iterator[bytes]:
 class Journal:
     """The newest events, oldest first.
 
-    Parameters
-    ----------
-    events_max
-        Number of events kept; must be the same on every node.
+    `events_max` must be the same on every node.
     """
 
     def __init__(self, events_max: int) -> None:

@@ -337,7 +337,10 @@ _UNSHOWABLE = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
 
 
 def check(command: Command, *, only_simple_names: bool = False) -> None:
-    """Raise InvalidRequest if no catalog would accept `command`; below feature level 2 there are `only_simple_names`."""
+    """Raise InvalidRequest if no catalog would accept `command`.
+
+    `only_simple_names` applies below feature level 2.
+    """
     match command:
         case RegisterBroker():
             _check_number("broker_id", command.broker_id, 0, ID_MAX)
@@ -400,7 +403,10 @@ def _check_gives_something(change: ChangeBroker | ChangePartition) -> None:
 
 
 def is_name(text: str) -> bool:
-    """Return whether a topic can have this name, unless it looks like a uuid. `str.isprintable` differs between Pythons."""
+    """Return whether a topic can have this name, unless it looks like a uuid.
+
+    `str.isprintable` differs between Pythons.
+    """
     return not _UNSHOWABLE.search(text) and 0 < len(text.encode()) <= NAME_CHARS_MAX and text not in (".", "..")
 
 

@@ -52,7 +52,10 @@ from zraft.machines.quota import Quota
 from zraft.raft.types import Ballot, Membership
 
 RECORD_BYTES, BROKER_ID_BYTES = 800, 40
-"""What the quota counts for a record beyond its texts, and for each number in the lists of a partition; replicas decide by it."""
+"""What the quota counts for a record beyond its texts, and for each number in the lists of a partition.
+
+Replicas decide by these sizes.
+"""
 _DEFAULT_BOUNDS = Bounds()
 _Name = TypeVar("_Name")
 _encode = commands.encode
@@ -62,12 +65,7 @@ _replace = msgspec.structs.replace
 class Catalog:
     """The catalog of a cluster; also an `Observer` and `Numbering`.
 
-    Parameters
-    ----------
-    bounds
-        How much it holds; the same on every node.
-    quota
-        That of the key-value store, against which the records count too.
+    `bounds` must be the same on every node. The records also count against the key-value store's `quota`.
     """
 
     def __init__(self, bounds: Bounds = _DEFAULT_BOUNDS, quota: Quota | None = None) -> None:
@@ -347,7 +345,10 @@ class Catalog:
 
 
 def _size_of(record: Record) -> int:
-    """Return what a record counts for the quota. Registration changes come of themselves, and have a bound of their own."""
+    """Return what a record counts for the quota.
+
+    Registration changes come of themselves, and have a bound of their own.
+    """
     match record:
         case Broker():
             return RECORD_BYTES + len(record.host) + len(record.rack_id or "")

@@ -62,10 +62,7 @@ _decode_rows = lazy_decoder(list[Row])
 class Escort:
     """The escort; also an `Observer` and `Proactive`.
 
-    Parameters
-    ----------
-    history_rows_max
-        Number of rows of the history that are kept; must be the same on every node.
+    `history_rows_max` must be the same on every node.
     """
 
     def __init__(self, *, history_rows_max: int = HISTORY_ROWS_MAX) -> None:
@@ -92,7 +89,7 @@ class Escort:
         state.learners = membership.learners
         state.offsets = {node: place for node, place in state.offsets.items() if node in state.members}
 
-    # -- errands -------------------------------------------------------------------------------------------------------
+    # -- scheduled commands --------------------------------------------------------------------------------------------
 
     def errand(self, random: Random) -> ScheduledCommand | None:
         """Return the command that places members without a place, else the next step of the march."""

@@ -24,10 +24,7 @@ _decode = lazy_decoder(list[Election])
 class History:
     """The elections of the cluster; an `Observer`.
 
-    Parameters
-    ----------
-    terms_max
-        Number of elections kept; must be the same on every node.
+    It keeps the last `terms_max` elections; that number must be the same on every node.
     """
 
     def __init__(self, *, terms_max: int = commands.TERMS_MAX) -> None:

@@ -2,9 +2,9 @@
 
 The secret of the nodes is not looked up here: it may do everything. What has no row needs the role ``admin``.
 
-A node checks a request, and the machine that it is for, when it arrives (`zraft.replica.access`). The key-value store checks
-each of its commands and queries when it carries that out (`zraft.machines.kv.confinement`). So the rows of its commands decide
-what a log means, and can change only with a feature level.
+A node checks a request, and the machine that it is for, when it arrives (`zraft.replica.access`). The key-value store
+checks each of its commands and queries when it carries that out (`zraft.machines.kv.confinement`). So the rows of its
+commands decide what a log means, and can change only with a feature level.
 """
 
 from typing import NamedTuple
@@ -49,7 +49,10 @@ UNLISTED = Rule(ADMIN, "send this")
 WRITING = Rule(WRITE, "write", with_prefix=True)
 READING = Rule(READ, "read values", with_prefix=True)
 LOG = Rule(MONITOR, "read the log")
-"""For a `StatusRequest` with entries of the log, which name keys of the store. Arguments have values only with `OWN_QUERIES`."""
+"""The rule for a `StatusRequest` that asks for log entries, which name keys of the store.
+
+The values of arguments are shown only with `OWN_QUERIES`.
+"""
 SETTINGS = Rule(ADMIN, "read the settings")
 """For that part of a status. Other keys get the status without it."""
 RENEWING = Rule(WRITE, "keep leases alive", with_prefix=True)
@@ -122,4 +125,7 @@ STORE: dict[type, Rule] = {
     kv.Sweep: UNLISTED,
     kv.Expire: UNLISTED,
 }
-"""The commands and queries of the key-value store. In each other machine, all commands have one rule, and all queries."""
+"""The rules for the commands and queries of the key-value store.
+
+Each other machine has one rule for all commands, and one for all queries.
+"""

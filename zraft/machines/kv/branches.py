@@ -12,7 +12,7 @@ Touched = tuple[set[bytes], list[tuple[bytes, bytes]]]
 
 
 def check(transaction: Transaction, level: int) -> Work[int]:
-    """Raise `InvalidRequest` unless a transaction is well formed; return the number of operations in all its branches."""
+    """Raise `InvalidRequest` unless a transaction is well formed; return the number of operations in all branches."""
     total = 0
     for branch in (transaction.then, transaction.otherwise):
         longest, count = yield from _measure(branch, 0)

@@ -88,7 +88,7 @@ class CompareAndSet(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=
 class SetLimits(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3, forbid_unknown_fields=True):
     """Sets the limits for the keys and values of later commands; existing entries stay.
 
-    A leader proposes this when its configuration differs from the limits in force. The log then determines which
+    A leader proposes this when its configuration differs from the limits in effect. The log then determines which
     commands are refused.
     """
 
@@ -162,9 +162,12 @@ Below feature level 3 also how many keys one command may change, a condition may
 READ_BYTES_MAX = 1 << 20
 """How much a transaction may read below feature level 3."""
 SORTED_MAX = 10_000
-"""Below feature level 3: how many keys a range in a transaction may have to be sorted by something else than its keys."""
+"""Below feature level 3: the most keys that a range in a transaction may sort by anything but the key."""
 EXAMINED_MAX = 250_000
-"""How many keys a transaction may look at, and a query may sort. All other requests wait while one of these is carried out."""
+"""How many keys a transaction may look at, and a query may sort.
+
+All other requests wait while one of these is carried out.
+"""
 STORE_BYTES_MAX = 1 << 30
 """The quota that a leader proposes by default."""
 HISTORY_BYTES_MAX = 64 << 20
@@ -241,7 +244,10 @@ class Found(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The store's revision when this was read."""
     term: int
     expired_ms: int = 0
-    """Keys with a deadline up to this time were hidden. Later pages name a revision, so their reader must hide such keys."""
+    """Keys with a deadline up to this time were hidden.
+
+    Later pages name a revision, so their reader must hide such keys.
+    """
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=10, forbid_unknown_fields=True):
@@ -341,7 +347,7 @@ class Grant(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=6, forbi
 
 
 class Revoke(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=7, forbid_unknown_fields=True):
-    """Ends a lease and removes its keys, in one revision. The leader proposes it for a lease that has run out."""
+    """Ends a lease and removes its keys, in one revision. The leader proposes it for a lease that has expired."""
 
     lease: _Number
 
@@ -385,7 +391,7 @@ LEASE_TIMES = "kv/leases"
 class KeepAlive(msgspec.Struct, frozen=True, array_like=True, gc=False, forbid_unknown_fields=True):
     """Gives leases their full time again, or only asks how long they last; the result is a list of milliseconds.
 
-    It is -1 for a lease that has run out or was revoked.
+    It is -1 for a lease that has expired or was revoked.
     """
 
     leases: Annotated[list[int], msgspec.Meta(max_length=CHANGES_MAX)]
@@ -412,7 +418,10 @@ class Watch(msgspec.Struct, frozen=True, array_like=True, gc=False, forbid_unkno
 
 
 class WatchRest(Watch, frozen=True):
-    """Asks for more of a revision after a `News.part`. It is no field of `Watch`, which version 0.2.0 would then refuse."""
+    """Asks for more of a revision after a `News.part`.
+
+    It is no field of `Watch`, which version 0.2.0 would then refuse.
+    """
 
     known: _Number = 0
     """How many changes of the first revision the client has."""
@@ -443,14 +452,17 @@ class News(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The result of `Watch`."""
 
     changes: list[Change]
-    """All changes of these keys from the first revision asked for up to `next`, in order; never a part of a revision."""
+    """All changes of the watched keys from the requested revision up to `next`, in order; only whole revisions."""
     next: int
     """The first revision that is wanted next."""
     compacted: int
     """The first revision that is still known, if the one asked for is not; otherwise 0."""
     term: int
     part: list[Change] = []
-    """Instead of `changes` and `compacted`: some changes of revision `next`, which is too long for one answer. See `WatchRest`."""
+    """Instead of `changes` and `compacted`: some changes of revision `next`, which is too long for one answer.
+
+    See `WatchRest`.
+    """
 
 
 class Leases(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -572,7 +584,7 @@ def without_user(data: bytes) -> tuple[User | None, bytes]:
 
 
 def once_key(name: bytes) -> bytes:
-    """Return the key that records the success of `once`. It has no slash, so it is in the line of no lock."""
+    """Return the key that records the success of `once`. It has no slash, so it is in the queue of no lock."""
     return b"zraft.once." + name.replace(b"%", b"%25").replace(b"/", b"%2F")
 
 

@@ -2,8 +2,8 @@
 
 A key may have a prefix, and the user of a gateway several. The rules are the same, and both must be met.
 
-A command is checked when it is applied. Only then is it known whose lease a number stands for, and a refusal leaves the other
-commands of its batch alone. All branches of a transaction are checked, whichever would run.
+A command is checked when it is applied. Only then is it known whose lease a number stands for, and a refusal leaves the
+other commands of its batch alone. All branches of a transaction are checked, whichever would run.
 
 A sender without a prefix may use every lease: it could remove the entries of each anyway.
 
@@ -67,7 +67,10 @@ def bounds_of(key: Key | None, user: User | None) -> list[Bounds]:
 def check(
     asked: Command | Query, key: Key | None, user: User | None, leases: Mapping[int, Lease], *, has_once: bool = True
 ) -> Work[None]:
-    """Raise `AccessDenied` unless key and user may send this. `ListLeases` passes: its answer has only what they may see."""
+    """Raise `AccessDenied` unless `key` and `user` may send the request.
+
+    `ListLeases` passes: its answer has only what they may see.
+    """
     rule = rights.STORE[type(asked)]
     if key is not None and (refusal := rule.refusal(key)):
         raise AccessDenied(refusal)
@@ -96,7 +99,10 @@ def _check_within(asked: Command | Query, bounds: Bounds, leases: Mapping[int, L
 
 
 def check_keep_alive(asked: KeepAlive, key: Key | None, user: User | None, leases: Mapping[int, Lease]) -> None:
-    """Raise `AccessDenied` unless key and user may send this. Whoever knows the number of a lease may ask how long it lasts."""
+    """Raise `AccessDenied` unless `key` and `user` may send the keep-alive.
+
+    Whoever knows the number of a lease may ask for its TTL.
+    """
     if not asked.renews:
         return
     if key is not None and (refusal := rights.RENEWING.refusal(key)):

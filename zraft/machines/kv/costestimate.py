@@ -1,8 +1,9 @@
 """Finds out what a transaction would cost, without changing anything; from feature level 2 on.
 
-All other requests wait while a node carries out a transaction, and it keeps the answer for a retry. So there are limits for all
-conditions and operations together: the keys that they look at, and the bytes that they read. From level 3 on, the growth of the
-store must fit its quota. Below that, the limits are lower, and there is one for the keys that are changed.
+All other requests wait while a node carries out a transaction, and it keeps the answer for a retry. So there are
+limits for all conditions and operations together: the keys that they look at, and the bytes that they read. From
+level 3 on, the growth of the store must fit its quota. Below that, the limits are lower, and there is one for the
+keys that are changed.
 """
 
 from zraft.errors import TooLarge
@@ -46,7 +47,10 @@ def check_changed(count: int) -> None:
 
 
 def kept_by(step: Write, old: bytes | None, deadline_ms: int) -> tuple[bytes, int, int]:
-    """Return the value, the lease and the deadline that a write leaves. One that keeps the lease keeps the deadline too."""
+    """Return the value, the lease and the deadline that a write leaves.
+
+    A write that keeps the lease keeps the deadline too.
+    """
     if old is None or not (step.keep_value or step.keep_lease):
         return step.value, step.lease, deadline_ms
     kept = decode_kept(old)
@@ -86,7 +90,10 @@ class CostEstimate:
         yield
 
     def check_room(self, quota: Quota) -> Work[None]:
-        """Raise `StoreFull` if the store would grow beyond its quota. What is removed is counted only as far as needed."""
+        """Raise `StoreFull` if the store would grow beyond its quota.
+
+        What is removed is counted only as far as needed.
+        """
         growth = self._growth
         for part in (part for start, end in self._draft.removed for part in View(self._space).slices(start, end)):
             if quota.has_room(growth):
@@ -171,8 +178,8 @@ class CostEstimate:
         self.looked_at += count
         if self.looked_at > self._keys_max:
             raise TooLarge(
-                f"a transaction looks at {self._keys_max:,} keys at most, and at fewer if their values are long or their"
-                " revision is old; use fewer or smaller ranges"
+                f"a transaction looks at {self._keys_max:,} keys at most, and at fewer if their values are long or"
+                " their revision is old; use fewer or smaller ranges"
             )
 
 

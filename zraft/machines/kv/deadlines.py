@@ -1,6 +1,7 @@
 """The keys that have a TTL, in the order of their deadlines; from feature level 6 on.
 
-A deadline is a cluster time in the entry itself, so snapshots, history and elections keep it. This index is derived from the entries.
+A deadline is a cluster time in the entry itself, so snapshots, history and elections keep it. This index is derived
+from the entries.
 """
 
 from itertools import islice, takewhile

@@ -1,14 +1,14 @@
 """The changes of each revision, from a first revision on, with what each entry was before.
 
-A watch needs the changes, in order. A read at an old revision needs the entries that were in force then: where a key has changed
-since, that is what its first change after that revision has replaced. Nothing is copied: all entries are those that the store has,
-or had.
+A watch needs the changes, in order. A read at an old revision needs the entries that were current then: where a key has
+changed since, that is what its first change after that revision has replaced. Nothing is copied: all entries are those
+that the store has, or had.
 
-Revisions are kept in blocks, each of which knows what it has replaced for each of its keys. So a read asks some hundred blocks,
-and not a hundred thousand changes. That index costs a change one entry of a dict, and goes with its block.
+Revisions are kept in blocks, each of which knows what it has replaced for each of its keys. So a read asks some hundred
+blocks, and not a hundred thousand changes. That index costs a change one entry of a dict, and goes with its block.
 
-The oldest revisions go first, a few with each command, when the history is too large or when a client has compacted it. How many
-go follows from the commands alone, so all nodes keep the same. Where blocks begin has no effect on any result.
+The oldest revisions go first, a few with each command, when the history is too large or when a client has compacted it.
+How many go follows from the commands alone, so all nodes keep the same. Where blocks begin has no effect on any result.
 """
 
 from bisect import bisect_right
@@ -26,7 +26,10 @@ CHANGE_BYTES = 300
 SWEPT_MAX = 1_000
 """A command removes revisions until they have had so many changes."""
 SWEEP_TO = 7 / 8
-"""A history that is too large is reduced to this part of its limit: many revisions at once take less time than each alone."""
+"""The share of its limit to which an oversized history is reduced.
+
+Dropping many revisions at once is faster than one by one.
+"""
 BLOCK_CHANGES = 1_000
 """A block takes no further revision once it has so many changes. A revision with so many gets a block of its own."""
 _PART_BYTES = 128 << 10
@@ -70,18 +73,14 @@ class _Block:
 class History:
     """The changes of the newest revisions.
 
-    Parameters
-    ----------
-    present
-        The encoded entries in force, by key.
-    compacted
-        The first revision that can be read: the store's present one.
+    `present` has the current encoded entries by key. `compacted` is the first revision that can be read: the
+    store's current one.
     """
 
     def __init__(self, present: Mapping[bytes, bytes], compacted: int) -> None:
         self._present = present
         self.bytes_max = HISTORY_BYTES_MAX
-        """The limit in force, from the newest `SetHistoryLimit`."""
+        """The current size limit, from the newest `SetHistoryLimit`."""
         self.compacted = compacted
         """The first revision that can be read."""
         self.first = compacted + 1
@@ -98,7 +97,7 @@ class History:
         self.first = 1
         self._open_block().revisions.append(())
 
-    # -- adding ------------------------------------------------------------------------------------------------------------
+    # -- adding --------------------------------------------------------------------------------------------------------
 
     def add(self, change: Change) -> None:
         """Record a change of the next revision."""
@@ -147,7 +146,7 @@ class History:
             self._blocks.append(_Block(last.first + len(last.revisions)))
         return self._blocks[-1]
 
-    # -- reading -----------------------------------------------------------------------------------------------------------
+    # -- reading -------------------------------------------------------------------------------------------------------
 
     def changes(self, first: int) -> Iterator[tuple[int, Sequence[Change]]]:
         """Yield each finished revision from `first` on, which must not be compacted, with its changes."""
@@ -182,7 +181,7 @@ class History:
         """Return the position of the block that has a revision, or of the nearest one."""
         return max(0, bisect_right(self._blocks, revision, key=_FIRST) - 1)
 
-    # -- forgetting --------------------------------------------------------------------------------------------------------
+    # -- forgetting ----------------------------------------------------------------------------------------------------
 
     def compact(self, revision: int) -> None:
         """Forget what can only be read before `revision`. This and later commands free the memory."""
@@ -220,14 +219,14 @@ class History:
         if not block.revisions:
             del self._blocks[0]
 
-    # -- snapshots ---------------------------------------------------------------------------------------------------------
+    # -- snapshots -----------------------------------------------------------------------------------------------------
 
     def parts(self) -> Iterator["HistoryPart"]:
         """Return all of it as of this call, in parts for the chunks of a snapshot."""
         return _parts(self.first, list(chain.from_iterable(block.revisions for block in self._blocks)))
 
     def restore(self, first: int, parts: Iterator["HistoryPart"], keys: dict[bytes, bytes]) -> None:
-        """Take the changes of another history; `keys` has the keys in force, so that they are not stored twice."""
+        """Take the changes of another history; `keys` has the current keys, so that they are not stored twice."""
         saved = [change for part in parts for change in part.changes]
         after: dict[bytes, bytes | None] = {}
         """What the entry of each key was after the change that comes next here, from the newest to the oldest."""

@@ -1,7 +1,7 @@
-"""All keys of the store: the entries in force, their order, their leases, and what they were before.
+"""All keys of the store: the current entries, their order, their leases, and what they were before.
 
-Each entry is kept as encoded bytes; `store` says why. A change belongs to a revision: `KeySpace.put` and `remove` may be
-called several times for one, and `finish` ends it.
+Each entry is kept as encoded bytes; `store` says why. A change belongs to a revision: `KeySpace.put` and `remove` may
+be called several times for one, and `finish` ends it.
 """
 
 from collections.abc import Callable, Iterable
@@ -18,7 +18,8 @@ from zraft.machines.machine import Lease
 KEY_BYTES, LEASED_BYTES, LEASE_BYTES = 200, 100, 700
 """What the quota counts for an entry beyond its key and value, for its place in a lease, and for a lease.
 
-Replicas decide by these numbers, so they are fixed. The key counts twice: it is in the entry, and in the dict of entries.
+Replicas decide by these numbers, so they are fixed. The key counts twice: it is in the entry, and in the
+dict of entries.
 """
 DEADLINE_BYTES = 60
 """What it counts for a TTL, besides the key a third time."""
@@ -69,7 +70,7 @@ class KeySpace:
         self.used_bytes = 0
         self.on_lease: Callable[[int], None] = lambda number: None
 
-    # -- changes -----------------------------------------------------------------------------------------------------------
+    # -- changes -------------------------------------------------------------------------------------------------------
 
     def put(self, key: bytes, value: bytes, lease: int = 0, deadline_ms: int = 0) -> None:
         """Set a key in the next revision."""
@@ -149,14 +150,17 @@ class KeySpace:
         self.on_lease(number)
 
     def keep_history(self) -> None:
-        """Begin to keep history; an empty store gets revision 1, so that its first change has revision 2, as in etcd."""
+        """Begin to keep history.
+
+        An empty store gets revision 1, so that its first change has revision 2, as in etcd.
+        """
         is_new = self.revision == 0
         self.revision = max(1, self.revision)
         self.history = History(self.entries, self.revision)
         if is_new:
             self.history.begin_empty()
 
-    # -- reading -----------------------------------------------------------------------------------------------------------
+    # -- reading -------------------------------------------------------------------------------------------------------
 
     @property
     def present_revision(self) -> int:
@@ -176,7 +180,7 @@ class KeySpace:
         kept = decode_kept(entry)
         return size_of_entry(key, value_bytes(kept), kept.lease, kept.deadline_ms)
 
-    # -- snapshots ---------------------------------------------------------------------------------------------------------
+    # -- snapshots -----------------------------------------------------------------------------------------------------
 
     def restore(self, revision: int, entries: Iterable[KeyValue]) -> None:
         """Replace everything by these entries, without history and leases."""

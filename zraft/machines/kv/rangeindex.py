@@ -47,7 +47,10 @@ def stem_of(start: bytes, end: bytes) -> bytes:
 
 
 class RangeIndex(Generic[Owner]):
-    """Owners of ranges, by the `stem_of` each range. A lookup costs by the number of lengths of stems, not by their number."""
+    """Owners of key ranges, indexed by the `stem_of` each range.
+
+    The cost of a lookup grows with the number of distinct stem lengths, not of stems.
+    """
 
     def __init__(self) -> None:
         self._owners: dict[bytes, dict[Owner, None]] = {}
@@ -70,7 +73,10 @@ class RangeIndex(Generic[Owner]):
                 del self._lengths[len(stem)]
 
     def groups(self, keys: Sequence[bytes]) -> Iterator[tuple[list[int], Iterable[Owner]]]:
-        """Yield the positions of the keys that begin with a stem, and the owners of that stem. No other range has these keys."""
+        """Yield the positions of the keys that begin with a stem, and the owners of that stem.
+
+        No other range has these keys.
+        """
         for length in sorted(self._lengths):  # Stems are added in the order of a set, which differs in each process.
             stems = list(map(itemgetter(slice(length)), keys))
             if self._owners.keys().isdisjoint(stems):

@@ -77,12 +77,8 @@ def read(
 ) -> Work[RangePage]:
     """Return the entries of a range that `check` has accepted.
 
-    Parameters
-    ----------
-    view
-        Read this instead of the revision of the query.
-    page_max
-        At how many bytes a page ends, and at how many keys looked at, if not as for a query.
+    A `view` is read instead of the query's revision. `page_max` overrides where a page ends: at how many bytes, and at
+    how many keys looked at.
     """
     view = view or view_at(space, query.revision)
     bytes_max, keys_max = page_max or (PAGE_BYTES_MAX, LOOKED_AT_MAX)

@@ -136,10 +136,8 @@ _TIME_LOGGED_MS = 10_000
 class KeyValueStore:
     """The key-value store; also `Proactive`, `Numbering`, `Observer` and `Evolving`.
 
-    Parameters
-    ----------
-    key_bytes_max, value_bytes_max, history_bytes_max, store_bytes_max
-        The configured limits. The node only proposes them while it leads. The limits in force come from the log.
+    The arguments are the configured limits, which the node only proposes while it leads. The limits in effect come
+    from the log.
     """
 
     def __init__(
@@ -154,7 +152,7 @@ class KeyValueStore:
         self._history_configured = SetHistoryLimit(history_bytes_max)
         self._quota_configured = SetQuota(store_bytes_max)
         self.limits = _DEFAULT_LIMITS
-        """The limits in force, from the newest `SetLimits` command."""
+        """The limits in effect, from the newest `SetLimits` command."""
         self._compacted = 0
         """Below feature level 1: the changes up to this revision are unknown; set by `leap`."""
         self._term = 0
@@ -168,7 +166,10 @@ class KeyValueStore:
         self._expired_ms = 0
         """The time of the last `Expire`. Not part of the state."""
         self.effort = 0
-        """Rises with the work of commands, by one for a key that is looked at; by as much on all nodes. Not part of the state."""
+        """A counter of the work done by commands: one for each key looked at.
+
+        It rises equally on all nodes, but is not part of the state.
+        """
 
     @property
     def revision(self) -> int:
@@ -181,7 +182,7 @@ class KeyValueStore:
         return self._compacted if self.space.history is None else self.space.history.compacted
 
     def errand(self, random: Random) -> ScheduledCommand | None:
-        """Return the command that sets the configured limits, if others are in force, or one that frees memory or keys."""
+        """Return a command that sets the configured limits, if others are in effect, or that frees memory or keys."""
         if self._has_quota and self.quota.bytes_max != self._quota_configured.bytes_max:
             return ScheduledCommand(0, _encode(self._quota_configured))
         if self.limits != self._configured:
@@ -243,7 +244,7 @@ class KeyValueStore:
         return (yield from self._apply_newer(decoded, at, user, deadline_ms))
 
     def apply_puts(self, batch: list[bytes], prefix: bytes = b"") -> Iterable[bytes] | None:
-        """Carry out commands in one pass if all are puts that certainly succeed; otherwise do nothing, and return None."""
+        """Apply a batch in one pass if it has only puts that certainly succeed; else do nothing, and return None."""
         try:
             puts = list(map(_decode_put, batch))
         except (msgspec.MsgspecError, ValueError, RecursionError):
@@ -468,7 +469,7 @@ class KeyValueStore:
             yield
         return commands.Leases([number], leases[number].seconds, keys, self.revision, self._term)
 
-    # -- the rest of the replicated state --------------------------------------------------------------------------------
+    # -- the rest of the replicated state ------------------------------------------------------------------------------
 
     def leader_elected(self, ballot: Ballot, at: Applied) -> None:
         """Note the term, for the answers of queries."""
@@ -488,7 +489,7 @@ class KeyValueStore:
             self.space.history.bytes_max = bytes_max
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the state as of this call: a chunk with revision and limits, then chunks of entries, leases and history.
+        """Return the state as of this call: a chunk with revision and limits, then entries, leases and history.
 
         Entries are in the order of the dict, since looking up each key in order would block the node's event loop
         during a backup. The dict order follows from the commands applied, and `restore` keeps it. So equal histories
@@ -568,7 +569,7 @@ def _is_as_expected(kept: bytes | None, expected: bytes | int | None) -> bool:
 
 
 def count_keys(number: int, chunk: bytes) -> int:
-    """Return how many keys are in force in one chunk of a snapshot; the chunk with number 0 has none."""
+    """Return how many current keys are in one chunk of a snapshot; the chunk with number 0 has none."""
     return len(_decode_entries(chunk)) if number and chunk[0] not in _MAP else 0
 
 

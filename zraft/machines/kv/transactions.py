@@ -39,7 +39,10 @@ from zraft.machines.work import Work
 
 _COMPARE = {Relation.EQUAL: eq, Relation.GREATER: gt, Relation.LESS: lt, Relation.NOT_EQUAL: ne}
 OPERATION_EFFORT, BYTES_PER_EFFORT = 8, 512
-"""An operation takes as long as it takes to look at so many keys; and to copy so many bytes of kept values as long as one."""
+"""The effort of one operation, and how many copied bytes of kept values are one unit of effort.
+
+The unit is the time to look at one key.
+"""
 Step = Range | Write | Remove
 
 
@@ -78,14 +81,7 @@ class _Result(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
 class Run:
     """One transaction, from its checks to its result.
 
-    Parameters
-    ----------
-    space, limits, quota
-        Those of the store.
-    at
-        The place of the command in the log.
-    deadline_ms
-        For the keys that it sets; 0 for none.
+    `deadline_ms` is the deadline of the keys that it sets; 0 for none.
     """
 
     def __init__(self, space: KeySpace, limits: SetLimits, quota: Quota, at: Applied, deadline_ms: int = 0) -> None:
@@ -111,7 +107,7 @@ class Run:
             space.finish()
         return commands.encode(result)
 
-    # -- conditions --------------------------------------------------------------------------------------------------------
+    # -- conditions ----------------------------------------------------------------------------------------------------
 
     def _choose(self, transaction: Transaction) -> Work[Branch]:
         """Compare all conditions, and return what is to be done."""
@@ -150,7 +146,7 @@ class Run:
             yield
         return True
 
-    # -- what is refused ---------------------------------------------------------------------------------------------------
+    # -- what is refused -----------------------------------------------------------------------------------------------
 
     def _check_all(self, steps: list[Step]) -> Work[None]:
         for step in steps:
@@ -179,7 +175,7 @@ class Run:
             if step.lease and step.lease not in space.leases:
                 raise no_lease(step.lease)
 
-    # -- carrying out ------------------------------------------------------------------------------------------------------
+    # -- carrying out --------------------------------------------------------------------------------------------------
 
     def _do_all(self, branch: Branch) -> Work[_Result]:
         results: list[_Written | _Removed | _Read | _Result] = []
@@ -243,7 +239,7 @@ def _flat(branch: Branch) -> Iterator[Step]:
             yield step
 
 
-# -- the limits of earlier feature levels --------------------------------------------------------------------------------
+# -- the limits of earlier feature levels ------------------------------------------------------------------------------
 
 
 def _check_leases(space: KeySpace, steps: list[Step]) -> None:

@@ -16,7 +16,10 @@ Slice = list[tuple[bytes, bytes | None]]
 
 
 class View:
-    """The present entries, with the changes of an unfinished revision. In all ranges, an empty `end` is the end of all keys."""
+    """The present entries, with the changes of an unfinished revision.
+
+    In all ranges, an empty `end` is the end of all keys.
+    """
 
     def __init__(self, space: KeySpace) -> None:
         self._space = space
@@ -76,7 +79,10 @@ class View:
 
 
 class LiveView(View):
-    """The present entries without those past their deadline. After a mass expiry, the leader needs seconds to remove all."""
+    """The present entries without those past their deadline.
+
+    After a mass expiry, the leader needs seconds to remove all.
+    """
 
     def __init__(self, space: KeySpace, time_ms: int) -> None:
         super().__init__(space)
@@ -93,7 +99,10 @@ class LiveView(View):
 
 
 class OldView(View):
-    """The entries as of a revision that `history` still knows. A read costs by the keys of its range, not by its age."""
+    """The entries as of a revision that `history` still knows.
+
+    The cost of a read grows with the keys in its range, not with the revision's age.
+    """
 
     def __init__(self, space: KeySpace, history: History, revision: int) -> None:
         super().__init__(space)

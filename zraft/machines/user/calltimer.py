@@ -13,7 +13,7 @@ class Watch(Protocol):
         """Note that a call begins. Only for a query, this may raise `InvalidRequest`: then there is no call."""
 
     def goes_on(self, command: bytes) -> bool:
-        """Note that another command follows the present one, without `end` and `begin`; or return False if a pause is due."""
+        """Go on to the next command without `end` and `begin`; return False instead if a pause is due."""
 
     def end(self) -> None:
         """Note that the call has ended, in whatever way; may raise as `begin` does."""

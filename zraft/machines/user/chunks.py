@@ -30,7 +30,8 @@ class RestoreFailed(StorageError):
 
     def __init__(self, machine: str, why: str) -> None:
         super().__init__(
-            f"the state machine {machine} cannot restore its snapshot: {why}; the data is intact: correct the class, and try again"
+            f"the state machine {machine} cannot restore its snapshot: {why}; the data is intact:"
+            " correct the class, and try again"
         )
         self.why = why
 
@@ -81,7 +82,10 @@ def _failure_of(name: str, machine: StateMachine) -> Iterator[None]:
 
 
 def _located(error: BaseException, machine: StateMachine) -> str:
-    """Return an exception with its place. For a `Replicated` class no line of the user may have run: then that of the class."""
+    """Return the text of an exception, with its source location.
+
+    In a `Replicated` class no line of the user may have run; then it is the location of the class.
+    """
     if is_adapter(machine) and not place_of(error):
         return with_place(describe_error(error), definition_of(type(machine.state)))
     return locate_error(error)

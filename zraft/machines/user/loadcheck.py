@@ -26,8 +26,8 @@ def check_methods(path: str, machine: object) -> None:
         method = getattr(machine, name)
         if inspect.iscoroutinefunction(method) or inspect.isasyncgenfunction(method):
             raise Unfit(
-                f"{with_place(f'{path}.{name}', definition_of(method))} is an async def; write def: a state machine must not"
-                " wait for anything, and AsyncClient can await its calls all the same"
+                f"{with_place(f'{path}.{name}', definition_of(method))} is an async def; write def:"
+                " a state machine must not wait for anything, and AsyncClient can await its calls all the same"
             )
 
 
@@ -48,7 +48,7 @@ def spare_of(machine: StateMachine) -> StateMachine | None:
 
 
 def try_snapshot(name: str, spare: StateMachine, warn: Callable[[str], None]) -> None:
-    """Restore a spare machine from its own snapshot; raise `Unfit` if its `restore` raises, and warn of other mistakes."""
+    """Restore a spare machine from its own snapshot; raise `Unfit` if `restore` raises, and warn of other mistakes."""
     try:
         taken = list(chunks.chunks_of(name, spare))
     except chunks.SnapshotFailed as failure:
@@ -60,5 +60,6 @@ def try_snapshot(name: str, spare: StateMachine, warn: Callable[[str], None]) ->
         if taken and failure.__cause__ is not None:
             raise Unfit(f"restore() cannot read what snapshot() has written: {failure.why}; correct it") from failure
         warn(
-            f"the state machine {name} cannot restore a snapshot of its empty state: {failure.why}; a start may fail by that"
+            f"the state machine {name} cannot restore a snapshot of its empty state: {failure.why};"
+            " a start may fail by that"
         )

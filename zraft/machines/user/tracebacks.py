@@ -59,7 +59,7 @@ def locate_error(error: BaseException) -> str:
 
 
 def traceback_text(error: BaseException) -> str:
-    """Return a traceback of limited size, with the exceptions that led to it; empty if only zraft's own code is in it."""
+    """Return a traceback of limited size, with chained exceptions; empty if only zraft's own code is in it."""
     if not place_of(error):
         return ""
     lines = _traceback_lines(error)

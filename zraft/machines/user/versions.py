@@ -1,7 +1,7 @@
-"""The users' machines of a node: what their classes can do, and what of that is in force; see `featurelevel`.
+"""The users' machines of a node: the schemas of their classes, and the enabled schemas; see `featurelevel`.
 
-A machine that is not in force gets no commands, observes nothing, and is in no snapshot. What is in force stays so, since the log
-and the snapshots may need it. A node that lacks any of it does not go on.
+A machine that is not enabled gets no commands, observes nothing, and is in no snapshot. What is enabled stays so, since
+the log and the snapshots may need it. A node that lacks any of it does not go on.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
     from zraft.machines.replicated.adapter import Adapter
 
 THE_MACHINE = "the machine"
-"""Stands for a machine as a whole, where the names of an edition stand for its parts."""
+"""Stands for a machine as a whole, where the names of a schema stand for its parts."""
 WAITS = refusal_answer(schema_not_enabled(THE_MACHINE))
-"""The answer to any call of a machine that is not in force."""
+"""The answer to any call of a machine that is not enabled."""
 NAMES_SHOWN_MAX = 4
 _AFRESH = "If the data may go, start without it, as with zraft cluster up --fresh and your --machine"
 
@@ -37,7 +37,7 @@ _decode_batch = msgspec.msgpack.Decoder(Batch).decode
 
 
 def schema_of(machine: StateMachine) -> Schema:
-    """Return the edition of a user's machine. In a class with four methods, `version` may also mean something else."""
+    """Return the schema of a user's machine. In a class with four methods, `version` may also mean something else."""
     if is_adapter(machine):
         return machine.schema
     version = getattr(type(machine), "version", 1)
@@ -45,7 +45,7 @@ def schema_of(machine: StateMachine) -> Schema:
 
 
 def common(schemas: Iterable[Schema], enabled: Schema | None = None) -> Schema:
-    """Return what all of some editions have.
+    """Return the schema that `schemas` have in common.
 
     A field that is new since `enabled` is left out while its defaults differ: stored records would begin with these.
     """
@@ -83,7 +83,7 @@ def _combined(schemas: list[Schema], pick: Callable[[list[int]], int], join: Cal
 
 
 def listed(names: list[str]) -> str:
-    """Return some of the names of an edition, for people."""
+    """Return some of the names of a schema, for people."""
     more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
     return one_line(", ".join(names[:NAMES_SHOWN_MAX])).replace(AS_DEFAULT, " with") + more
 
@@ -109,15 +109,18 @@ class OwnMachines:
         self.classes = {name: each for name, each in self._machines.items() if is_adapter(each)}
         """Those that are `Replicated` classes."""
         self.ungated = frozenset(self._machines.keys() - self.classes.keys())
-        """Those that work below `featurelevel.OWN_MACHINES` too, as in older versions. So they may have data by then."""
+        """The machines that also work below `featurelevel.OWN_MACHINES`, as in older versions.
+
+        So they may have data before that level.
+        """
 
     def version(self, name: str) -> int:
-        """Return the version in force of a machine."""
+        """Return the enabled version of a machine."""
         schema = self.enabled.get(name)
         return 1 if schema is None else schema.version
 
     def waits(self, name: str, level: int) -> bool:
-        """Return whether this is the name of a user's machine that is not in force at a level, or of no machine here."""
+        """Return whether `name` is a user's machine that is not enabled at `level`, or is unknown on this node."""
         if name in self.enabled or (name in self._mounted and name not in self.offered):
             return False
         return level >= featurelevel.OWN_MACHINES or name not in self.ungated
@@ -131,13 +134,13 @@ class OwnMachines:
         }
 
     def add(self, schemas: Schemas, before: int, level: int) -> None:
-        """Bring more into force, with an entry that raises the feature level from `before`; raises as `require` does."""
+        """Enable more schemas, at an entry that raises the feature level from `before`; raises as `require` does."""
         self.replace(merged(self.enabled, schemas))
         if before < featurelevel.OWN_MACHINES <= level:
             self.forget_observations()
 
     def replace(self, schemas: Schemas) -> None:
-        """Have exactly these editions in force; raises as `require` does."""
+        """Make `schemas` the only enabled schemas; raises as `require` does."""
         self.require(schemas)
         before, self.enabled = self.enabled, schemas
         for name, schema in schemas.items():
@@ -145,13 +148,13 @@ class OwnMachines:
                 self.classes[name].follow(schema, is_first=name not in before)
 
     def forget_observations(self) -> None:
-        """Empty the machines that are not in force. One that was mounted later has observed the log on its own."""
+        """Empty the machines that are not enabled. One that was mounted later has observed the log on its own."""
         for name, machine in self._machines.items():
             if name not in self.enabled and isinstance(machine, Observer):
                 restore(name, machine, ())
 
     def require(self, schemas: Schemas) -> None:
-        """Raise `UnfitMachine`, with the cure, unless this node can run these editions."""
+        """Raise `UnfitMachine`, with the fix, unless this node can run these schemas."""
         for name, schema in schemas.items():
             if name not in self._machines:
                 raise not_mounted(name, "the cluster uses")
@@ -163,8 +166,9 @@ class OwnMachines:
                 )
             if lacking := missing_from(own, schema):
                 raise UnfitMachine(
-                    f"the class of the state machine {name} is too old, or has lost something: it lacks {listed(lacking)}, which "
-                    f"the cluster's data may need; put that back, even if you use it no more. {_AFRESH}"
+                    f"the class of the state machine {name} is too old, or has lost something: it lacks"
+                    f" {listed(lacking)}, which the cluster's data may need;"
+                    f" put that back, even if you use it no more. {_AFRESH}"
                 )
             if is_adapter(machine):
                 _require_fit(name, machine, schema)
@@ -180,7 +184,7 @@ class OwnMachines:
                 self.require(known)
             elif name and name not in self._mounted and level < featurelevel.OWN_MACHINES:
                 raise not_mounted(name, f"entry {entry.index} of the log is for")
-        for name, machine in self.classes.items():  # A field that has come into force earlier is not judged again.
+        for name, machine in self.classes.items():  # A field that was enabled earlier is not judged again.
             require_steady_defaults(name, machine, known.get(name, Schema()))
 
     def warnings(self) -> list[str]:
@@ -194,8 +198,9 @@ class OwnMachines:
 def _require_fit(name: str, machine: "Adapter", schema: Schema) -> None:
     if narrowed := machine.offer.narrowed(schema):
         raise UnfitMachine(
-            f"the class of the state machine {name} has a narrower type annotation, or another type: it lacks {listed(narrowed)}, which "
-            f"the cluster's data may need; keep the old annotation, or keep it first in a union, or add a new field or argument. {_AFRESH}"
+            f"the class of the state machine {name} has a narrower type annotation, or another type: it lacks"
+            f" {listed(narrowed)}, which the cluster's data may need;"
+            f" keep the old annotation, or keep it first in a union, or add a new field or argument. {_AFRESH}"
         )
     if required := machine.offer.without_default(schema):
         raise UnfitMachine(
@@ -205,11 +210,11 @@ def _require_fit(name: str, machine: "Adapter", schema: Schema) -> None:
 
 
 def require_steady_defaults(name: str, machine: "Adapter", schema: Schema) -> None:
-    """Raise `UnfitMachine` if a field that is new since an edition would begin with another value on each node."""
+    """Raise `UnfitMachine` if a field that is new since a schema would begin with another value on each node."""
     if varying := machine.offer.varying(schema):
         raise UnfitMachine(
-            f"the class of the state machine {name} has a new field whose default differs from call to call, so nodes would "
-            f"diverge: {listed(varying)}; give it a constant default such as None, and set it by a command"
+            f"the class of the state machine {name} has a new field whose default differs from call to call, so nodes"
+            f" would diverge: {listed(varying)}; give it a constant default such as None, and set it by a command"
         )
 
 

@@ -57,16 +57,8 @@ def judge(
 ) -> Judgement:
     """Run all checkers on a history.
 
-    Parameters
-    ----------
-    operations
-        The history.
-    log
-        All committed entries, from index 1.
-    machines
-        New, empty state machines by name. The log is applied to them.
-    states
-        The state machines of all nodes that have applied the whole log.
+    `log` has all committed entries from index 1, and is applied to the empty `machines`. `states` has the state
+    machines of all nodes that have applied the whole log.
 
     Raises
     ------

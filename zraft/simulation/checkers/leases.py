@@ -1,7 +1,7 @@
-"""Checks leases and locks: no lease ends before its time, its keys go with it, and a lock has one holder at a time (I14, C5).
+"""Checks that no lease ends early, that its keys go with it, and that a lock has one holder at a time (I14, C5).
 
-The clients have noted what they were promised, in true time. The log has the end of each lease, and `applied_at` says when a node
-first carried that out.
+The clients have noted what they were promised, in true time. The log has the end of each lease, and `applied_at` says
+when a node first carried that out.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -24,16 +24,7 @@ def check_expiries(
 ) -> int:
     """Check that no lease was ended by the cluster while a client relied on it; return how many were ended.
 
-    Parameters
-    ----------
-    promises
-        What all clients were told.
-    log
-        All committed entries.
-    applied_at
-        When each was first applied.
-    drift
-        How wrong the rate of a clock may be.
+    `applied_at` says when each committed entry was first applied, and `drift` how wrong the rate of a clock may be.
     """
     last: dict[int, Promise] = {}
     for each in promises:
@@ -47,7 +38,8 @@ def check_expiries(
         if promise is not None and at_ms < promise.sent_ms + promise.ttl_ms / (1 + drift):
             raise Violation(
                 "I14",
-                f"lease {lease:x} ended at {at_ms:.0f} ms; it was kept alive at {promise.sent_ms:.0f} ms for {promise.ttl_ms:.0f} ms",
+                f"lease {lease:x} ended at {at_ms:.0f} ms;"
+                f" it was kept alive at {promise.sent_ms:.0f} ms for {promise.ttl_ms:.0f} ms",
             )
     return len(ended)
 
@@ -77,13 +69,13 @@ def check_keys(space: KeySpace) -> None:
         raise Violation("I14", "the keys of a lease differ from the entries with it")
 
 
-def check_line(space: KeySpace) -> None:
-    """Check that each key in the line for the lock goes with the lease of its program, whose number it has."""
+def check_queue(space: KeySpace) -> None:
+    """Check that each key in the lock's queue is attached to the lease whose number is in its name."""
     for key, data in space.entries.items():
         entry = kv.decode_entry(data)
         assert entry is not None, "an entry is never nil"
         if key.startswith(LOCK) and key != b"%b/%x" % (LOCK, entry.lease):
-            raise Violation("I14", f"{key!r} stays in the line without the lease of its program")
+            raise Violation("I14", f"{key!r} stays in the queue without the lease of its program")
 
 
 def check_holders(holds: Iterable[Hold]) -> int:
@@ -95,7 +87,8 @@ def check_holders(holds: Iterable[Hold]) -> int:
         if after.from_ms < before.until_ms:
             raise Violation(
                 "C5",
-                f"token {after.token} holds the lock from {after.from_ms:.0f} ms; token {before.token} until {before.until_ms:.0f} ms",
+                f"token {after.token} holds the lock from {after.from_ms:.0f} ms;"
+                f" token {before.token} until {before.until_ms:.0f} ms",
             )
     return len(ordered)
 
@@ -107,5 +100,6 @@ def check_removals(holds: Iterable[Hold], changes: Mapping[int, list[kv.Change]]
             if any(change.removed and change.entry.key == hold.key for change in changes.get(revision, ())):
                 raise Violation(
                     "C5",
-                    f"token {hold.token} holds the lock at revision {hold.revision}; its key went in revision {revision}",
+                    f"token {hold.token} holds the lock at revision {hold.revision};"
+                    f" its key went in revision {revision}",
                 )

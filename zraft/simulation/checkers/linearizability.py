@@ -5,7 +5,7 @@ any that was invoked before the earliest outstanding return. If no operation fit
 each pair of "operations done" and "state", as what can follow does not depend on the way there.
 
 The problem is NP-complete, so the search has a limit. It is a number of steps and not a time, so that a history has the
-same verdict on every machine. Two million steps take about five seconds. Beyond them the verdict is `UNDECIDED`, which
+same verdict on every host. Two million steps take about five seconds. Beyond them the verdict is `UNDECIDED`, which
 is counted, and is not a success.
 
 `Call.hint` says where an operation probably took effect. Hints decide only what the search tries first. With wrong
@@ -70,12 +70,8 @@ class Call(msgspec.Struct, frozen=True):
 def judge(calls: Sequence[Call], *, steps_max: int = STEPS_MAX) -> Verdict:
     """Search for an order of `calls`, which are all on one key.
 
-    Parameters
-    ----------
-    calls
-        In any order. One that did not return may take effect at any time after its invocation, or never.
-    steps_max
-        The search gives up after so many steps.
+    The calls may be given in any order. A call that did not return may take effect at any time after its invocation, or
+    never. The search gives up after `steps_max` steps.
     """
     return _Search(calls).run(steps_max)
 
@@ -138,15 +134,10 @@ class _Point:
 
 
 class _Search:
-    """One search.
+    """One search for a linearization of the calls on one key.
 
     Operations are numbered in the order of their invocation: those with a return from 0 up, and the others from -1
     down.
-
-    Parameters
-    ----------
-    calls
-        As for `judge`.
     """
 
     def __init__(self, calls: Sequence[Call]) -> None:
@@ -228,12 +219,7 @@ def by_key(
     Stale reads are left out. So are operations without an effect that say nothing about the state: reads without an
     answer, invalid commands, and commands that FAILED.
 
-    Parameters
-    ----------
-    operations
-        A history.
-    places
-        Hints where operations took effect, by their numbers. Without one, the index of the answer is the hint.
+    `places` has the `Call.hint` of operations, by their numbers. The default is the index of the answer.
     """
     found: defaultdict[tuple[str, bytes], list[Call]] = defaultdict(list)
     known = [each for each in operations if each.machine in _MODELS and _has_model(each)]

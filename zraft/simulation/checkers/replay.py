@@ -50,14 +50,7 @@ _decode_ballot = msgspec.msgpack.Decoder(Ballot).decode
 class LogChecker:
     """Compares a history with the log.
 
-    Parameters
-    ----------
-    operations
-        The history.
-    log
-        All committed entries, from index 1.
-    machines
-        New, empty state machines by name.
+    `log` has all committed entries from index 1, and `machines` must be empty.
 
     Attributes
     ----------
@@ -185,7 +178,10 @@ class LogChecker:
 
 
 def _is_same(answer: bytes, wanted: bytes) -> bool:
-    """Return whether a client got the right answer. A leader adds the reason if the cluster does not know a command yet."""
+    """Return whether a client got the right answer.
+
+    A leader adds the reason if the cluster does not know a command yet.
+    """
     if answer[0] == wanted[0] == Answer.INVALID and wanted.endswith(SCHEMA_NOT_ENABLED.encode()):
         return SCHEMA_NOT_ENABLED.encode() in answer or NOT_ENABLED.encode() in answer
     return answer == wanted or (wanted in _UNKNOWN and answer.startswith(wanted))
@@ -224,7 +220,10 @@ def describe(operation: Operation) -> str:
     batch = f" batch {operation.session}/{operation.sequence}.{operation.position}" if operation.sequence else ""
     place = f" at {operation.index}@{operation.term} answered {operation.answer!r}" if operation.is_ok else ""
     when = f"{operation.invoked_ms:.3f} ms"
-    return f"#{operation.number} {what}{batch} {operation.machine} {operation.request!r} ({when}) {operation.ending.value}{place}"
+    return (
+        f"#{operation.number} {what}{batch} {operation.machine} {operation.request!r}"
+        f" ({when}) {operation.ending.value}{place}"
+    )
 
 
 class EntryOutcome(msgspec.Struct, frozen=True):
@@ -238,14 +237,7 @@ class EntryOutcome(msgspec.Struct, frozen=True):
 
 
 class Replay:
-    """Applies a log to state machines, entry by entry.
-
-    Parameters
-    ----------
-    log
-        All entries, from index 1.
-    machines
-        New, empty state machines by name.
+    """Applies a log to empty state machines, entry by entry from index 1.
 
     Attributes
     ----------
@@ -329,7 +321,7 @@ class Replay:
 
 
 def answer_to(name: str, call: Callable[[], bytes], level: int = FEATURE_LEVEL, *, is_command: bool = False) -> bytes:
-    """Return what a client is told after a call of the machine `name` at a feature level: its result, or why it failed."""
+    """Return the answer that a client gets for a call of the machine `name` at `level`: a result or an error."""
     is_strict = is_command and level < featurelevel.OWN_MACHINES
     try:
         return bytes([Answer.DONE]) + (call() if is_strict else failures.as_bytes(call()))

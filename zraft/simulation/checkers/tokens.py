@@ -15,12 +15,7 @@ from zraft.wire.requests import Answer
 def check(operations: Iterable[Operation], lists: Mapping[bytes, Sequence[bytes]]) -> int:
     """Check the lists of one node. Return how many tokens clients have appended, or tried to.
 
-    Parameters
-    ----------
-    operations
-        The history.
-    lists
-        The tokens of each key, in order; see `machines.AppendOnlyLists.lists`.
+    `lists` has the tokens of each key, in order; see `machines.AppendOnlyLists.lists`.
 
     Raises
     ------

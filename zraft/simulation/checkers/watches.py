@@ -38,14 +38,8 @@ def _change(entry: bytes | None, key: bytes, revision: int) -> kv.Change:
 def check(clients: Iterable[WatchClient], changes: Mapping[int, list[kv.Change]], forgotten: int) -> int:
     """Compare what the clients have seen with all changes; return how many they have seen.
 
-    Parameters
-    ----------
-    clients
-        After their last answer.
-    changes
-        All changes, by revision.
-    forgotten
-        The store has forgotten the revisions before this one. Only these may be missing.
+    Call this after the clients' last answers. `changes` is by revision. Only revisions before `forgotten`, which the
+    store has compacted, may be missing.
     """
     count = 0
     for client in clients:
@@ -55,7 +49,8 @@ def check(clients: Iterable[WatchClient], changes: Mapping[int, list[kv.Change]]
             if seen.compacted and not seen.watch.next < seen.compacted <= forgotten:
                 raise Violation(
                     "C4",
-                    f"{_named(client, seen)}: ended at {seen.watch.next}, as if all before {seen.compacted} was forgotten",
+                    f"{_named(client, seen)}: ended at {seen.watch.next}, as if all before"
+                    f" {seen.compacted} was forgotten",
                 )
     return count
 

@@ -7,7 +7,7 @@ these. If they disagree, further twins that differ in one thing each tell the ca
 Reading order
 =============
 
-1. `calls` draws commands and queries, with `values` for the hints of their arguments, and `patterns` for strings.
+1. `calls` draws commands and queries, with `values` for the annotations of their arguments, and `patterns` for strings.
 2. `steps` carries out one call, and counts how calls have ended.
 3. `twin` is a process that carries out calls in given `circumstances`; `memory` shows its variables.
 4. `trial` compares twins, and says what it has found.

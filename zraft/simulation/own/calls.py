@@ -1,8 +1,8 @@
 """The calls of a user's machine: draws them, and puts them and their answers into words.
 
-A class with four methods supplies its own, see `zraft.simulation.machines`. For a `Replicated` class they are drawn from
-the hints. If it has a method ``simulated_calls(random) -> list[tuple[str, dict]]``, half of them come from there: each is the
-name of a command or query, and its arguments.
+A class with four methods supplies its own, see `zraft.simulation.machines`. For a `Replicated` class they are drawn
+from the annotations. If it has a method ``simulated_calls(random) -> list[tuple[str, dict]]``, half of them come from
+there: each is the name of a command or query, and its arguments.
 """
 
 from random import Random
@@ -127,7 +127,7 @@ class AnnotatedCalls(Calls):
             ) from error
 
     def _draw(self, method: Method, random: Random) -> bytes:
-        """Return a request that the hints allow; nothing if none is found."""
+        """Return a request that the annotations allow; nothing if none is found."""
         for _ in range(TRIES_MAX):
             given = [name for name in method.annotations if name in method.required or chance(random, 0.5)]
             try:

@@ -1,7 +1,7 @@
 """What differs between real nodes, and must not matter to a state machine: clocks, random numbers, hashes.
 
-A twin has these under control, so a trial gives the same result each time. The functions here change the standard library
-for the whole process: only a twin may call them.
+A twin has these under control, so a trial gives the same result each time. The functions here change the standard
+library for the whole process: only a twin may call them.
 """
 
 import gc

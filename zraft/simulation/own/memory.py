@@ -17,7 +17,7 @@ _ADDRESS = re.compile(r" at 0x[0-9a-f]+")
 
 
 def memory_of(machine: StateMachine) -> dict[str, str]:
-    """Return the values of the object, of its classes and of their modules as text, by names that fit into a sentence."""
+    """Return the variables of the object, its classes and their modules as text, by names that fit into a sentence."""
     variables = _variables(machine.state if isinstance(machine, Adapter) else machine)
     return {name: _shown(value) for name, value in variables}
 

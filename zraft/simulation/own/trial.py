@@ -65,7 +65,10 @@ class Trial:
         """What the first twin has made of the steps."""
 
     def run(self, steps: list[Step] | None = None) -> Finding | None:
-        """Return the first mistake that drawn steps show; or, with more effort, that these steps of a failed simulation do."""
+        """Run random steps on twin processes, and return the first mistake found.
+
+        With the `steps` of a failed simulation, examine those instead, and more thoroughly.
+        """
         with Twin(self._path, self._ours) as twin, Twin(self._path, self._theirs) as other:
             drawn = twin.do(Draw(self._seed)) if steps is None else Done(steps)
             if drawn.trouble:
@@ -163,7 +166,10 @@ class Trial:
             )
         if isinstance(self._machine, Adapter):
             return "the snapshot forgets it; keep it in a field, with a type annotation that fits its values"
-        return "the snapshot forgets it; keep it in the object, and let snapshot() write it and restore() read it as it was"
+        return (
+            "the snapshot forgets it;"
+            " keep it in the object, and let snapshot() write it and restore() read it as it was"
+        )
 
     def _sharing(self, twin: Twin) -> Finding | None:
         """Find what two objects of the class share. The nodes of a simulated cluster would trip over it."""

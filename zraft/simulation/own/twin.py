@@ -1,7 +1,7 @@
 """A twin: a process that has imported a user's class in given circumstances, and carries out jobs with it.
 
-Each job runs in a fork of that process. So it begins as a node does after its start: nothing of an earlier job is left in
-a class attribute or a module.
+Each job runs in a fork of that process. So it begins as a node does after its start: nothing of an earlier job is left
+in a class attribute or a module.
 """
 
 import os
@@ -71,14 +71,10 @@ class Done(msgspec.Struct):
 
 
 class Twin:
-    """The side of the simulator. Use it in a `with` block.
+    """The simulator's handle on a twin process; a context manager.
 
-    Parameters
-    ----------
-    path
-        ``pkg.mod:Class`` of the machine.
-    circumstances
-        What the process sees of clocks, random numbers and hashes.
+    `path` is ``pkg.mod:Class`` of the machine. `circumstances` is what the process sees of clocks, random
+    numbers and hashes.
     """
 
     def __init__(self, path: str, circumstances: Circumstances) -> None:

@@ -1,4 +1,4 @@
-"""Draws values for type hints, from small pools and from earlier calls, so that calls meet each other."""
+"""Draws values for type annotations, from small pools and from earlier calls, so that calls meet each other."""
 
 import dataclasses
 import re
