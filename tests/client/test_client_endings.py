@@ -144,7 +144,7 @@ def test_key_that_is_of_no_lock_is_named(connect, caplog) -> None:
         assert not client.lock("job").acquire(0) and "waits for the key" not in caplog.text
     client.kv.put("job/last", b"2026")
     assert not client.lock("job").acquire(0.01)
-    assert caplog.text.count("lock job waits for the key job/last, which is not of its line") == 1
+    assert caplog.text.count("lock job waits for the key job/last, which is not in its queue") == 1
 
 
 def test_nobody_waits_behind_a_key_of_his_own(cluster: FakeStore, connect, monkeypatch: pytest.MonkeyPatch) -> None:

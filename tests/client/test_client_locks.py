@@ -244,7 +244,7 @@ def test_released_lock_is_no_longer_watched(cluster: FakeStore, connect) -> None
     client = connect()
     lock = client.lock("job", 600)
     with lock:
-        turn = lock.turn
+        turn = lock.holder
     with client.kv.watch("other"):
         cluster.wait_for(lambda: [query.ranges for query in cluster.watched()] == [[(b"other", b"other\0")]])
     assert turn.lease.lost.is_set()

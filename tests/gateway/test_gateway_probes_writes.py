@@ -26,7 +26,7 @@ def with_stuck(names: list[str]) -> Status:
 @pytest.mark.parametrize(("stuck", "why"), CASES)
 def test_gateway_is_ready_only_with_a_majority(stuck: list[str], why: str) -> None:
     async def run(function: object, *_: object, **__: object) -> dict[str, Any]:
-        return {"n1": Reply(1, Outcome.DONE, [], "n1") if function is probes.lookup else with_stuck(stuck)}
+        return {"n1": Reply(1, Outcome.DONE, [], "n1") if function is probes.ask_nodes else with_stuck(stuck)}
 
     async def own_status() -> Status:
         return with_stuck(stuck)

@@ -132,7 +132,7 @@ def test_beat_that_cannot_send_hands_over_and_the_run_is_sent_once(beat, zraft_c
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(filesystem.Channel, "_put", put_and_fail)
-        eventually("the first gives up", lambda: first.tick() >= 0 and "gives up its turn" in caplog.text)
+        eventually("the first gives up", lambda: first.tick() >= 0 and "gives up its lock" in caplog.text)
     until_idle(second)
     assert len([*tmp_path.glob("*.msg")]) == 1
 

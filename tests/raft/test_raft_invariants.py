@@ -53,7 +53,7 @@ STATES: list[tuple[str, Illness]] = [
     ("no term later than the node's own", lambda raft: setattr(raft, "term", 0)),
     ("no term later than the node's own", lambda raft: setattr(raft, "durable", HardState(2))),
     ("the amount of uncommitted data is not negative", lambda raft: shift(raft, "uncommitted_bytes", -1)),
-    ("the membership in force is in the log", lambda raft: setattr(raft.memberships, "changed_at", 9)),
+    ("the current membership is in the log", lambda raft: setattr(raft.memberships, "changed_at", 9)),
     ("only a leader follows itself", lambda raft: setattr(raft, "role", ill_follower(raft))),
     ("a leader has voted for itself", lambda raft: setattr(raft, "voted_for", "n2")),
     ("a leader has voted for itself", lambda raft: setattr(raft, "durable", HardState(0))),

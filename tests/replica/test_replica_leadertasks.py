@@ -40,7 +40,7 @@ class Walk:
         self.asked = 0
         self.refused: list[int] = []
 
-    def scheduled(self, random: Random) -> ScheduledCommand | None:
+    def errand(self, random: Random) -> ScheduledCommand | None:
         self.asked += 1
         steps = self.steps
         if len(steps.taken) == steps.goal:

@@ -251,7 +251,7 @@ MISTAKES = {
     "version = '1.0'": "must be a whole number",
     "errors = ('Empty',)": "must be a tuple of exception classes",
     "later: 'Missing | None' = None": "Missing",
-    "either: list[int] | tuple[int, ...] = ()": "the hint cannot be used",
+    "either: list[int] | tuple[int, ...] = ()": "the type annotation cannot be used",
     "@zraft.command\n async def go(self): ...": "Bad.go: a node cannot await; write def",
     "@zraft.query\n def go(self): yield": "a generator cannot be sent",
     "@zraft.command\n def go(self, *jobs): ...": "replace *jobs",

@@ -32,16 +32,16 @@ MISTAKES = {
         FREES,
         FREES[:-1] + " or now_ms > self.__dict__.setdefault(repr(pledge), now_ms) + 2 * PATIENCE_MS:",
     ),
-    "another list frees a pledge": (FREES, FREES[:-1] + " or listed not in ((), pledge.founders):"),
+    "another list frees a pledge": (FREES, FREES[:-1] + " or listed not in ((), pledge.initial_voters):"),
     "a stale answer without the proposal frees a pledge": (".given_up >= pledge.number", ".pledge != pledge"),
     "any proposal that was given up frees a pledge": (".given_up >= pledge.number", ".given_up"),
     "nothing frees a pledge": (FREES, "elif False:"),
     "a restart frees a pledge": ("self.identity = identity", "self.identity = replace(identity, pledge=None)"),
     "a second pledge replaces the first": ("self.identity.pledge is None:", "not self._proposes():"),
-    "a pledge to an earlier proposal counts": ("each.pledge == proposal", "each.pledge and each.pledge.founders == proposal.founders"),
+    "a pledge to an earlier proposal counts": ("each.pledge == proposal", "each.pledge and each.pledge.initial_voters == proposal.initial_voters"),
     "pledges are carried over to the next proposal": ("= {me.node}, now_ms", "= self._pledged | {me.node}, now_ms"),
-    "a majority of the pledges is enough": ("self._pledged.issuperset(proposal.founders)", "len(self._pledged) > len(proposal.founders) / 2"),
-    "a proposer never gives up": ("if now_ms >= self._give_up_at or listed not in ((), pledge.founders):", "if False:"),
+    "a majority of the pledges is enough": ("self._pledged.issuperset(proposal.initial_voters)", "len(self._pledged) > len(proposal.initial_voters) / 2"),
+    "a proposer never gives up": ("if now_ms >= self._give_up_at or listed not in ((), pledge.initial_voters):", "if False:"),
     "proposals have the same number": ("me.given_up + 1", "1"),
     "fewer than expect are enough": ("len(standings) < expect", "len(standings) < expect - 1"),
 }  # fmt: skip
@@ -53,6 +53,6 @@ def test_foundings_find_a_mistake(mistake):
     source = inspect.getsource(bootstrap)
     assert source.count(right) == 1
     changed = {"__name__": bootstrap.__name__, **vars(bootstrap)}
-    exec(source[source.index("class Founding:") :].replace(right, wrong), changed)
+    exec(source[source.index("class Bootstrap:") :].replace(right, wrong), changed)
     with pytest.raises(Violation):
         all(simulate_founding(seed, changed["Bootstrap"]) for seed in SEEDS)

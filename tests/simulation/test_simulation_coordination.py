@@ -42,8 +42,8 @@ def test_lease_not_lost_during_a_keep_alive(monkeypatch: Patch) -> None:
 
 
 def test_proclaim_without_the_lease(monkeypatch: Patch) -> None:
-    monkeypatch.setattr(lockclient, "proclaiming", lambda turn, value: Nested(then=[Put(turn.key, value)]))
-    assert "stays in the line" in violation(client_crash=0.01)
+    monkeypatch.setattr(lockclient, "proclaim_transaction", lambda turn, value: Nested(then=[Put(turn.key, value)]))
+    assert "stays in the queue" in violation(client_crash=0.01)
 
 
 def test_holder_that_does_not_watch_its_key(monkeypatch: Patch) -> None:
