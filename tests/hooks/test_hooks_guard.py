@@ -99,7 +99,7 @@ def test_invalid_script_arguments_fail_with_reason(guard: Any) -> None:
 
 
 def test_excess_output_is_dropped_and_counted(guard: Any) -> None:
-    guard.run(1, "follower", "/usr/bin/seq", "200000")
+    guard.shell(1, "follower", "/usr/bin/seq 199999; printf 'a last line without its end'")
     guard.until("ended", seq=1)
     dropped = sum(report["lines"] for report in guard.reports if report["kind"] == "dropped")
     assert dropped > 0

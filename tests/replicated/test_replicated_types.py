@@ -128,6 +128,26 @@ def test_shell_takes_and_shows_the_new_types():
     assert shown == [{"cents": 100, "price": "0.10", "due": None, "tags": ["a"]}, {"10.0.0.0/8": "/a"}]
 
 
+class Upload(pydantic.BaseModel):
+    name: str
+    body: bytes | None
+    parts: dict[bytes, list[bytes]]
+    signature: pydantic.Base64Bytes
+
+
+def test_shell_takes_the_bytes_of_a_model_as_it_shows_them():
+    node = holding(Upload)
+
+    def ask(asked):
+        return msgspec.msgpack.decode(shell.answer(node.interface, shell.query_of(asked)))
+
+    given = {"name": "/wA=", "body": "/wA=", "parts": {"YQ==": ["Yg=="]}, "signature": "/wA="}
+    _, request = ask(shell.Encode("echo", json.dumps({"value": given})))
+    assert json.loads(ask(shell.Decode("echo", node.apply(request, AT)))["text"]) == given
+    with pytest.raises(WrongArgument, match="^bytes are written as base64"):
+        ask(shell.Encode("echo", json.dumps({"value": given | {"body": "no base64"}})))
+
+
 @pytest.mark.parametrize("seed", range(10))
 def test_ordered_set_agrees_with_a_set_and_keeps_its_order(seed):
     random, ordered, plain = Random(seed), OrderedSet(), set()
@@ -206,6 +226,7 @@ def endless_alias():
             "Holder.held.b: .*takes_self",
         ),
         (dataclasses.make_dataclass("A", [("b", dataclasses.InitVar[int])]), "Holder.held.b: .*make it a field"),
+        (pydantic.BaseModel, "Holder.held: .*name your model"),
         (endless_alias(), "Holder.held: .*Tree contains itself"),
         (pydantic.create_model("A", b=(pydantic.HttpUrl, ...)), "Holder.held.b: .*use a str"),
     ],

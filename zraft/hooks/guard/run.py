@@ -225,7 +225,7 @@ class Run:
         if data:
             whole, dropped = lines.feed(data, limit)
         else:
-            whole, dropped = lines.last()[:limit], 0 if limit else len(lines.last())
+            whole, dropped = (lines.last(), 0) if limit else ([], len(lines.last()))
             self._close(descriptor)
             del self._streams[descriptor]
         self._budget.spend(sum(_cost(line.text) for line in whole))

@@ -49,6 +49,8 @@ def declared(kind: Any) -> dict[str, Any]:
 
 def fields_of(kind: Any, describe: Callable[[Any], types.Type]) -> Iterator[types.Field]:
     """Yield the fields of a model. They are stored by their names, so an alias may change."""
+    if kind is sys.modules["pydantic.main"].BaseModel:
+        raise TypeError("BaseModel stands for any model; name your model, its base class, or a union of models")
     kind.model_rebuild()
     for name, each in declared(kind).items():
         # pydantic accepts ``x: str = None``.
@@ -77,6 +79,11 @@ def aliases(kind: Any) -> dict[str, str]:
             if alias is not None:
                 found[alias if isinstance(alias, str) else alias.path[0]] = name
     return found
+
+
+def takes_text_as_utf8(kind: Any, name: str) -> bool:
+    """Return whether pydantic validates a field, and would turn text into bytes as UTF-8, unlike for `Base64Bytes`."""
+    return validates(kind) and "EncodedBytes(" not in repr(declared(kind).get(name))
 
 
 def validated(kind: Any, value: Any) -> Any:

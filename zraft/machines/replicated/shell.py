@@ -8,6 +8,7 @@ import inspect
 import json
 from collections.abc import Iterable
 from decimal import Decimal
+from types import NoneType
 from typing import Any
 
 import msgspec
@@ -96,8 +97,10 @@ def _request(method: Method, text: str) -> bytes:
     try:
         given = dict(json.loads(text, parse_float=Decimal))
         arguments = {
-            name: _with_floats(each, [shape_of(method.annotations.get(name, Any))]) for name, each in given.items()
+            name: _from_json(each, [shape_of(method.annotations.get(name, Any))]) for name, each in given.items()
         }
+    except WrongArgument:
+        raise
     except (ValueError, TypeError) as error:
         raise WrongArgument(f"the arguments are no JSON object: {error}") from None
     except RecursionError:
@@ -105,27 +108,50 @@ def _request(method: Method, text: str) -> bytes:
     return method.encode((), arguments)
 
 
-def _with_floats(value: Any, shapes: list[Shape]) -> Any:
-    """Convert the Decimals in parsed JSON to floats, except where an annotation takes a Decimal and no float."""
+def _from_json(value: Any, shapes: list[Shape], in_model: bool = False) -> Any:
+    """Prepare parsed JSON for the codec.
+
+    A Decimal becomes a float, except where an annotation takes a Decimal and no float. Bytes are base64, as in results.
+    The codec decodes them itself, but not `in_model`, where pydantic would take the text as UTF-8.
+    """
     records = list({id(each): each for shape in shapes for each in shape.records}.values())
-    shapes = [*shapes, *(each.shapes["root"] for each in records if each.is_root)]
+    roots = [each for each in records if each.is_root]
+    shapes = [*shapes, *(each.shapes["root"] for each in roots)]
+    if roots:
+        in_model = all(models.takes_text_as_utf8(each.kind, "root") for each in roots)
     if isinstance(value, Decimal):
         return value if any(Decimal in each.scalars and float not in each.scalars for each in shapes) else float(value)
+    if in_model and isinstance(value, str):
+        kinds = {kind for each in shapes if not each.is_any for kind in each.scalars}
+        return _bytes_of(value) if kinds - {NoneType, bool, int, float} == {bytes} else value
     if isinstance(value, list):
         rows = [list(each.row or ()) for each in shapes]
         rows += [[ANY] * (each.tag is not None) + [*each.shapes.values()] for each in records if each.is_array]
         items = [each.item for each in shapes]
-        return [_with_floats(item, items + [row[at] for row in rows if at < len(row)]) for at, item in enumerate(value)]
+        return [
+            _from_json(item, items + [row[at] for row in rows if at < len(row)], in_model)
+            for at, item in enumerate(value)
+        ]
     if not isinstance(value, dict):
         return value
-    return {
-        key: _with_floats(
-            item,
-            [(each.keyed or {}).get(key, each.value) for each in shapes]
-            + [each.shapes.get(each.aliases.get(key) or key, ANY) for each in records],
-        )
-        for key, item in value.items()
-    }
+    prepared = {}
+    for key, item in value.items():
+        fields = [(each, each.aliases.get(key) or key) for each in records]
+        inner = [(each.keyed or {}).get(key, each.value) for each in shapes]
+        inner += [each.shapes.get(name, ANY) for each, name in fields]
+        as_utf8 = [
+            models.takes_text_as_utf8(each.kind, name) for each, name in fields if each.validates and not each.is_root
+        ]
+        name = _from_json(key, [each.key for each in shapes], in_model) if in_model else key
+        prepared[name] = _from_json(item, inner, all(as_utf8) if as_utf8 else in_model)
+    return prepared
+
+
+def _bytes_of(text: str) -> bytes:
+    try:
+        return msgspec.convert(text, bytes)
+    except msgspec.ValidationError:
+        raise WrongArgument(f"bytes are written as base64, which {text!r:.40} is not") from None
 
 
 def _outcome(method: Method, data: bytes) -> Outcome:
