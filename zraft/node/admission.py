@@ -1,4 +1,4 @@
-"""Joins the `Access` of a replica, which knows the keys of clients, to the sockets of its node."""
+"""Connects a replica's `Access`, which authorizes client keys, to the sockets of its node."""
 
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -14,7 +14,7 @@ _STATUS = {True: ACCEPTED, False: UNKNOWN, None: UNDECIDED}
 
 
 class Admission:
-    """Decides about each connection and each request of a client. Refusals are logged as `Rejections`."""
+    """Authorizes each connection and each request of a client. Refusals are logged as `Rejections`."""
 
     def __init__(self, access: Access, transport: Transport, rejected: Rejections, now_ms: Callable[[], float]) -> None:
         self._access, self._transport, self._now_ms = access, transport, now_ms
@@ -22,13 +22,13 @@ class Admission:
         transport.set_keys(self)
 
     def admission(self, port: str, key: str) -> int:
-        """Answer the authenticator."""
+        """Return the authenticator's status for a key that connects to `port`: accepted, unknown or undecided."""
         return _STATUS[self._access.admits(key, self._now_ms(), to_events=port == EVENTS)]
 
     def requests(
         self, count_max: int, is_late: Callable[[], bool]
     ) -> Iterator[tuple[bytes, Any, bytes | None, Key | None]]:
-        """Yield the requests of `Transport.receive_clients` that are allowed, each with its key; None stands for the secret."""
+        """Receive client requests, and yield the authorized ones with their key; None stands for the secret."""
         for client, request, batch in self._transport.receive_clients(count_max, is_late):
             if (public := self._transport.key_of(client)) is None:
                 yield client, request, batch, None

@@ -77,7 +77,7 @@ def read_mark(config: Config, node_id: NodeId) -> Mark:
 
 
 def discovery(config: Config, lookup: Callable[[], Lookup | None]) -> Discovery | None:
-    """Return how members join and leave by themselves; None if the nodes are listed."""
+    """Return the settings for DNS discovery; None if the configuration lists the nodes."""
     settings, is_manual = config.discovery, config.membership.promote == "manual"
     if settings.dns is None:
         return None
@@ -87,7 +87,7 @@ def discovery(config: Config, lookup: Callable[[], Lookup | None]) -> Discovery 
 
 
 def secret(config: Config) -> tuple[KeyPair, ...]:
-    """Return what `node_secret` does, and warn if others can read it."""
+    """Load the key pairs of the cluster secret, and warn if other users can read its file."""
     pairs = node_secret(config)
     if config.security.secret_file is not None and (warning := exposure(config.security.secret_file)):
         logger.warning("{}", warning)
@@ -189,7 +189,7 @@ def check_scripts(config: Config) -> None:
 
 
 def wait_for_name_server(listening: Node) -> None:
-    """Return once the host name in the endpoints of this node can be looked up, or the answer is that there is no such host."""
+    """Block until DNS resolves this node's host name, or answers that there is no such host."""
     for attempt in itertools.count():
         try:
             own_address(listening.peer, "peer socket")
@@ -213,7 +213,7 @@ def check_address_family(given: Node, listening: Node) -> None:
 
 
 def check_reachable(config: Config, listening: Node) -> None:
-    """Raise ConfigError if other machines cannot reach this node, because its host name means a loopback address here."""
+    """Raise `ConfigError` if other hosts cannot reach this node, because its name resolves to loopback here."""
     name = names.host_name(listening.peer)
     if name is None:
         return
@@ -222,14 +222,15 @@ def check_reachable(config: Config, listening: Node) -> None:
     others = [node for node in others if _is_elsewhere(node)]
     if others:
         raise ConfigError(
-            f"{listening.peer}: on this host, {name} is the address {address[len('tcp://') :].rpartition(':')[0]}, at which"
-            f" {others[0].id} cannot reach {listening.id}; remove {name} from the line of that address in /etc/hosts, or add"
+            f"{listening.peer}: on this host, {name} is the address {address[len('tcp://') :].rpartition(':')[0]}, at"
+            f" which {others[0].id} cannot reach {listening.id}; remove {name} from the line of that address in"
+            " /etc/hosts, or add"
             f' listen: "0.0.0.0" to {listening.id} in the configuration'
         )
 
 
 def _is_elsewhere(node: Node) -> bool:
-    """Return whether a node is on another machine. One with a loopback address is on this one."""
+    """Return whether a node is on another host. A loopback address means this host."""
     address = names.numeric(node.peer, LOOKUP_AGAIN_S)
     return address is None or not is_private(address)
 
@@ -240,22 +241,22 @@ def check_repairable(raft: Raft, storage: Storage) -> None:
     if raft.lacks_entries and not {*current.voters, *current.outgoing} - {raft.id}:
         recover = "" if raft.settings.endpoints is None else ", or go on without them (zraft cluster recover)"
         raise StorageError(
-            f"{storage}: acknowledged entries up to {raft.acknowledged.index} of term {raft.acknowledged.term} are lost, and"
-            " there is no other voter to send them; put back an intact copy of the directory, restore a snapshot"
-            f" (zraft snapshot restore){recover}"
+            f"{storage}: acknowledged entries up to {raft.acknowledged.index} of term {raft.acknowledged.term} are"
+            " lost, and there is no other voter to send them; put back an intact copy of the directory, restore a"
+            f" snapshot (zraft snapshot restore){recover}"
         )
 
 
 def check_movable(raft: Raft, addresses: Addresses) -> None:
-    """Raise `ConfigError` if this node is at a new address, and the other voters alone could never store that."""
+    """Raise `ConfigError` if this node has a new address, and the other voters are no quorum to commit the move."""
     current, own = raft.memberships.current, raft.settings.endpoints
     if own is None or not raft.waits_for_move or addresses.ordered(raft.id, current) == own:
         return
     if not others_can_decide(current, raft.id):
         raise ConfigError(
-            f"{raft.id} is at {own.peer}, but the cluster has it at {current.endpoints[raft.id].peer}, and the other voters"
-            " are no majority that could move it; if this host is a clone, delete its data and let it join under another id;"
-            f" if not, run on each host: zraft member move {raft.id}={own.peer}"
+            f"{raft.id} is at {own.peer}, but the cluster has it at {current.endpoints[raft.id].peer}, and the other"
+            " voters are no majority that could move it; if this host is a clone, delete its data and let it join"
+            f" under another id; if not, run on each host: zraft member move {raft.id}={own.peer}"
         )
 
 

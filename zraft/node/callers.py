@@ -1,8 +1,8 @@
 """Names the clients of an encrypted port, so that an answer reaches only the connection that has asked.
 
-A ROUTER addresses by routing id, which the other end may choose. Whoever took the id of a client that has left would get its late
-answers, and libzmq does not tell when a connection ends. So a client's name here also has the number and the key of its connection,
-and before each answer the kernel is asked whether that connection still exists.
+A ROUTER addresses by routing id, which the other end may choose. Whoever took the id of a client that has left would
+get its late answers, and libzmq does not tell when a connection ends. So a client's name here also has the number and
+the key of its connection, and before each answer the kernel is asked whether that connection still exists.
 """
 
 import os
@@ -19,7 +19,7 @@ class _Connection(NamedTuple):
     client: bytes
     descriptor: int
     inode: int | None
-    """Tells it from a later connection with the same descriptor."""
+    """The socket's inode, which distinguishes it from a later connection with the same descriptor."""
 
     @property
     def is_open(self) -> bool:
@@ -27,13 +27,13 @@ class _Connection(NamedTuple):
 
 
 class Callers:
-    """The connections from which requests have arrived."""
+    """Maps authenticated clients to their connections, so that no reply goes to a reused routing id."""
 
     def __init__(self) -> None:
         self._connections: dict[bytes, _Connection] = {}
-        """By routing id."""
+        """The client connections, by routing id."""
         self._count_max = _KEPT_MIN
-        """When to forget those that have ended."""
+        """The number of tracked connections at which the closed ones are pruned."""
 
     def name(self, routing_id: bytes, frame: zmq.Frame) -> bytes | None:
         """Return the name of the sender of a frame; None if it has not been authenticated."""

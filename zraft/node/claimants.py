@@ -1,4 +1,4 @@
-"""Connections outside the membership: to a process that claims to be a member at a new address, and to other generations."""
+"""Connections outside the membership: to a member's claimed new address, and to other cluster generations."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -15,20 +15,20 @@ from zraft.wire.link import ConnectionWatch
 
 LINKS_MAX = CLAIMS_MAX + HOSTS_MAX
 RECONNECT_MS = 300
-"""The pause between two attempts to connect: less than an election timeout, within which a host that boots must be found."""
-# These are calls of `renew`.
+"""The reconnect interval: less than an election timeout, within which a host that boots must be found."""
+# A round is one call of `renew`.
 IDLE_ROUNDS = 30
-"""After how long without a message to send a connection is closed."""
+"""For how many rounds a connection may send nothing before it is closed."""
 FAILING_ROUNDS, RESTING_ROUNDS = 3, 30
-"""For how long handshakes may fail, and how long the address is then left alone: a stranger has it, and would warn."""
+"""For how many rounds handshakes may fail, and the backoff after that: a stranger has the address, and would warn."""
 
 
 @dataclass
 class _Link:
     watch: ConnectionWatch | None = None
-    """None until the next message, and while the address is left alone."""
+    """The monitored connection; None until the next message, and during a backoff."""
     boot_id: int | None = None
-    """Of the process that has last called from this address."""
+    """The boot id of the process that last sent from this address."""
     idle_rounds: int = 0
     failing_rounds: int = 0
     resting_rounds: int = 0
@@ -41,7 +41,7 @@ class _Link:
 
 
 class ClaimantLinks:
-    """The connections; `connect` opens one to a node at an endpoint."""
+    """On-demand connections to addresses outside the membership; `connect` opens one to a node at an endpoint."""
 
     def __init__(self, connect: Callable[[NodeId, str], ConnectionWatch]) -> None:
         self._connect = connect
@@ -65,7 +65,7 @@ class ClaimantLinks:
         return True
 
     def called(self, node: NodeId, endpoint: str, boot_id: int) -> None:
-        """Note a message from an address. A new process there gets a new connection, without a pause or a dead one."""
+        """Note a message from an address. If the process there is new, drop the old connection and end any backoff."""
         link = self._link(node, endpoint)
         if link is None or link.boot_id == boot_id:
             return
@@ -79,7 +79,7 @@ class ClaimantLinks:
         return self._links.get((node, endpoint))
 
     def renew(self) -> None:
-        """Follow host names, and close idle and refused connections; called about once a second."""
+        """Follow DNS changes, and close idle and refused connections; called about once a second."""
         for key, link in list(self._links.items()):
             link.idle_rounds += 1
             link.resting_rounds = max(0, link.resting_rounds - 1)

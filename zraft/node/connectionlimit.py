@@ -22,7 +22,7 @@ WARN_EVERY_S = 60.0
 
 
 class RareWarning:
-    """Passes a warning on once in `WARN_EVERY_S`, however many sockets have the same reason for it."""
+    """Rate-limits a warning to once per `WARN_EVERY_S`, however many sockets raise it."""
 
     def __init__(self, warn: Callable[[str], Any]) -> None:
         self._warn = warn
@@ -40,16 +40,9 @@ class RareWarning:
 
 
 class ConnectionLimit:
-    """Watches one listening socket, in a thread of its own: a burst of connections must not wait for the event loop.
+    """Closes new connections of a listening socket when the process nears `files_max` open files.
 
-    Parameters
-    ----------
-    socket
-        The socket, bound already.
-    files_max
-        How many files the process may open.
-    warn
-        Writes to the log. The sockets of a node share it.
+    It has its own thread: a burst of connections must not wait for the event loop. The sockets of a node share `warn`.
     """
 
     def __init__(self, socket: zmq.Socket[bytes], files_max: int, warn: RareWarning) -> None:
@@ -58,7 +51,7 @@ class ConnectionLimit:
         self._reserve = min(RESERVE, files_max // 2)
         self._warn = warn
         self.connections = 0
-        """How many are open."""
+        """The number of open connections."""
         self._excess: dict[int, float] = {}
         """When to close which descriptors, the earliest first."""
         self._events = monitor(socket, zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED | zmq.EVENT_MONITOR_STOPPED)
@@ -95,7 +88,7 @@ class ConnectionLimit:
         now = time.monotonic()
         while self._excess:
             descriptor, due = next(iter(self._excess.items()))
-            # Few may wait, since the next ones can come faster than this thread runs.
+            # Only a few excess connections may stay open, since new ones can come faster than this thread runs.
             if due > now and len(self._excess) <= self._reserve // 16:
                 break
             del self._excess[descriptor]
@@ -106,11 +99,11 @@ class ConnectionLimit:
         if descriptor < self._files_max - self._reserve:
             return
         now = time.monotonic()
-        self._excess.pop(descriptor, None)  # Of a connection that has ended. Its time does not hold for this one.
+        self._excess.pop(descriptor, None)  # Drop the deadline of an earlier connection with this descriptor.
         self._excess[descriptor] = now + CLOSE_AFTER_S
         self._warn(
-            f"too many connections: closing new ones, since this node may open {self._files_max} files; close idle clients, or raise"
-            " the limit (ulimit -Hn, or LimitNOFILE= of systemd)"
+            f"too many connections: closing new ones, since this node may open {self._files_max} files; close idle"
+            " clients, or raise the limit (ulimit -Hn, or LimitNOFILE= of systemd)"
         )
 
 

@@ -34,17 +34,17 @@ from zraft.wire.requests import (
 from zraft.wire.scriptlease import PeerMessage
 
 SHORT_S = tuple(0.0001 * 2**power for power in range(17))
-"""Limits for durations of 0.1 ms to 6.6 s."""
+"""Histogram bucket bounds for durations of 0.1 ms to 6.6 s."""
 LONG_S = tuple(0.01 * 2**power for power in range(16))
-"""Limits for durations of 10 ms to 5.5 minutes."""
+"""Histogram bucket bounds for durations of 10 ms to 5.5 minutes."""
 PEERS_MAX = 200
 """How many peers are counted by name; the others together have an empty name. Guests choose their names themselves."""
 OPEN_MAX = 65_536
-"""How many requests may be unanswered; a node refuses more than a quarter of that."""
+"""The most unanswered requests that are tracked for latency; a node refuses more than a quarter of that."""
 PROPOSING = tuple(kind.__name__ for kind in (Commands, OpenSession, CloseSession, HooksPause, MembershipChange))
 """Requests that become an entry of the log."""
 _WAITING = frozenset((CHANGES, QUERY_WATCHES))
-"""What queries name in place of a machine if they wait for a change."""
+"""The machine names that mark a query as a watch."""
 _OUTCOMES = (*(outcome.name.lower() for outcome in Outcome), "redirected")
 _REDIRECTED = len(Outcome)
 Value = TypeVar("Value")
@@ -67,12 +67,12 @@ class Durations:
         self._sum_s += duration_s
 
     def view(self) -> Histogram:
-        """Return the present numbers."""
+        """Return a copy of the histogram's buckets and sum."""
         return Histogram(list(self._limits_s), list(self._counts), self._sum_s)
 
 
 class Flow:
-    """Messages in one direction."""
+    """Counts the messages and bytes in one direction."""
 
     __slots__ = ("bytes", "messages")
 
@@ -86,7 +86,7 @@ class Flow:
         self.bytes += size
 
     def view(self) -> Traffic:
-        """Return the present numbers."""
+        """Return the current counts of messages and bytes."""
         return Traffic(self.messages, self.bytes)
 
 
@@ -103,7 +103,7 @@ class PeerTraffic:
         self.heard_s = 0.0
         """When the last heartbeat of a leader arrived."""
         self.faults = 0
-        """Messages that were dropped on purpose."""
+        """The number of messages dropped by fault injection."""
 
     def sent(self, target: NodeId, size: int) -> None:
         """Count a message to a peer."""
@@ -140,7 +140,7 @@ class PeerTraffic:
 
 
 class _Kind:
-    """Requests of one kind."""
+    """The count, outcomes and latency of the client requests of one kind."""
 
     __slots__ = ("duration", "outcomes", "received")
 
@@ -155,12 +155,9 @@ class _Kind:
 
 
 class ClientRequests:
-    """Requests of clients: how many of each kind, how they ended, and how long that took.
+    """Counts client requests by kind and outcome, and measures their latency.
 
-    Parameters
-    ----------
-    me
-        This node. A refusal that names another leader only redirects the client.
+    A refusal that names a leader other than `me` counts as a redirect.
     """
 
     def __init__(self, me: NodeId) -> None:
@@ -203,14 +200,10 @@ class ClientRequests:
 
 
 class LeaderChanges:
-    """Changes of leader, and how long there was none.
+    """Counts leader changes, and measures how long there was no leader.
 
-    Parameters
-    ----------
-    me
-        This node.
-    silence_s
-        A leader that was silent for longer was gone since its last heartbeat, and not only when this node noticed it.
+    A leader that was silent for more than `silence_s` counts as gone since its last heartbeat, and not only since this
+    node noticed it.
     """
 
     def __init__(self, me: NodeId, silence_s: float) -> None:
@@ -219,20 +212,14 @@ class LeaderChanges:
         self._last: tuple[NodeId, Term] | None = None
         """The last known leader, and its term."""
         self._known_s = 0.0
-        """When this node learned of it."""
+        """When this node learned of the last known leader."""
         self._gone_s: float | None = None
-        """When it ended; None while there is a leader, and before the first."""
+        """When the last leader was lost; None while there is a leader, and before the first."""
         self.count = 0
         self.leaderless = Durations(LONG_S)
 
     def saw(self, leader: NodeId | None, term: Term, heard_s: float) -> None:
-        """Handle a new role, term or leader.
-
-        Parameters
-        ----------
-        heard_s
-            When the last heartbeat of a leader arrived here.
-        """
+        """Count a change of leader or term; `heard_s` is when the last heartbeat of a leader arrived here."""
         now = now_s()
         if self._last is not None and self._gone_s is None and (leader, term) != self._last:
             heard_s = now if self._last[0] == self._me else max(heard_s, self._known_s)
@@ -247,22 +234,14 @@ class LeaderChanges:
 
 
 class NodeCounters:
-    """All counters of one node.
-
-    Parameters
-    ----------
-    me
-        This node.
-    silence_s
-        See `LeaderChanges`.
-    """
+    """All counters of one node. See `LeaderChanges` for `silence_s`."""
 
     def __init__(self, me: NodeId, silence_s: float = 1.0) -> None:
         self.clients = ClientRequests(me)
         self.peers = PeerTraffic()
         self.leaders = LeaderChanges(me, silence_s)
         self.log_writes = Durations()
-        """Only the disk thread adds to it."""
+        """The durations of log writes, including fsync. Only the disk thread adds to them."""
         self.snapshots: Counter[str] = Counter()
         """Snapshots of the node's own state: ``written`` and ``failed``."""
         self.snapshot_pauses = Durations()
@@ -280,7 +259,7 @@ class NodeCounters:
         """Count what an event of the node's event file says: a new leader, or a script that starts or ends."""
         if event.kind == "role":
             self.leaders.saw(event.data["leader"], event.data["term"], self.peers.heard_s)
-        elif event.kind == "hook" and not event.data.get("by_guard"):  # Those ran before this process.
+        elif event.kind == "hook" and not event.data.get("by_guard"):  # The guard's own runs preceded this process.
             self._scripts.setdefault(event.data["event"], Counter())[_outcome(event.data)] += 1
 
     def view(self, **others: Any) -> Counters:
@@ -302,7 +281,7 @@ class NodeCounters:
 
 
 def drops(invalid: Mapping[str, int], unsent: Mapping[str, int], faults: int) -> dict[str, dict[str, int]]:
-    """Return the field `Counters.dropped`.
+    """Return the counts of dropped messages by socket and cause, for `Counters.dropped`.
 
     Parameters
     ----------
@@ -326,12 +305,12 @@ def drops(invalid: Mapping[str, int], unsent: Mapping[str, int], faults: int) ->
 
 
 def to_peers(unsent: Mapping[str, int]) -> dict[NodeId, int]:
-    """Return the peers among the targets of messages that a socket refused."""
+    """Return the counts of unsent messages for peers only, without clients and events."""
     return {target: count for target, count in unsent.items() if target not in ("clients", "events")}
 
 
 def process_use(started_ms: int) -> ProcessUse:
-    """Return what this process uses of the machine."""
+    """Return this process's use of CPU time, memory and open files."""
     resident, virtual = memory_bytes()
     return ProcessUse(
         started_ms=started_ms,

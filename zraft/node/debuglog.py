@@ -45,7 +45,8 @@ def log_startup(config: Config, node_id: NodeId, storage: Storage) -> None:
     found = storage.recovered
     last = describe.entry_id(found.entries[-1].id) if found.entries else "none"
     logger.debug(
-        "data directory {}, disk_id {}: term {}, voted for {}, {} entries, last {}; {} bytes of an incomplete write trimmed",
+        "data directory {}, disk_id {}: term {}, voted for {}, {} entries, last {};"
+        " {} bytes of an incomplete write trimmed",
         config.data_directory(node_id),
         storage.disk_id,
         found.hard_state.term,
@@ -91,7 +92,7 @@ class LoggedNetwork:
     def reply(self, client: bytes, reply: Reply) -> None:
         """Answer a client; see `Network`."""
         if reply.outcome not in (Outcome.DONE, Outcome.REFUSED):
-            number = client.partition(b" ")[0]  # See `callers`: the rest would help to take its place.
+            number = client.partition(b" ")[0]  # See `callers`: the rest would help to impersonate the client.
             line = f"replied {Outcome(reply.outcome).name} to client {number.hex()}"
             logsinks.log("DEBUG", Confidential(f"{line}: {reply.message}", line))
         self._network.reply(client, reply)
@@ -107,7 +108,7 @@ class LoggedDisk:
         """By id: each write, and when it was submitted."""
 
     def submit(self, write: Write) -> None:
-        """Submit `write`."""
+        """Submit `write` to the disk, and record when."""
         self._pending[write.id] = self._now_ms(), write
         self._disk.submit(write)
 
@@ -150,7 +151,7 @@ class LoggedDisk:
         self._disk.store_generation(data)
 
     def news(self) -> list[DiskNews]:
-        """Return results about snapshots."""
+        """Return the results of snapshot reads and writes since the last call."""
         return self._disk.news()
 
     def pieces(self, snapshot: Snapshot) -> Iterator[bytes]:
@@ -165,7 +166,7 @@ class LoggedGuard:
         self._guard = guard
 
     def tell(self, order: dict[str, object]) -> None:
-        """Send an order."""
+        """Send an order to the guard, and log it unless it is a ping."""
         if order["kind"] != "ping":
             # Without the environment, which may contain secrets.
             shown = (f"{key}={order[key]}" for key in ("event", "seq", "argv", "timeout_ms") if key in order)

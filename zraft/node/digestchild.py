@@ -11,14 +11,17 @@ from zraft.storage.writequeue import Unsaved
 from zraft.wire.comparison import Digests
 
 NICENESS = 10
-"""Less than for a snapshot, since a person waits: beside a busy node, the child gets a tenth of a core, not a seventieth."""
+"""The niceness of the child process: less than for a snapshot, since a person waits.
+
+Beside a busy node, the child gets a tenth of a core, not a seventieth.
+"""
 _RESULT_BYTES = 1 << 20
 """Room for the digests of thousands of machines. Only the pages that are written take memory."""
 _LENGTH_BYTES = 4
 
 
 class ForkedDigester:
-    """Implements `Digester`. Only for the main thread."""
+    """A `Digester` that computes state digests in a forked child process. Only for the main thread."""
 
     def __init__(self) -> None:
         self._at: Index = 0
@@ -55,7 +58,7 @@ class ForkedDigester:
         return msgspec.msgpack.decode(result[_LENGTH_BYTES : _LENGTH_BYTES + length], type=Digests)
 
     def wait(self, within_s: float) -> None:
-        """Wait until `take` has a result, or the time is over."""
+        """Wait at most `within_s` for the child process to finish the digests."""
         if self._running is not None:
             self._running[0].wait(within_s)
 

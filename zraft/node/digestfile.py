@@ -1,4 +1,4 @@
-"""The file in which a node keeps the digests of a clean stop, for `zraft.replica.divergence.replaycheck`. A node works without it."""
+"""The optional file with the state digests of a clean stop, for `zraft.replica.divergence.replaycheck`."""
 
 from pathlib import Path
 
@@ -10,7 +10,7 @@ from zraft.wire.comparison import Digests
 
 NAME = "digests.json"
 STOP_MS_MAX = 5_000
-"""How long a clean stop waits for the digests: half of what a supervisor grants a node beyond the time of its scripts."""
+"""How long a clean stop waits for the digests: half of what a supervisor grants beyond the time for scripts."""
 
 
 def read(directory: Path) -> Digests | None:

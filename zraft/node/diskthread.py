@@ -29,8 +29,11 @@ from zraft.system.descriptors import Bell, is_readable
 AWAIT_MS = 1.0
 """How long the loop waits for a small write, if the last write took less."""
 SMALL_BYTES_MAX = 64 << 10
-"""The loop waits only for writes up to this size. So a follower acknowledges a batch of short commands before it applies the
-one before. During bigger writes it is better to do other work."""
+"""The largest write that the event loop waits for.
+
+By waiting, a follower acknowledges a batch of short commands before it applies the previous batch. During larger writes
+it is better to do other work.
+"""
 
 Job = Callable[[], None]
 
@@ -39,7 +42,7 @@ class Store(Protocol):
     """What the thread writes to: `zraft.storage.Storage`."""
 
     snapshots: SnapshotFiles
-    """Used by the snapshot process to write. Everything else about snapshots goes through the methods here."""
+    """The snapshot files, for the snapshot process to write. All other access goes through this class's methods."""
 
     def write(self, writes: Sequence[Write], /) -> None:
         """Make `writes` durable, or raise."""
@@ -49,10 +52,10 @@ class Store(Protocol):
 
     @property
     def is_settled(self) -> bool:
-        """Whether the slots describe all that is durable."""
+        """Whether the metadata slots on disk record the last durable write."""
 
     def settle(self) -> None:
-        """Write the slot for the last write, since no other write came for a while."""
+        """Record the last write in a metadata slot on disk, since no other write came for a while."""
 
     def keep(self, draft: Draft, failure: Unsaved | Exception | None) -> None:
         """Take over or remove the file of the snapshot process; raise an error that must stop the node."""
@@ -64,16 +67,16 @@ class Store(Protocol):
         """Read a piece of a snapshot for a follower."""
 
     def note_commit(self, committed: EntryId) -> None:
-        """Have the next slot record the commit index. Safe in another thread."""
+        """Have the next metadata slot on disk record the commit index. Safe in another thread."""
 
     def flush_commit(self) -> None:
-        """Write a slot for the commit index, unless the last slot has it."""
+        """Write the commit index to a metadata slot on disk, unless the last slot has it."""
 
     def store_generation(self, data: bytes) -> None:
         """Replace the generation file."""
 
     def take_news(self) -> list[DiskNews]:
-        """Return the results since the last call."""
+        """Return the results of snapshot reads and writes since the last call."""
 
     def pieces(self, snapshot: Snapshot) -> Iterator[bytes]:
         """Yield the data of a snapshot that is kept. Safe in another thread."""
@@ -82,14 +85,7 @@ class Store(Protocol):
 class DiskThread:
     """Implements `WriteQueue` with a thread, and a descriptor that is readable when there are results.
 
-    Parameters
-    ----------
-    store
-        What the thread writes to. It calls `prepare` after each write, and as long as nothing else waits.
-    now_ms
-        The clock of `oldest_pending_ms`.
-    counters
-        Counts snapshots, and measures how long writes take.
+    The thread calls `Store.prepare` after each write, and as long as nothing else waits.
     """
 
     def __init__(
@@ -114,9 +110,9 @@ class DiskThread:
         self._wrote_ms = 0.0
         """When the last write was durable."""
         self._settle_in_ms = SETTLE_MS
-        """How long the thread may wait before it writes the slot for the last write."""
+        """How long the thread may wait before it records the last write in a metadata slot."""
         self._awaited = False
-        """The loop waits in `submit`. The loop sets it; the first of thread and loop clears it."""
+        """Whether the event loop waits in `submit`. The loop sets it; the thread or the loop clears it."""
         self._write_done = Lock()
         """Released by the thread when the awaited write is durable."""
         self._write_done.acquire()
@@ -125,9 +121,9 @@ class DiskThread:
         self._failure_raised = False
         """The failure was raised in the loop."""
         self._signalled = False
-        """The bell has rung. The thread sets it right after ringing, the loop clears it right before the bell."""
+        """Whether a wakeup is pending: set right after ringing `_bell`, and reset right before clearing it."""
         self._bell = Bell()
-        """Rings when there are results, and when the snapshot process has exited."""
+        """Wakes the event loop when there are results, and when the snapshot process has exited."""
         self._child: tuple[Draft, SnapshotChild] | None = None
         """The snapshot process, if one runs; only the loop uses it."""
         self._thread = Thread(target=self._run, name="disk", daemon=True)
@@ -158,9 +154,9 @@ class DiskThread:
             self._awaited = False
 
     def give_way(self, for_ms: float) -> None:
-        """If a write has been pending for so long, wait for it as long again; for a loop that has work without end.
+        """Yield the GIL to the disk thread for up to `for_ms`, if a write has been pending for that long.
 
-        The thread needs the interpreter after each system call. Beside such a loop, a sound disk would seem to stall.
+        The thread needs the GIL after each system call. Beside a busy loop, a sound disk would seem to stall.
         """
         if self.oldest_pending_ms(self._now_ms()) > for_ms:
             is_readable(self._bell.fileno(), for_ms / 1_000)
@@ -216,7 +212,7 @@ class DiskThread:
         self._queue.put(lambda: self._store.store_generation(data))
 
     def news(self) -> list[DiskNews]:
-        """Return the results since the last call. Call it whenever `completed` is called."""
+        """Return the new results of snapshot reads and writes. Call it whenever `completed` is called."""
         if self._child is not None and self._child[1].has_ended():
             self._take_over(*self._child)
         return [self._news.popleft() for _ in range(len(self._news))]
@@ -255,7 +251,7 @@ class DiskThread:
         failure = child.outcome()
         self._counters.snapshots["written" if failure is None else "failed"] += 1
         child.close()
-        self._signalled = True  # For the exit.
+        self._signalled = True  # The child's exit has rung the bell.
         self._queue.put(lambda: self._store.keep(draft, failure))
 
     def _run(self) -> None:
@@ -283,7 +279,8 @@ class DiskThread:
         queue = self._queue
         batch: list[Write] = []
         while self._store.prepare() and queue.empty():
-            self._report_news()  # At least one step after each write, so that the work is also done under constant load.
+            # `prepare` runs at least once after each write, so that its work is also done under constant load.
+            self._report_news()
             self._settle_if_due()
         self._report_news()
         while (item := self._wait()) is not None:
@@ -297,7 +294,7 @@ class DiskThread:
         return (batch, None) if batch else None
 
     def _wait(self) -> Write | Job | None:
-        """Return the next write or job. If none comes in time, write the slot for the last write first."""
+        """Block for the next write or job. If none comes in time, first record the last write in a metadata slot."""
         if not self._store.is_settled:
             with suppress(Empty):
                 return self._queue.get(timeout=self._settle_in_ms / 1_000)
@@ -305,7 +302,7 @@ class DiskThread:
         return self._queue.get()
 
     def _settle_if_due(self) -> None:
-        """Write the slot for the last write once that is SETTLE_MS old. Called after each piece of other work."""
+        """Record the last write in a metadata slot once it is `SETTLE_MS` old. Called after any other work."""
         if self._store.is_settled:
             return
         self._settle_in_ms = max(0.0, self._wrote_ms + SETTLE_MS - self._now_ms())
@@ -323,7 +320,8 @@ class DiskThread:
         """Report to the loop that `batch` is durable."""
         for write in batch:
             self._durable.append(write.id)
-            self._pending.popleft()  # Only now: `submit` relies on it that with `_pending` empty all ids are in `_durable`.
+            # Pop only now: `submit` assumes that all ids are in `_durable` if `_pending` is empty.
+            self._pending.popleft()
         if self._awaited:
             self._awaited = False
             self._write_done.release()  # The loop is awake and checks `_durable` next, without a signal.

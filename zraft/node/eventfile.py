@@ -34,8 +34,11 @@ HOOKS_BYTES = 64 << 10
 """Size of a file in the journal of leader scripts, of which two are kept: about 300 runs each."""
 _RINGS = {"heartbeat": ("heartbeats",), "hook": ("events", "hooks"), "difference": ("events", "differences")}
 _DEFAULT_RINGS = ("events",)
-"""Which rings record each kind of event. Script runs and differences also have rings of their own, which the next process
-reads: these keep them longer, and are small."""
+"""The rotating files (rings) for the kinds of events that `_RINGS` does not list.
+
+Script runs and differences also have rings of their own, which the next process reads:
+these keep them longer, and are small.
+"""
 _BATCH_MAX = 256
 _CLOSE_S = 2.0
 """How long a node that stops waits for a disk that does not respond."""
@@ -57,14 +60,9 @@ _decode_filtered = msgspec.json.Decoder(_Filtered).decode
 
 
 class EventFile:
-    """Records the events of a node, and answers queries about them.
+    """Records the events of a node in the directory `fs`, and answers queries about them.
 
-    Parameters
-    ----------
-    fs
-        The directory for its files.
-    warn
-        Called in the thread with a line of text, once when events cannot be recorded, and once when they can be again.
+    `warn` is called in the thread: once when events cannot be recorded, and once when they can be again.
     """
 
     def __init__(self, fs: FileSystem, warn: Callable[[str], None]) -> None:
@@ -99,7 +97,7 @@ class EventFile:
         self._thread.start()
 
     def _journal(self, ring: str) -> list[Event]:
-        """Read a small ring, before the thread starts."""
+        """Return all events in a small set of rotating files. Called before the thread starts."""
         lines: list[bytes] = []
         cursor, more = Cursor(), True
         try:
@@ -253,7 +251,7 @@ def _matches(line: bytes, request: PastEvents) -> bool:
 def _standing(changes: list[Event]) -> list[Difference]:
     """Return the differences that the newest readable event lists."""
     for event in reversed(changes):
-        with suppress(msgspec.ValidationError):  # It is of another version.
+        with suppress(msgspec.ValidationError):  # The event is of another version.
             return msgspec.convert(event.data.get("standing"), list[Difference])
     return []
 
@@ -281,26 +279,18 @@ class Lines(NamedTuple):
     """The result of `Ring.read`."""
 
     lines: list[bytes]
-    """Without their newlines, oldest first."""
+    """The lines read, without their newlines, oldest first."""
     cursor: Cursor
-    """The position after them."""
+    """The position after the last line read."""
     more: bool
     """Whether there are more lines."""
 
 
 class Ring:
-    """Lines in a series of files, of which the newest are kept.
+    """Stores lines in rotating files of `file_bytes` each, and keeps the newest `files_max` files.
 
-    Every method may raise OSError. The next call then opens the files again.
-
-    Parameters
-    ----------
-    fs
-        The directory of the files; created when it is needed.
-    name
-        The prefix of the file names.
-    file_bytes, files_max
-        The size of a full file, and how many files are kept.
+    The file names start with `name`. The directory `fs` is created when it is needed. Every method may raise OSError.
+    The next call then opens the files again.
     """
 
     def __init__(self, fs: FileSystem, name: str, *, file_bytes: int = FILE_BYTES, files_max: int = FILES_MAX) -> None:
@@ -313,7 +303,7 @@ class Ring:
         self._file: File | None = None
         """The last file; None before the first use and after a failure."""
         self._size = 0
-        """Its size: where the next line goes."""
+        """The size of the current file, which is the offset of the next line."""
         self._has_new_name = False
         """Whether files may have been created or removed since the last sync."""
 

@@ -1,7 +1,8 @@
-"""Hands out the node's state in pieces that a forked child makes. It needs no disk space, and the event loop never waits.
+"""Streams the node's state from a forked child process, without using disk space or blocking the event loop.
 
-The child writes each piece into the next slot of a ring in shared memory, and its length into a pipe; the length 0 marks the end.
-For each piece that the node takes, it writes a byte into another pipe. The child waits for that when all slots are full.
+The child writes each piece into the next slot of a ring in shared memory, and its length into a pipe; the length 0
+marks the end. For each piece that the node takes, it writes a byte into another pipe. The child waits for that when all
+slots are full.
 """
 
 import mmap
@@ -24,13 +25,13 @@ _LENGTH = Struct("I")
 
 
 class ForkedExport:
-    """Implements `Export`: forks a child that calls `make`. Only for the main thread."""
+    """An `Export` that streams the chunks of `make` from a forked child process. Only for the main thread."""
 
     def __init__(self, make: Callable[[], Iterable[bytes]]) -> None:
         self._resources = ExitStack()
         self._taken = 0
         self._has_all = False
-        """Whether the mark of the end was read."""
+        """Whether the end marker of the export was read."""
         self._failure: StorageError | None = None
         try:
             self._ring = self._resources.enter_context(mmap.mmap(-1, SLOTS * EXPORT_PIECE_BYTES_MAX))
@@ -85,7 +86,7 @@ class ForkedExport:
 
 
 def _write(make: Callable[[], Iterable[bytes]], ring: mmap.mmap, written: int, freed: int) -> None:
-    """Fill the ring; runs in the child."""
+    """Write the export's pieces into the shared ring buffer; runs in the child process."""
     for number, piece in enumerate(export_pieces(make())):
         if number >= SLOTS and not os.read(freed, 1):
             return  # The node has closed the export.

@@ -1,4 +1,4 @@
-"""Logs the exceptions of state machines with their tracebacks, at a limited rate: a replay may have millions of them."""
+"""Logs the exceptions of state machines with tracebacks, at a limited rate: a replay may have millions of them."""
 
 from collections.abc import Callable
 
@@ -11,18 +11,18 @@ from zraft.replica.confidential import Confidential
 AGAIN_MS = 10_000
 """For so long after its traceback, an exception of the same type at the same place is only counted."""
 KINDS_MAX = 10
-"""So many tracebacks are logged within that time."""
+"""The most tracebacks that are logged within `AGAIN_MS`."""
 
 
 class FailureLog:
-    """The exceptions of the machines of one node."""
+    """Logs the exceptions of one node's state machines, and only counts their repetitions."""
 
     def __init__(self, now_ms: Callable[[], float]) -> None:
         self._now_ms = now_ms
         self._until_ms = 0.0
-        """When to log the counts, and begin anew."""
+        """When to log the counts of repeated exceptions, and reset them."""
         self._repeated: dict[tuple[str, str, str], int] = {}
-        """By machine, type and place: how often it was raised since its traceback."""
+        """How often each exception has recurred since its traceback, by machine, type and source location."""
         self._others = 0
         """How many exceptions were beyond `KINDS_MAX`."""
 
@@ -43,7 +43,7 @@ class FailureLog:
             logsinks.log("ERROR", line, traceback_text(error))
 
     def log_rest(self) -> None:
-        """Log the counts, if that is due."""
+        """Log and reset the counts of suppressed exceptions, once their interval is over."""
         if self._now_ms() < self._until_ms:
             return
         for (machine, kind, place), count in self._repeated.items():

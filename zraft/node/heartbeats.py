@@ -1,8 +1,8 @@
 """A second connection to a peer, on which heartbeats overtake long messages.
 
-On a slow network, one long entry takes longer than an election timeout, and heartbeats behind it would cost the leadership.
-But a leader whose entries do not get through at all must lose it. So heartbeats overtake only while the first connection
-advances.
+On a slow network, one long entry takes longer than an election timeout, and heartbeats behind it would cost the
+leadership. But a leader whose entries do not get through at all must lose it. So heartbeats overtake only while the
+first connection advances.
 """
 
 import time
@@ -13,20 +13,13 @@ from zraft.wire import addressing, sockets
 from zraft.wire.link import ConnectionWatch
 
 LOOK_EVERY_S = 0.05
-"""How often to ask the kernel at most. Under load, there is a heartbeat for each round of reads."""
+"""The minimum interval between reads of TCP statistics. Under load, each round of reads has a heartbeat."""
 
 
 class HeartbeatLane:
-    """The second connection to one peer.
+    """A second connection to one peer, on which heartbeats overtake long messages.
 
-    Parameters
-    ----------
-    second
-        Watches the second connection.
-    first
-        Watches the first one.
-    patience_s
-        How long the first one may deliver nothing of what it has sent.
+    It is not used while the main connection, `first`, has delivered none of its pending data for `patience_s`.
     """
 
     def __init__(self, second: ConnectionWatch, first: ConnectionWatch, patience_s: float) -> None:
@@ -37,11 +30,11 @@ class HeartbeatLane:
 
     @property
     def refusal(self) -> str:
-        """Why the peer does not let this node in; empty if it does, or does not answer."""
+        """Why the peer refuses this node's handshake; empty if it accepts it, or does not answer."""
         return self._first.failures.refusal
 
     def send(self, frames: list[bytes]) -> bool:
-        """Send a heartbeat; return False if it must take the first connection instead."""
+        """Send a heartbeat; return False if it must take the main connection instead."""
         self.look()
         try:
             if self._is_open:
@@ -51,23 +44,23 @@ class HeartbeatLane:
         return self._is_open
 
     def take_break(self) -> bool:
-        """Return whether the first connection has broken since the last call, so that messages may be lost."""
+        """Return whether the main connection has broken since the last call, so that messages may be lost."""
         has_broken, self._has_broken = self._has_broken, False
         return has_broken
 
     def renew(self) -> None:
-        """Follow the host name of the peer. Called about once a second, also while there are no heartbeats."""
+        """Reconnect if the peer's address has changed. Called about once a second, also without heartbeats."""
         self.look()
         addressing.renew_peer(self._socket)
 
     def close(self) -> None:
-        """Close the second connection. Must come before the first one is closed."""
+        """Close the heartbeat connection. Must come before the main connection is closed."""
         self._first.close()
         self._second.close()
         self._socket.close(0)
 
     def look(self) -> None:
-        """See how the first connection advances, and make both again whose handshake has failed."""
+        """Check that the main connection still delivers data, and reconnect after failed handshakes."""
         now = time.monotonic()
         if now < self._looked_at + LOOK_EVERY_S:
             return

@@ -21,7 +21,10 @@ from zraft.node.volume import ReplicaDirectory
 
 
 def take_directory(config: Config) -> ReplicaDirectory:
-    """Return the directory of this replica; raises like `volume.take_directory`, and `ConfigError` for an unusable secret."""
+    """Lock and return a data directory for this replica.
+
+    Raises like `volume.take_directory`, and `ConfigError` for an unusable secret.
+    """
     node_keyring(config)  # First, so that a mistake leaves no directory behind.
     return volume.take_directory(Path(config.storage.directory))
 
@@ -34,7 +37,7 @@ def run(
     status_every_s: float | None = None,
     report: Report | None = None,
 ) -> int:
-    """Found or join a cluster if the directory has none yet, and run its node; returns and raises like `server.run`."""
+    """Bootstrap or join a cluster if the directory has none, then run its node like `server.run`."""
     node_id = directory.identity.node
     listening = _listening(node_id, config.discovery.port)
     logger.info("this is {}, with the directory {}", node_id, directory.path)
@@ -53,7 +56,7 @@ def run(
 
 
 def all_addresses() -> str:
-    """Return the host that means all addresses of this machine, also those of IPv6 if it has that."""
+    """Return the wildcard address for listening on all interfaces, including IPv6 if this host has it."""
     return "[::]" if socket.has_dualstack_ipv6() else "0.0.0.0"  # noqa: S104 - its address may change
 
 
@@ -76,12 +79,12 @@ def _say_cluster(identity: Identity) -> None:
 
 
 def _of_member(config: Config, directory: ReplicaDirectory) -> Config:
-    """Return the configuration of an ordinary node: a founder among the others, or one that waits to be added."""
+    """Return the configuration for running this replica: as an initial voter, or as a node that waits to be added."""
     identity = directory.identity
     if config.cluster.id is not None and config.cluster.id.lower() != identity.cluster:
         raise ConfigError(
-            f"{directory.path}: belongs to the cluster {identity.cluster}, but cluster.id is {config.cluster.id}; correct"
-            " that, or configure another storage.directory"
+            f"{directory.path}: belongs to the cluster {identity.cluster}, but cluster.id is {config.cluster.id};"
+            " correct that, or configure another storage.directory"
         )
     nodes = tuple(node_of(config, each) for each in identity.initial_voters) or (
         node_of(config, identity.node, join=True),

@@ -1,7 +1,8 @@
 """Answers `JoinRequest`: the leader adds the newcomer as a learner, and then gives it the secret.
 
-Nothing waits here, and nothing is remembered. The request is refused until the learner is committed, and the newcomer repeats
-it. So its token is checked at the moment at which the secret leaves, and the secret never passes the replica or the log.
+Nothing waits here, and nothing is remembered. The request is refused until the learner is committed, and the newcomer
+repeats it. So its token is checked at the moment at which the secret leaves, and the secret never passes the replica or
+the log.
 
 A learner whose data directory is not registered has never answered. A request with its endpoints is a repetition.
 """
@@ -24,17 +25,7 @@ from zraft.wire.requests import JoinRequest, Outcome, Reply, Welcome
 
 
 class Joins:
-    """Lets nodes join that have a token.
-
-    Parameters
-    ----------
-    config
-        That of this node.
-    raft
-        Its Raft core.
-    addresses
-        Endpoints of the nodes.
-    """
+    """Adds nodes that present a join token as learners, and gives them the cluster secret."""
 
     def __init__(self, config: Config, raft: Raft, addresses: Addresses) -> None:
         self._config = config
@@ -53,7 +44,7 @@ class Joins:
         return Reply(request.id, Outcome.DONE, welcome, self._raft.leader)
 
     def _admit(self, request: JoinRequest, now: float) -> NodeId:
-        """Return the name of the newcomer, once it is a committed learner."""
+        """Add the newcomer as a learner, and return its name; raise `NotYet` until that is committed."""
         raft = self._raft
         if not raft.is_established:
             raise NotYet("does not lead")
@@ -82,8 +73,8 @@ class Joins:
                 return node
             for endpoint in sorted(wanted & {*msgspec.structs.astuple(at)}):
                 raise Refused(
-                    f"{endpoint} is an address of the member {node}; choose other ports with --listen, or if {node} is gone"
-                    f" for good, first run on another host: zraft member remove {node}"
+                    f"{endpoint} is an address of the member {node}; choose other ports with --listen, or if {node} is"
+                    f" gone for good, first run on another host: zraft member remove {node}"
                 )
         return None
 
@@ -93,8 +84,8 @@ class Joins:
             if name not in members:
                 return name
         raise Refused(
-            f"there is a member {request.names[0]} already; choose another name with --id, or if that node is gone for good,"
-            f" first run on another host: zraft member remove {request.names[0]}"
+            f"there is a member {request.names[0]} already; choose another name with --id, or if that node is gone for"
+            f" good, first run on another host: zraft member remove {request.names[0]}"
         )
 
     def _secret(self) -> tuple[str, ...]:
@@ -126,8 +117,8 @@ def _check(request: JoinRequest, members: dict[NodeId, Endpoints]) -> None:
     for node, at in members.items():
         if is_private(request.endpoints.peer) and not is_private(at.peer):
             raise Refused(
-                f"{node} at {at.peer} could not reach {request.endpoints.peer}, a loopback address; give --listen an address"
-                " of this host in the network of the cluster"
+                f"{node} at {at.peer} could not reach {request.endpoints.peer}, a loopback address; give --listen an"
+                " address of this host in the network of the cluster"
             )
         if is_private(at.peer) and not is_private(request.endpoints.peer):
             raise Refused(

@@ -16,7 +16,7 @@ from zraft.node import server
 
 
 def main() -> None:
-    """Try the machines, and exit."""
+    """Try to load the configured state machines, print any error, and exit."""
     fields = json.load(sys.stdin.buffer)  # Unlike msgspec, json takes paths that are not UTF-8.
     config = msgspec.convert(fields, Config)
     code = 0

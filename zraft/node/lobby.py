@@ -1,4 +1,4 @@
-"""A node without a cluster: it answers `Hello` at its client port, and surveys the name until `Bootstrap` has decided."""
+"""Runs a node that has no cluster yet: it answers `Hello`, and looks up the DNS name until `Bootstrap` decides."""
 
 import resource
 import secrets
@@ -25,16 +25,16 @@ from zraft.wire.poller import Poller
 from zraft.wire.requests import Hello, Outcome, Reply
 
 LOOK_EVERY_MS = 50
-"""How often to look for a new survey. Another thread makes them."""
+"""How often to poll for a new DNS lookup. Another thread makes the lookups."""
 REMIND_EVERY_MS = 30_000.0
 """How often the log repeats for what the node waits."""
 _FIRST_LOOKUP_MS = 2_000.0
-"""Only a first survey that takes longer is worth a line."""
+"""How long the first DNS lookup may take before the node logs that it waits."""
 _REQUESTS_PER_TURN_MAX = 256
 
 
 def wait_for_cluster(config: Config, terms: Terms, directory: ReplicaDirectory, endpoint: str) -> int | None:
-    """Listen at `endpoint` until the directory belongs to a cluster; return the exit code if a signal stops the node."""
+    """Listen at `endpoint` until the directory has a cluster; return the exit code if a signal stops the node."""
     with closing(StopSignals()) as signals, ExitStack() as ending:
         signals.catch(() if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else (signal.SIGHUP,))
         lobby = _Lobby(config, terms, directory, endpoint, ending)
@@ -50,7 +50,7 @@ def wait_for_cluster(config: Config, terms: Terms, directory: ReplicaDirectory, 
 
 
 class _Lobby:
-    """The socket and the `Bootstrap` of such a node; `ending` closes the socket."""
+    """The client socket and the `Bootstrap` of a node without a cluster; `ending` closes the socket."""
 
     def __init__(
         self, config: Config, terms: Terms, directory: ReplicaDirectory, endpoint: str, ending: ExitStack
@@ -75,7 +75,7 @@ class _Lobby:
         self._lookup = self._resolver.look()
 
     def turn(self) -> None:
-        """Wait a moment for requests and answer them; then take the next step, if there is a new survey."""
+        """Poll for requests and answer them; then advance the bootstrap if there is a new DNS lookup."""
         ready = self.poller.poll(LOOK_EVERY_MS)
         if self._authenticator is not None and self._authenticator.socket in ready:
             self._authenticator.answer()

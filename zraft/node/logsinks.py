@@ -1,7 +1,8 @@
 """The text log of a node, through loguru: to standard output, to a file, and to the event stream.
 
-Every line has level, node, role and term, and UTC time unless it goes to the journal of systemd. No sink may stop or delay the node: see `zraft.logwriter`.
-In an encrypted cluster, the event stream gets only the public form of a line (`zraft.replica.confidential`).
+Every line has level, node, role and term, and UTC time unless it goes to the journal of systemd. No sink may stop
+or delay the node: see `zraft.logwriter`. In an encrypted cluster, the event stream gets only the public form of a
+line (`zraft.replica.confidential`).
 """
 
 import atexit
@@ -36,13 +37,13 @@ FILE_BYTES_MAX = 10 << 20
 """At this size, the log file is renamed to ``NODE.log.1``, which replaces the previous one."""
 _PENDING_MAX = 1_000
 _CLOSE_S = 0.5
-"""How long the end of the process waits for each terminal, pipe or file."""
+"""How long the exiting process waits to flush its log to each terminal, pipe or file."""
 
 Context = Callable[[], tuple[str | None, int]]
 """Returns the node's current role and term."""
 Render = Callable[["Record"], str]
 Publish = Callable[[str, str], None]
-"""Takes level and message of a record. Called in the thread that called `attach`; must not block."""
+"""Publishes a log record's level and message. Called in the thread that called `attach`; must not block."""
 
 
 def configure(
@@ -60,8 +61,6 @@ def configure(
 
     Parameters
     ----------
-    config, node_id
-        The node, and the cluster's configuration.
     level, json
         Override `config.log`.
     file
@@ -100,7 +99,7 @@ def configure(
 
 
 def _skip_library_search() -> None:
-    """Keep loguru from listing Python's directories for each sink: 3 % of the start, for colours that no sink here uses."""
+    """Keep loguru from listing Python's directories for each sink: 3 % of the startup time, for unused colours."""
     formatter = getattr(sys.modules.get("loguru._better_exceptions"), "ExceptionFormatter", None)
     if formatter is not None:
         formatter._get_lib_dirs = staticmethod(list)
@@ -108,7 +107,7 @@ def _skip_library_search() -> None:
 
 @atexit.register
 def flush(within_s: float = _CLOSE_S) -> None:
-    """Wait until the lines so far are written, unless a terminal or a disk stands still."""
+    """Wait until the queued log lines are written, but at most `within_s` for each terminal or file."""
     for writer in _live.writers if _live is not None else ():
         writer.flush(within_s)
 
@@ -153,7 +152,7 @@ def say_warnings(config: Config) -> None:
 
 @contextmanager
 def saying_end() -> Iterator[None]:
-    """Write to the log file alone why the node ends. Standard error gets the same line from the command.
+    """Log an exception that ends the node, to the log file only. The command prints it to standard error.
 
     The error is raised again; a lack of memory becomes the error that says so.
     """
@@ -177,7 +176,7 @@ class _Live:
         self.level = level
         """The lowest level that is logged."""
         self.context: Context = lambda: (None, 0)
-        """Role and term."""
+        """Returns the node's current role and term."""
         self.publisher: Publish | None = None
         """Publishes records as events, once the node has its socket."""
         self.thread = threading.get_ident()

@@ -1,4 +1,4 @@
-"""Keeps ``membership.file`` up to date, and reads the orders beside it; see `zraft.config.members`."""
+"""Keeps ``membership.file`` up to date, and reads the operator's move orders; see `zraft.config.members`."""
 
 from collections.abc import Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -13,20 +13,20 @@ from zraft.raft.types import Endpoints, NodeId, Order
 
 
 class MemberFile:
-    """Reads and writes in a thread, since the event loop must not wait for a disk."""
+    """Writes the members' endpoints and reads move orders, in a thread: the event loop must not wait for a disk."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
         self.recorded = read_members(config)
-        """What the file has, or will have in a moment."""
+        """The members' endpoints that the file has, or will have in a moment."""
         self.orders: Mapping[NodeId, Order] = read_orders(config)
-        """As they were read last. They are replaced when they have changed, and only then."""
+        """The orders of ``zraft member move`` as last read. The mapping is replaced only when they have changed."""
         self._writer = ThreadPoolExecutor(1, "members")
         self._reading: Future[None] | None = None
         self._warn = RareWarning(logger.warning)
 
     def renew_orders(self, done: Mapping[NodeId, Order]) -> None:
-        """Read the orders again, and delete these."""
+        """Reread the move orders in the background, and delete those in `done` from their file."""
         if self._config.membership.file is not None and (self._reading is None or self._reading.done()):
             self._reading = self._writer.submit(self._renew_orders, done)
 
@@ -42,7 +42,7 @@ class MemberFile:
             self._warn(f"cannot delete {error.filename}, whose moves are done: {why_unwritable(error)}")
 
     def record(self, members: Mapping[NodeId, Endpoints]) -> None:
-        """Write these members, if there is such a file and it has others."""
+        """Write the members' endpoints to ``membership.file``, if it is configured and they have changed."""
         if self._config.membership.file is not None and members != self.recorded:
             self.recorded = dict(members)
             self._writer.submit(self._write)

@@ -1,4 +1,4 @@
-"""Warnings about memory in a node's log: a quota that does not fit the memory of the node, and a store that nears its quota."""
+"""Warns in a node's log if the store's quota does not fit into memory, or if the store nears its quota."""
 
 from math import inf
 
@@ -9,11 +9,14 @@ from zraft.machines.quota import Quota
 from zraft.system.resources import memory_limit
 
 BASE_BYTES = 128 << 20
-"""What a node needs with an empty store: Python, the stacks of its threads, and messages under way."""
+"""The memory that a node needs with an empty store: Python, the stacks of its threads, and messages in flight."""
 COPIES = 7
-"""How often data may be in memory: in the state, in three periods of the log, in pages that change during a snapshot, and as gaps."""
+"""How many copies of the data may be in memory.
+
+They are in the state, in three periods of the log, in pages that change during a snapshot, and in fragmentation.
+"""
 PERIODS = 12
-"""How many shortest periods of the log may also be in memory: a small store has periods of several times its size."""
+"""How many times `snapshot_bytes` of log may also be in memory: a small store's log is several times its size."""
 REPEAT_MS = 600_000.0
 """How often the log repeats that the store is nearly full."""
 _MIB = 1 << 20
@@ -30,8 +33,8 @@ def check(config: Config) -> None:
     limit, needed = memory_limit(), needed_bytes(config)
     if limit is not None and limit.bytes < needed:
         logger.warning(
-            "the quota does not fit the memory: a full store needs {:,} MiB, and {} is {:,} MiB; lower limits.store_bytes_max"
-            " or limits.history_bytes_max, or give the node more (zraft help limits)",
+            "the quota does not fit the memory: a full store needs {:,} MiB, and {} is {:,} MiB; lower"
+            " limits.store_bytes_max or limits.history_bytes_max, or give the node more (zraft help limits)",
             -(-needed // _MIB),
             limit.source,
             limit.bytes // _MIB,

@@ -1,6 +1,7 @@
-"""What a replica that is found by a name reports of that name: twins, replicas that it lacks, partial answers, other clusters.
+"""Warns of problems with DNS discovery: duplicate node ids, unlisted replicas, partial answers, other clusters.
 
-A replica that the name lacks cannot be asked, neither by members nor by `zraft status`. So it names itself in its own `Hello`s.
+A replica that the name lacks cannot be asked, neither by members nor by `zraft status`. So it names itself in its
+own `Hello`s.
 """
 
 from collections.abc import Callable
@@ -13,53 +14,44 @@ from zraft.raft.types import NodeId
 from zraft.wire.requests import MEMBERS_MAX
 
 UNLISTED_MS = 10_000.0
-"""How long the name may take to lead to a new replica."""
+"""How long a new replica may be missing from DNS before it warns."""
 PARTIAL_MS = 45_000.0
-"""For how long partial answers are no news. The caches of several name servers disagree for a while after each change."""
+"""How long partial DNS answers cause no warning. Name servers' caches disagree for a while after each change."""
 HEARD_MS = 5_000.0
-"""How long the `Hello` of a replica that the name lacks is reported."""
+"""How long a replica that is missing from DNS is reported after its last `Hello`."""
 _ELSEWHERE = "an address that the name lacks"
 
 
 class NameWatch:
-    """Follows the surveys for one node.
-
-    Parameters
-    ----------
-    surveyor
-        Makes them.
-    me
-        The process of this node.
-    cluster_id
-        Its cluster.
-    inform
-        Called with a line for the node's log.
-    """
+    """Checks the lookups of the cluster's DNS name for duplicate node ids and missing replicas. `inform` logs."""
 
     def __init__(self, resolver: Resolver, me: Process, cluster_id: int, inform: Callable[[str], None]) -> None:
         self._resolver, self._me, self._cluster_id, self._inform = resolver, me, cluster_id, inform
         self._twins = Twins()
         self._lookup: Lookup | None = None
         self._now_ms = -inf
-        """When it came."""
+        """When the newest lookup arrived."""
         self._overlooked_since = self._partial_since = inf
         self._heard_at: dict[Process, float] = {}
-        """When each process has last reported that the name lacks it."""
+        """When each process last reported that it is missing from DNS."""
         self.hosts: dict[NodeId, str] = {}
-        """The host of each replica that answers, and of each member that has."""
+        """The host name of each replica that answers, and of each member that has answered before."""
 
     def counts(self, sender: NodeId) -> bool:
-        """Return whether a message of a peer counts. Twins take none at all, so that older versions count neither too."""
+        """Return whether to accept a peer's message: not if two processes share its node id, or this node's.
+
+        Such twins accept no message at all, so that older versions count neither of them.
+        """
         twins = self._twins.places
         return sender not in twins and self._me.node not in twins
 
     def heard(self, process: Process, now_ms: float) -> None:
-        """Note the `Hello` of a process that the name lacks."""
+        """Record the `Hello` of a process that is missing from DNS."""
         if is_node_id(process.node) and (process in self._heard_at or len(self._heard_at) < MEMBERS_MAX):
             self._heard_at[process] = now_ms
 
     def look(self, now_ms: float) -> None:
-        """Read the newest survey; called about once a second. That also keeps the surveys going."""
+        """Check the newest DNS lookup for problems; called about once a second, which also keeps the lookups going."""
         lookup = self._resolver.look()
         if lookup is None or lookup is self._lookup:
             return
@@ -87,7 +79,7 @@ class NameWatch:
         ]
 
     def warnings(self) -> list[str]:
-        """Return a sentence for each other problem."""
+        """Return warnings about replicas missing from DNS, partial DNS answers, and other clusters at the name."""
         name = self._resolver.name
         unlisted = {each.node for each in (*self._heard_at, *([self._me] if self._waits_in_vain else ()))}
         found = [
@@ -97,8 +89,8 @@ class NameWatch:
         ]
         if self._now_ms >= self._partial_since + PARTIAL_MS:
             found.append(
-                f"the name server gives only a part of the addresses of {name} each time, so a replica that is gone is removed"
-                " late; let it give all (Consul: dns_config.udp_answer_limit and enable_truncate)"
+                f"the name server gives only a part of the addresses of {name} each time, so a replica that is gone is"
+                " removed late; let it give all (Consul: dns_config.udp_answer_limit and enable_truncate)"
             )
         if self._lookup is not None and (stranger := self._lookup.warning_for(self._cluster_id)):
             found.append(stranger)
@@ -121,7 +113,10 @@ class NameWatch:
             self._inform(f"{node} counts again: its copy is gone")
 
     def _is_overlooked(self, lookup: Lookup) -> bool:
-        """Return whether the name lacks this node, and the leader would add it otherwise. The own log may be too old to tell."""
+        """Return whether only a missing DNS record keeps the leader from adding this node.
+
+        This node's own log may be too old to tell.
+        """
         me, leader = self._me.node, lookup.leader_of(self._cluster_id)
         if lookup.failure or leader is None or me in leader.members or leader.has_barred(me):
             return False

@@ -1,8 +1,8 @@
-"""Notices another cluster at the address of a member, as after `zraft init` on a machine that was installed again.
+"""Detects another cluster at the address of a member, as after `zraft init` on a reinstalled host.
 
-Both clusters can notice it. In plain text, the messages of the old one and the refusals of the new one name their cluster. With
-different secrets no message passes: the old cluster is not let in, and the new one only sees handshakes fail at its peer port.
-Any stranger can cause that, so it is a warning and never a conflict.
+Both clusters can notice it. In plain text, the messages of the old one and the refusals of the new one name their
+cluster. With different secrets no message passes: the old cluster is not let in, and the new one only sees handshakes
+fail at its peer port. Any stranger can cause that, so it is a warning and never a conflict.
 """
 
 from collections.abc import Callable, Mapping
@@ -17,15 +17,18 @@ from zraft.wire import sockets
 from zraft.wire.sockets import Socket
 
 LASTING_MS = 2_000.0
-"""For how long another cluster must have called before it is reported. The nodes of a restored cluster start one by one."""
+"""How long another cluster must send messages before it is reported. A restored cluster's nodes start one by one."""
 QUIET_MS = 10_000.0
-"""How long it is reported after its last message."""
+"""How long another cluster is still reported after its last message."""
 FAILING_MS, FAILING_PAUSE_MS = 5_000.0, 3_000.0
-"""For how long handshakes must fail, without such a pause. A node tries every second; one with two secrets fails once."""
+"""How long handshakes must keep failing before a warning, and the pause that resets this timer.
+
+A node tries every second; a node with two secrets fails once.
+"""
 CALLERS_MAX = 16
 """How many other clusters are reported at a time."""
 _OF_OTHER_KEYS = (zmq.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC, zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
-"""How the handshake of a node with another secret fails, or with none. That of a port scanner fails earlier."""
+"""The handshake errors of a node with another secret, or with none. A port scanner's handshake fails earlier."""
 _REJOIN = "it needs zraft join, not zraft init (zraft help machines)"
 _OLD_MEMBERS = "these may be old members from before a restore: stop them, and join them again (zraft help backup)"
 
@@ -37,7 +40,7 @@ class Refusal(NamedTuple):
     handshake: str
     """Why handshakes fail, in words that follow the name of a node; empty if they succeed."""
     cluster_id: int | None
-    """That of the node which has lately sent messages back."""
+    """The cluster id of the node that has recently rejected this node's messages, if any."""
 
 
 class _Caller(NamedTuple):
@@ -49,32 +52,24 @@ class _Caller(NamedTuple):
 
 
 class OtherClusters:
-    """What the peer port of one node shows of other clusters.
-
-    Parameters
-    ----------
-    cluster_id
-        That of this node.
-    now_ms
-        The clock.
-    """
+    """Detects other clusters from the messages and failed handshakes at this node's peer port."""
 
     def __init__(self, cluster_id: int, now_ms: Callable[[], float]) -> None:
         self._cluster_id, self._now_ms = cluster_id, now_ms
         self._callers: dict[int, _Caller] = {}
-        """By cluster id."""
+        """The other clusters that have recently sent messages here, by cluster id."""
         self._port: tuple[Socket, Socket] | None = None
         """The peer port, and its monitor."""
         self._failing_since = self._failed_at = -inf
         self.may_be_restored = False
-        """Set by the node: its term has leapt, so this cluster is no mistake of ``zraft init``."""
+        """Whether the term has leapt, as after a restore, so that this cluster is no mistake of ``zraft init``."""
 
     @property
     def _fix_for_caller(self) -> str:
         return _OLD_MEMBERS if self.may_be_restored else f"if this host was installed again, {_REJOIN}"
 
     def watch(self, port: Socket) -> None:
-        """Follow the handshakes at the peer port."""
+        """Start monitoring the peer port for failed handshakes."""
         self._port = port, sockets.monitor(port, zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL)
 
     def called(self, cluster_id: int, sender: str, addressee: str | None, address: str | None) -> None:
@@ -87,7 +82,7 @@ class OtherClusters:
             self._callers[cluster_id] = _Caller(now, now, who, addressee[:64] if addressee else "a member")
 
     def look(self) -> None:
-        """Read the failed handshakes, and forget what has ended; called about once a second."""
+        """Read the failed handshakes, and forget clusters that have gone quiet; called about once a second."""
         now = self._now_ms()
         self._callers = {cluster: each for cluster, each in self._callers.items() if now < each.last_at + QUIET_MS}
         if now >= self._failed_at + FAILING_PAUSE_MS:
@@ -105,8 +100,8 @@ class OtherClusters:
             )
             if handshake:
                 found.append(
-                    f"{node} {handshake}, so another cluster may run at {endpoint}; {fix}; otherwise give all nodes the same"
-                    " security.secret_file"
+                    f"{node} {handshake}, so another cluster may run at {endpoint}; {fix}; otherwise give all nodes"
+                    " the same security.secret_file"
                 )
             elif cluster_id not in (None, self._cluster_id):
                 found.append(
@@ -119,8 +114,8 @@ class OtherClusters:
         """Return a sentence for each other cluster that has a member at the address of this node."""
         return [
             one_line(
-                f"another cluster, {cluster:016x}, expects {each.addressee} at the address of this node, and {each.who} calls"
-                f" here; {self._fix_for_caller}; otherwise correct the address in that cluster"
+                f"another cluster, {cluster:016x}, expects {each.addressee} at the address of this node, and"
+                f" {each.who} calls here; {self._fix_for_caller}; otherwise correct the address in that cluster"
             )
             for cluster, each in sorted(self._callers.items())
             if each.last_at >= each.first_at + LASTING_MS

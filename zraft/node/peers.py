@@ -20,12 +20,12 @@ from zraft.wire import addressing, names, sockets
 from zraft.wire.sockets import Socket
 
 GUESTS_MAX = 16
-"""How many guests a node has at a time; messages from others are rejected."""
+"""The most guests (senders that are not yet known as members) at a time; messages from others are rejected."""
 GUEST_ROUNDS = 10
 """After how many calls of `disconnect_others` without a message a guest is disconnected."""
 _ROUTING_ID_BYTES_MAX = 255
 HEARTBEATS = "heartbeats"
-"""Stands in place of the endpoint in the name of a connection for heartbeats."""
+"""Marks a heartbeat connection: it replaces the endpoint in the routing id."""
 
 
 @lru_cache(maxsize=256)
@@ -42,11 +42,6 @@ class PeerLinks:
     There are also guests: nodes that send messages, but are not in this node's log yet, such as a leader that joined
     while this node was down. A node must process their messages (thesis §4.1). It can answer, since the routing id
     contains their endpoint.
-
-    Parameters
-    ----------
-    connect
-        Opens the sockets for a peer at an endpoint.
     """
 
     def __init__(self, connect: Callable[[NodeId, str], tuple[Socket, HeartbeatLane | None]]) -> None:
@@ -55,11 +50,11 @@ class PeerLinks:
         self._heard_before: set[NodeId] = set()
         """The nodes in `heard` at the last call of `renew`."""
         self._links: dict[NodeId, tuple[str, Socket]] = {}
-        """Endpoint and socket."""
+        """The endpoint and socket of each peer."""
         self._guests: dict[NodeId, int] = {}
-        """The guests among them, and for how many more rounds each may be silent."""
+        """The peers that are not yet known as members, and for how many more rounds each may be silent."""
         self.heard: set[NodeId] = set()
-        """The nodes whose first connection has brought messages since the last call of `renew`."""
+        """The nodes whose main connection has brought messages since the last call of `renew`."""
 
     def __contains__(self, node: object) -> bool:
         return node in self._links and node not in self._guests
@@ -70,9 +65,10 @@ class PeerLinks:
         return None if link is None else link[1]
 
     def send_heartbeat(self, node: NodeId, frames: list[bytes]) -> bool:
-        """Send a heartbeat, or raise `zmq.Again`; return False if a connection has broken, with what was on its way.
+        """Send a heartbeat, or raise `zmq.Again`; return False if a broken connection may have lost messages.
 
-        A silent peer gets it on both connections: only the name of the first tells where to answer a leader that is a guest.
+        A silent peer gets it on both connections: only the routing id of the main connection tells where to answer a
+        leader that is a guest.
         """
         lane = self._lanes.get(node)
         if lane is None or not lane.send(frames) or not (node in self.heard or node in self._heard_before):
@@ -93,7 +89,7 @@ class PeerLinks:
         }
 
     def renew(self) -> None:
-        """Follow the host names of peers, and leave connections that have reached another node; called about once a second."""
+        """Reconnect where a peer's address has changed, or the wrong node answered; called about once a second."""
         self._heard_before, self.heard = self.heard, set()
         for node, (_, socket) in self._links.items():
             addressing.renew_peer(socket)
@@ -152,18 +148,8 @@ class PeerLinks:
 class PeerMembership:
     """Keeps the connections to peers in step with the current membership.
 
-    Parameters
-    ----------
-    config
-        The cluster's configuration: the endpoints of nodes until the membership has others.
-    node_id
-        Which node this is.
-    links
-        The connections.
-    log
-        Called with level and text of a log line.
-    on_change
-        Called with the endpoint of every peer whenever one has changed. Host names are replaced by addresses.
+    `config` has the endpoints of nodes until the membership has others. `on_change` is called with the endpoints of all
+    peers, resolved to addresses, whenever one has changed.
     """
 
     def __init__(
@@ -190,11 +176,11 @@ class PeerMembership:
         self._peers: dict[NodeId, str] = {}
         """The endpoints of the other members."""
         self._addresses: dict[NodeId, str] | None = None
-        """The same as `on_change` was told them."""
+        """The resolved peer endpoints that were last passed to `on_change`."""
         self._seen: Membership | None = None
         """The membership that the connections match."""
         self._overruled = self.addresses.ahead, self.addresses.orders
-        """What has overruled that membership."""
+        """The address overrides that the connections match: from newer logs, and from the operator."""
         self._is_member: bool | None = None
         """Whether this node is a member, as last logged."""
 
@@ -231,7 +217,7 @@ class PeerMembership:
         self._links.disconnect_others({*self.clients, *leaving})
 
     def follow_orders(self, raft: Raft) -> None:
-        """Take what ``zraft member move`` has written, and have those orders deleted that the log has overtaken."""
+        """Load the orders of ``zraft member move``, and delete those that the committed log has made obsolete."""
         orders = self.addresses.orders = self._file.orders
         committed = raft.memberships.at(raft.log.commit_index)
         is_current = committed is raft.memberships.current

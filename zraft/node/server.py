@@ -89,13 +89,13 @@ GARBAGE_OBJECTS_MAX = 20_000
 STATUS_EVERY_MS = 1_000
 """How often a node publishes its status and pings its guard."""
 STATUS_SLACK_MS = 120
-"""How long that waits for a turn that comes anyway, as with the next heartbeat."""
+"""How long the periodic status may wait for a turn that comes anyway, as with the next heartbeat."""
 MISSES_MAX = 2
 """How many renewals the guard may leave unanswered before it counts as hung."""
 SILENT_INTERVALS = 3
 """After how many heartbeat intervals without a heartbeat the leader counts as gone since the last one."""
 LOADING_MS_MAX = 10_000
-"""How long the guard may take to start: almost a second on a busy machine."""
+"""How long the guard may take to start. It needs almost a second on a busy host."""
 
 
 def run(
@@ -165,16 +165,9 @@ def _lock_lost(watch: LockWatch) -> StorageError:
 
 
 class Node:
-    """The node process.
+    """The node process: owns the sockets, the storage and the guard, and runs the event loop around a `Replica`.
 
-    Parameters
-    ----------
-    config
-        The cluster's configuration.
-    node_id
-        Which of its nodes this is.
-    listening
-        The node with the endpoints to which it binds, if they differ from those that others use.
+    `listening` has the endpoints to which it binds, if they differ from those that others use.
 
     Raises
     ------
@@ -185,17 +178,17 @@ class Node:
     """
 
     _longest_turn_ms = 0.0
-    """Since the last status; without long calls of users' machines, which a restart would not cure."""
+    """The longest turn since the last status, without long calls of users' machines, which no restart would fix."""
     _connected_addresses: object = None
-    """The places of the surveyor that the connections have followed."""
+    """The resolver's node addresses when the peer connections were last updated."""
     _name_watch: NameWatch | None = None
-    """None if the nodes are listed."""
+    """Warns of problems with DNS discovery; None if the configuration lists the nodes."""
     on_voting: Callable[[], None] | None = None
     """Called every second while this node is a voter and has a leader."""
     on_ready: Callable[[], None] | None = None
-    """Called once it serves its sockets."""
+    """Called once the node serves its sockets."""
     report: Report | None = None
-    """As for `run`."""
+    """The node's settings as they were loaded, for the status; None if a program has made the configuration."""
 
     def __init__(
         self, config: Config, node_id: NodeId, listening: NodeConfig | None = None, *, resets: bool = False
@@ -514,7 +507,7 @@ class Node:
         self._reminders.log(self.conflicts() + self._about_addresses(), now)
 
     def failed(self, error: BaseException) -> None:
-        """Leave the scripts to the guard, as if this process had been killed; publish that the node stops because of `error`.
+        """Publish that the node stops because of `error`, and leave the scripts to the guard, as after a kill.
 
         The guard then ends the leader script and runs the cleanup script, before it announces that the lease has ended.
         """
@@ -553,11 +546,11 @@ class Node:
         }
 
     def lookup(self) -> Lookup | None:
-        """Return who answers at the addresses of the cluster's name; None without discovery, and before the first look-up."""
+        """Return the newest lookup of the cluster's DNS name; None without discovery, or before the first lookup."""
         return None if self._resolver is None else self._resolver.look()
 
     def conflicts(self) -> list[str]:
-        """Return the warnings that degrade the cluster: another one at a member's address, or two processes under one id."""
+        """Return the warnings that degrade the cluster: another cluster at a member's address, or a duplicate id."""
         others = self._transport.other_clusters
         found = others.refusers(self._transport.links.refusals())
         # Addresses of replicas pass from one cluster to the next, so there a caller is no fault of this one.
@@ -619,14 +612,7 @@ class Node:
 class CleanStop:
     """Stops a node on a signal, or when its guard is gone: transfers leadership first, then lets the loop end.
 
-    Without a guard no leader script may run.
-
-    Parameters
-    ----------
-    signals, guard, replica, publisher, clock
-        Those of the node.
-    patience_ms
-        How long to wait until another node leads.
+    Without a guard no leader script may run. `patience_ms` is the timeout of the transfer.
     """
 
     def __init__(
@@ -647,7 +633,7 @@ class CleanStop:
         self._patience_ms = patience_ms
         self._stopping = False
         self.deadline = math.inf
-        """When to stop although no other node leads."""
+        """When to stop even if the leadership transfer has not finished."""
 
     def finished(self) -> bool:
         """Return whether the loop must end: a stop was requested, and the transfer is over or has taken too long.
@@ -699,7 +685,7 @@ class NodeClock:
     """Implements `Clock`: durations that never jump and include suspended time, and wall-clock time for display."""
 
     def now_ms(self) -> float:
-        """Return milliseconds of `boot_ms`."""
+        """Return monotonic milliseconds that include suspended time, as `boot_ms` does."""
         return time.clock_gettime_ns(CLOCK) / 1e6
 
     def wall_ms(self) -> int:

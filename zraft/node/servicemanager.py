@@ -1,4 +1,7 @@
-"""Tells systemd that the node is ready, or stops (sd_notify(3)). Scripts do not get its variable: see `hooks.programs`."""
+"""Tells systemd that the node is ready, or stops (sd_notify(3)).
+
+Scripts do not inherit ``NOTIFY_SOCKET``: see `hooks.programs`.
+"""
 
 import os
 import socket
@@ -8,7 +11,7 @@ from loguru import logger
 VARIABLE = "NOTIFY_SOCKET"
 READY, STOPPING = "READY=1", "STOPPING=1"
 _SEND_S = 0.2
-"""How long a full socket may delay the node."""
+"""The timeout for sending a notification to systemd, whose socket may be full."""
 
 
 def notify(state: str) -> None:

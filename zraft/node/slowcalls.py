@@ -1,4 +1,4 @@
-"""Watches the calls of users' machines. The event loop stands still during each, so a long one must not go unnamed.
+"""Reports slow calls of users' state machines, which block the event loop.
 
 * A long call is named in the log, and for a while in the status. While it runs, a thread logs where it is. Its
   arguments are `Confidential`.
@@ -39,31 +39,23 @@ LOGGED_EVERY_MS = 10_000
 QUERY_MS_MIN = 10_000
 """A query is interrupted after `supervisor.hung_after_ms`, but not before this time."""
 LOOK_EVERY_S, REMINDED_MS_MAX = 0.5, 60_000
-"""How often the thread looks, and the longest time between two of its lines about one call."""
+"""How often the watchdog thread checks, and the longest time between two of its log lines about one call."""
 RUN_MS = 1
-"""Short commands are timed together, and follow each other without a pause, for so long."""
+"""For how long consecutive short commands run without a pause, and are timed as one call."""
 _BYTES_SHOWN = 40
 _INTERRUPTING = signal.SIGURG
-"""Unlike SIGALRM, a user's code has no use for it."""
+"""The signal that interrupts an overdue query. Unlike SIGALRM, a user's code has no use for it."""
 
 Call = tuple[str, str, bytes]
-"""Machine, kind and data."""
+"""A call of a state machine: the machine's name, the kind of call, and its data."""
 
 
 class _Interrupted(BaseException):
-    """Raised within a query. It is no Exception, so that the query does not catch it by chance."""
+    """Aborts an overdue query. It is no `Exception`, so that the query does not catch it by chance."""
 
 
 class SlowCalls:
-    """Implements `Watch`. Only for the main thread.
-
-    Parameters
-    ----------
-    config
-        Names the machines to watch, and has the timeouts.
-    machines, describers
-        As `mount` returns them.
-    """
+    """A `Watch` that reports slow calls of users' machines, and interrupts overdue queries. Main thread only."""
 
     def __init__(
         self, config: Config, machines: Mapping[str, StateMachine], describers: Mapping[str, Callable[[bytes], str]]
@@ -81,13 +73,13 @@ class SlowCalls:
         self._newest: dict[str, tuple[float, str]] = {}
         """By machine: when its last long call ended, and the warning."""
         self._logged: dict[str, tuple[float, float]] = {}
-        """By machine: when a long call was logged last, and its time."""
+        """By machine: when a long call was last logged, and its duration."""
         self._closed = threading.Event()
         self._slow_queries = SlowQueries(config.election.timeout_upper_ms)
         self.has_peers: Callable[[], object] = lambda: False
         """Says whether there are other members. If not, a slow query costs no election."""
         self.spent_ms = 0.0
-        """The time of all long calls since this was set to 0."""
+        """The total duration of long calls since the caller last reset this to 0."""
         if self._names:
             signal.signal(_INTERRUPTING, self._interrupt)
             signal.signal(signal.SIGCONT, self._continued)
@@ -133,7 +125,7 @@ class SlowCalls:
         return [text for at_ms, text in self._newest.values() if boot_ms() < at_ms + SHOWN_MS]
 
     def close(self) -> None:
-        """End the thread."""
+        """Stop the watchdog thread."""
         self._closed.set()
 
     def _report(self, call: Call, took_ms: float) -> None:
@@ -161,7 +153,7 @@ class SlowCalls:
         return one_line(f"the {kind} {data[:_BYTES_SHOWN]!r}{'...' if len(data) > _BYTES_SHOWN else ''}")
 
     def _continued(self, number: int, frame: FrameType | None) -> None:
-        """Do not blame a call for the time in which the process was stopped."""
+        """Restart the call's timer on SIGCONT, so that the time in which the process was stopped does not count."""
         self._began_ms = boot_ms()
 
     def _is_overdue(self) -> bool:
@@ -173,12 +165,13 @@ class SlowCalls:
         call = self._call
         if call is not None and self._is_overdue() and (place := _place_within_call(frame)):
             raise _Interrupted(
-                f"the query was interrupted after {self._query_ms_max / 1_000:g} s in the state machine {call[0]} ({place}), since"
-                " a node does nothing else meanwhile; make it faster, or raise supervisor.hung_after_ms"
+                f"the query was interrupted after {self._query_ms_max / 1_000:g} s in the state machine {call[0]}"
+                f" ({place}), since a node does nothing else meanwhile;"
+                " make it faster, or raise supervisor.hung_after_ms"
             )
 
     def _look_on(self) -> None:
-        """Log where a long call is, less and less often, and have a query interrupted; the thread."""
+        """Run the watchdog thread: log where a long call is, with backoff, and interrupt an overdue query."""
         main = threading.main_thread().ident or 0
         seen, due_ms = 0.0, 0.0
         while not self._closed.wait(LOOK_EVERY_S):
@@ -196,7 +189,7 @@ class SlowCalls:
 
 
 def _place_within_call(frame: FrameType | None) -> str:
-    """Return the place in the user's code. The script that has started the node is not part of that."""
+    """Return the source location in the user's state machine, ignoring the script that has started the node."""
     frames = [] if frame is None else list(walk_stack(frame))
     own = [at for at, (each, _) in enumerate(frames) if each.f_globals.get("__name__") == "zraft.machines.state"]
     return place_in(reversed(frames[: own[0]])) if own else ""

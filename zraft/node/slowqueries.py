@@ -1,6 +1,7 @@
 """Refuses a query that has stopped this node for longer than an election timeout, for a while.
 
-Its client gets no answer in time, and asks the next leader. Without this, it would stop one leader after the other for ever.
+Its client gets no answer in time, and asks the next leader. Without this, it would stop one leader after the other
+for ever.
 """
 
 from os.path import commonprefix
@@ -9,7 +10,7 @@ from typing import NamedTuple
 from zraft.errors import InvalidRequest
 
 PAUSE_MS_MIN, PAUSE_FACTOR = 30_000, 10
-"""A query is refused for so many times as long as it has taken, and for this time at least."""
+"""The minimum time for which a slow query is refused, and that time as a multiple of the query's duration."""
 
 
 class _Bar(NamedTuple):
@@ -17,21 +18,21 @@ class _Bar(NamedTuple):
 
     query: bytes
     is_prefix: bool
-    """Whether this includes all that begin with `query`."""
+    """Whether all queries that begin with `query` are refused, and not only `query` itself."""
     took_ms: float
     until_ms: float
 
 
 class SlowQueries:
-    """The slow queries of one node; `slow_ms` is the time from which one counts."""
+    """Temporarily refuses queries that have taken `slow_ms` or longer."""
 
     def __init__(self, slow_ms: float) -> None:
         self._slow_ms = slow_ms
         self._bars: dict[str, _Bar] = {}
-        """By machine."""
+        """The refused queries, by state machine."""
 
     def note(self, machine: str, query: bytes, took_ms: float, now_ms: float) -> None:
-        """Note the time of a query. After a second slow one, all that begin as both do are refused: arguments may vary."""
+        """Ban a query if it was slow. A second slow query bans their common prefix, since arguments may vary."""
         if took_ms < self._slow_ms:
             return
         until_ms = now_ms + max(PAUSE_MS_MIN, PAUSE_FACTOR * took_ms)
@@ -50,7 +51,7 @@ class SlowQueries:
             return
         if query.startswith(bar.query) if bar.is_prefix else query == bar.query:
             raise InvalidRequest(
-                f"the state machine {machine} took {bar.took_ms / 1_000:.1f} s for such a query, which costs a leader its role, so"
-                f" this node refuses it for {(bar.until_ms - now_ms) / 1_000:.0f} s more; make it faster, or raise the"
-                " election timeouts"
+                f"the state machine {machine} took {bar.took_ms / 1_000:.1f} s for such a query, which costs a leader"
+                f" its role, so this node refuses it for {(bar.until_ms - now_ms) / 1_000:.0f} s more; make it faster,"
+                " or raise the election timeouts"
             )

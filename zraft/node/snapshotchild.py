@@ -9,7 +9,8 @@ port, lock and pipes of a dead node for seconds. One that did not pace its write
 in this order:
 
 - It disables garbage collection, which would copy every page that it visits.
-- It closes all descriptors but those that it is to keep, and opens 0, 1 and 2 on /dev/null. It opens what it needs itself.
+- It closes all descriptors but those that it is to keep, and opens 0, 1 and 2 on /dev/null. It opens what it
+  needs itself.
 - It is killed when the node exits for any reason.
 - It lowers its CPU priority. The kernel derives the I/O priority from that. Under SCHED_IDLE, which is lower still,
   heartbeats sometimes reached a node up to a second late.
@@ -42,12 +43,12 @@ from zraft.system.exits import ExitWatch
 from zraft.system.parent import die_with_parent
 
 MACHINE_FAILED, BROKEN = 254, 255
-"""Exit codes after a mistake of a user's machine, and after any other error than a failed system call; above every errno."""
+"""The exit codes for an error of a user's machine, and for any other error without an errno; above every errno."""
 NICENESS = 19
 _MESSAGE_BYTES = mmap.PAGESIZE
 
 Outcome = Unsaved | Exception | None
-"""None: the snapshot is written. `Unsaved`: it is not, but the disk works. An exception must stop the node."""
+"""The snapshot process's result: None on success, `Unsaved` if the disk still works, or a fatal exception."""
 
 
 class SnapshotChild:
@@ -67,7 +68,7 @@ class SnapshotChild:
     Attributes
     ----------
     pid : int
-        Its process id.
+        The child's process id.
 
     Raises
     ------
@@ -140,7 +141,7 @@ class SnapshotChild:
         self._message.close()
 
     def abandon(self) -> None:
-        """Like `close`, but do not wait: a large child with a low priority takes long to exit. A thread reaps it."""
+        """Kill the child without waiting: a large child with a low priority takes long to exit. A thread reaps it."""
         if not self.has_ended():
             family.send(self.pid, signal.SIGKILL)
         self._message.close()

@@ -97,7 +97,7 @@ EVENTS: SocketOptions = {
 
 @lru_cache(maxsize=256)
 def _read_name(connection: bytes, source: NodeId, boot_id: int) -> tuple[str, bool, bool]:
-    """Return the endpoint in a connection's name, whether the name is the sender's, and whether it is for heartbeats."""
+    """Parse a routing id: return its endpoint, whether it matches the sender, and whether it is for heartbeats."""
     name = routing_id(source, boot_id)
     is_proper = connection.startswith(name) and connection[len(name) : len(name) + 1] in (b"", b":")
     return connection[len(name) + 1 :].decode(errors="replace"), is_proper, connection.endswith(_HEARTBEATS_END)
@@ -106,26 +106,9 @@ def _read_name(connection: bytes, source: NodeId, boot_id: int) -> tuple[str, bo
 class Transport:
     """All sockets of one node.
 
-    Parameters
-    ----------
-    me
-        This node's endpoints.
-    peers
-        The other nodes that are known at the start.
-    cluster_id, boot_id
-        Part of every message.
-    rejected
-        Called with the socket's name and the reason for each message that was dropped as invalid.
-    advertised
-        The endpoint at which peers reach this node, if it is not the one where it listens.
-    counters
-        Counts the messages.
-    patience_s
-        See `HeartbeatLane`.
-    addressee
-        Decides which messages are meant for this node.
-    keyring
-        The secret; None for plain text.
+    `rejected` is called with the socket's name and the reason for each invalid message. `advertised` is the endpoint at
+    which peers reach this node, if it listens at another. Without a `keyring`, traffic is plain text. See
+    `HeartbeatLane` for `patience_s`.
     """
 
     def __init__(
@@ -147,9 +130,9 @@ class Transport:
         self._codec = Codec(cluster_id, me.id, boot_id)
         self._boot_id, self._advertised = boot_id, advertised or me.peer
         self._served: Generation | None = None
-        """The generation that replies name."""
+        """The cluster generation that replies to clients carry, if any."""
         self._peer_codecs: dict[NodeId, Codec] = {}
-        """Each peer gets another boot id; see `addressing.boot_id_towards`."""
+        """A codec for each peer, since each sees another boot id; see `addressing.boot_id_towards`."""
         self._addressee = addressee or Addressee(me.id, boot_ms, logger.warning)
         self._rejected = rejected
         self.other_clusters = OtherClusters(cluster_id, boot_ms)
@@ -171,11 +154,11 @@ class Transport:
         self.poller = Poller()
         """Waits for messages at these sockets; the node's loop adds its descriptors."""
         self._encoded: tuple[PeerMessage, bytes] | None = None
-        """The last message to a peer, and its body."""
+        """Caches the last message to a peer with its encoded body."""
         self._topics: set[bytes] = set()
         """All subscribed topics. The XPUB reports the first subscription and the last cancellation of each."""
         self._wanted: dict[str, bool] = {}
-        """For kinds of events: whether any of these topics includes them."""
+        """Caches, by kind of event, whether any subscribed topic matches it."""
         try:
             self._open_ports()
         except BaseException:
@@ -212,11 +195,14 @@ class Transport:
             lock.release()
 
     def check_own_address(self) -> None:
-        """Log, once, that the host name of this node means another address than the one at which it listens."""
+        """Log an error, once, if this node's host name no longer resolves to the address at which it listens."""
         bound = self.peers_in.get_string(zmq.LAST_ENDPOINT)
         before, self._moved_to = self._moved_to, names.moved_to(self._me.peer, bound)
         if self._moved_to not in ("", before):
-            text = '{} is {} now, but this node listens at {}; restart it, and set listen: "0.0.0.0" to follow such changes'
+            text = (
+                "{} is {} now, but this node listens at {}; restart it,"
+                ' and set listen: "0.0.0.0" to follow such changes'
+            )
             logger.error(text, self._me.peer, self._moved_to, bound)
 
     def leave_clients(self) -> None:
@@ -228,12 +214,12 @@ class Transport:
     # -- keys ----------------------------------------------------------------------------------------------------------
 
     def set_keys(self, keys: Keys) -> None:
-        """Have `keys` decide about the keys of clients from now on."""
+        """Set the object that decides which client keys may connect."""
         if self._authenticator is not None:
             self._authenticator.keys = keys
 
     def authenticate(self, ready: Container[object]) -> None:
-        """Let in or refuse those who wait in their handshake, if `ready`, a result of `poller`, shows any."""
+        """Accept or refuse pending handshakes, if the poll result `ready` has the authenticator's socket."""
         if self._authenticator is not None and self._authenticator.socket in ready:
             self._authenticator.answer()
             self.poller.touched(self._authenticator.socket)
@@ -331,7 +317,7 @@ class Transport:
     def receive_clients(
         self, count_max: int, is_late: Callable[[], bool] = lambda: False
     ) -> Iterator[tuple[bytes, Any, bytes | None]]:
-        """Yield at most `count_max` requests as (client, request, batch), and no further one once it `is_late`."""
+        """Yield at most `count_max` requests as (client, request, batch); stop early once `is_late` is true."""
         for client, received, size in self._receive(self.clients, "client", codec.REQUEST_KINDS, count_max):
             self._client_counters.received(client, received.message, size)
             yield client, received.message, received.batch
@@ -375,7 +361,7 @@ class Transport:
             self.dropped["events"] += 1
 
     def has_subscribers_for(self, kind: str) -> bool:
-        """Return whether there is a subscription for events of this kind. It is asked for each event, so the answers are kept."""
+        """Return whether events of this kind have a subscriber. The answer is cached, since each event needs it."""
         known = self._wanted.get(kind)
         if known is None:
             topic = f"{self._me.id}/{kind}".encode()
@@ -411,7 +397,10 @@ class Transport:
         self.poller.touched(self.events)
 
     def drop_subscribers(self) -> None:
-        """Replace the event socket. That frees the memory of its subscriptions, and each subscriber must show its key again."""
+        """Disconnect all subscribers by replacing the event socket, which frees the memory of its subscriptions.
+
+        Each subscriber must then authenticate again.
+        """
         # The I/O thread closes the old endpoint asynchronously. On tcp, binding before that would fail. On ipc it would
         # succeed, and closing the old socket would then remove the path of the new one.
         self._limits.pop().close()
@@ -472,7 +461,7 @@ class Transport:
         self.poller.touched(socket)
 
     def _sender(self, socket: Socket, connection: bytes, frame: zmq.Frame) -> bytes | None:
-        """Return the name of the connection of a frame; None if it has come in past the authenticator."""
+        """Return the name of the connection of a frame; None if the connection has bypassed authentication."""
         if socket is self.peers_in:
             return None if self._encrypts_peers and user_of(frame) is None else connection
         return connection if self._callers is None else self._callers.name(connection, frame)
@@ -554,7 +543,7 @@ class Rejections:
         self._unlogged: dict[str, str] = {}
         """Why the last message was dropped, for sockets with drops since their last line."""
         self.publisher: events.Publisher | None = None
-        """Publishes the same as events, once it is set."""
+        """Publishes an event for each log line about dropped messages, once it is set."""
 
     def __call__(self, socket: str, reason: str) -> None:
         """Count one message; the next line shows the latest `reason`."""
@@ -590,19 +579,8 @@ class Links(Protocol):
 class FaultyLinks:
     """Network partitions for tests (``zraft cluster partition``), as one node applies them.
 
-    Both ends of a cut link drop messages, so the link stays cut if one of them restarts. This works only if
-    `cluster.faults` is enabled.
-
-    Parameters
-    ----------
-    faults
-        The option `cluster.faults`.
-    links
-        The connections.
-    publisher
-        Publishes an event for each change.
-    log
-        Called with the text of a log line.
+    Both ends of a cut link drop messages, so the link stays cut if one of them restarts. This works only if `faults`,
+    the option `cluster.faults`, is enabled.
     """
 
     def __init__(self, faults: str | None, links: Links, publisher: Publisher, log: Callable[[str], None]) -> None:

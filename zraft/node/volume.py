@@ -2,12 +2,13 @@
 
 Each directory is named after its node, and has three files beside the log:
 
-- ``identity.json``: the `Identity`. A directory without it is never taken, so no id outlives what was promised under it.
+- ``identity.json``: the `Identity`. A directory without it is never taken, so no id outlives what was promised
+  under it.
 - ``replica.lock``: locked as long as the process runs.
 - ``voted``: touched every second while the node is a voter and has a leader.
 
-A replica takes the free directory that has voted last. So if fewer replicas come back than there are directories, they are
-the voters of the last membership, and not nodes that were removed or never added.
+A replica takes the free directory that has voted last. So if fewer replicas come back than there are directories, they
+are the voters of the last membership, and not nodes that were removed or never added.
 """
 
 import secrets
@@ -31,7 +32,7 @@ from zraft.storage.segments import IDENTITY_NAME, REPLICA_LOCK_NAME
 
 VOTED_NAME = "voted"
 _LOST_AND_FOUND = "lost+found"
-"""A new file system has that directory, and only root may read it."""
+"""A directory to ignore: a new file system has it, and only root may read it."""
 
 
 class ReplicaDirectory:
@@ -41,9 +42,9 @@ class ReplicaDirectory:
         self.path = path
         self.lock = lock
         self.identity = identity
-        """As it is on disk."""
+        """The node's id and cluster, as stored on disk."""
         self.note = ""
-        """What the log should say of how it was chosen."""
+        """A warning to log about how this directory was chosen; empty if there is none."""
         self._toucher: threading.Thread | None = None
 
     def store(self, identity: Identity) -> None:
@@ -102,7 +103,8 @@ def restoring(config: Config, volume: Path) -> Iterator[Config]:
     with as_storage_error("use", str(volume)):
         if volume.exists() and {path.name for path in volume.iterdir()} - {_LOST_AND_FOUND}:
             raise ConfigError(
-                f"{volume}: is not empty; stop all replicas and move its content away, or name another directory (--dir)"
+                f"{volume}: is not empty;"
+                " stop all replicas and move its content away, or name another directory (--dir)"
             )
     cluster = config.cluster.id.lower() if config.cluster.id else secrets.token_hex(8)
     nodes = tuple(node_of(config, _new_id()) for _ in range(config.discovery.expect))
@@ -113,7 +115,7 @@ def restoring(config: Config, volume: Path) -> Iterator[Config]:
 
 
 def _directories(volume: Path) -> list[Path]:
-    """Return the directories of replicas. Refuse other data, beside which an empty cluster might be founded."""
+    """Return the directories of replicas. Refuse other data, beside which an empty cluster might be bootstrapped."""
     found = []
     for path in volume.iterdir():
         if is_set_aside(path) or path.name == _LOST_AND_FOUND:
@@ -123,14 +125,17 @@ def _directories(volume: Path) -> list[Path]:
             found.append(path)
         elif is_data:
             raise StorageError(
-                f"{path}: has a log but no {IDENTITY_NAME}, so it is not the directory of a replica; put that file back, move"
-                " the directory away, or configure another storage.directory"
+                f"{path}: has a log but no {IDENTITY_NAME}, so it is not the directory of a replica; put that file"
+                " back, move the directory away, or configure another storage.directory"
             )
     return found
 
 
 def _rank(path: Path) -> tuple[float, str]:
-    """Among those that have never voted the lowest id comes first: if there is a proposal, the others wait for that node."""
+    """Return the sort key of a directory: the most recent voter first, then the lowest id.
+
+    If there is a bootstrap proposal, the others wait for the node with the lowest id.
+    """
     try:
         return -(path / VOTED_NAME).stat().st_mtime, path.name
     except FileNotFoundError:
@@ -152,7 +157,7 @@ def _new_id() -> str:
 
 
 def _succeed(lost: ReplicaDirectory) -> ReplicaDirectory:
-    """Replace a node whose log is lost by a new one, which joins the same cluster. The old one has forgotten its votes."""
+    """Replace a node that has lost its log, and so its votes, by a new node that joins the same cluster."""
     new = _create(lost.path.parent, lost.identity.cluster)
     new.note = f"the log of {lost.identity.node} is lost; its directory is {set_aside(lost.path)} now"
     return new
@@ -170,6 +175,7 @@ def _read(path: Path) -> Identity:
         raise StorageError(f"{path / IDENTITY_NAME}: damaged: {error}; {fix}") from error
     if identity.node != path.name:
         raise StorageError(
-            f"{path}: holds the node {identity.node}; give it that name, or move it out of {path.parent} if it is a copy"
+            f"{path}: holds the node {identity.node};"
+            f" give it that name, or move it out of {path.parent} if it is a copy"
         )
     return identity

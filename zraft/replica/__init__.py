@@ -7,12 +7,14 @@ virtual ones.
 Read in this order:
 
 1. `environment`: the interfaces to the outside.
-2. `replica`: one turn of a node, and the only function that carries out a `Ready` of the core; `budget`: how long it works.
+2. `replica`: one turn of a node, and the only function that carries out a `Ready` of the core; `budget`: how long
+   it works.
 3. `pending`: client requests until they are answered. `members` answers those about the membership, `backup` those for
    backups.
-4. `compaction`: when to take a snapshot, and how snapshots move; `loglimit`: what follows if a machine cannot write one.
-5. `leadertasks`: what a leader proposes without a client request; `autopilot`: members that join and leave by themselves.
-   `featurelevel`, `rollout` and `handover`: upgrades of zraft, and changes of a class.
+4. `compaction`: when to take a snapshot, and how snapshots move; `loglimit`: what follows if a machine cannot
+   write one.
+5. `leadertasks`: what a leader proposes without a client request; `autopilot`: members that join and leave by
+   themselves. `featurelevel`, `rollout` and `handover`: upgrades of zraft, and changes of a class.
 6. `scriptlease`: which node may run the `leader` script.
 7. `addressee`: which messages are meant for this node; `addresses` and `moves`: which process counts as a member.
 8. `divergence`: whether this node has the state of the others; `usage` says which state machines to compare.

@@ -1,10 +1,11 @@
-"""Decides whom a node lets in, and checks each request of a key against `zraft.machines.keys.rights`.
+"""Decides which client keys may connect, and checks each request against `zraft.machines.keys.rights`.
 
-The secret of the nodes never comes here. libzmq asks about a key only when it connects, so the key is looked up again for each
-request, and again before a read is answered. A node learns of a revocation as of any other entry: not while it is cut off.
+Connections with the cluster secret are not checked here. libzmq asks about a key only when it connects, so the key is
+looked up again for each request, and again before a read is answered. A node learns of a revocation as of any other
+entry: not while it is cut off.
 
-A key that a node does not know may just have been created. So a follower calls it unknown only after a linearizable read that began
-when it had seen the key. Until then it cannot decide, and the client connects again.
+A key that a node does not know may just have been created. So a follower calls it unknown only after a linearizable
+read that began when it had seen the key. Until then it cannot decide, and the client connects again.
 """
 
 from collections.abc import Callable
@@ -37,13 +38,13 @@ from zraft.wire.requests import (
 )
 
 CONTEXTS = range(1 << 47, 1 << 48)
-"""Of the reads started here."""
+"""The contexts of the ReadIndex requests that this module starts."""
 CONFIRMED_MS = 3_000
-"""How long a read shows that a key is unknown. A client that was turned away comes again within a second."""
+"""How long a confirmed read proves that a key is unknown. A rejected client reconnects within a second."""
 DOUBTED_MAX = 4_096
 _NAMED = msgspec.msgpack.encode(MACHINE)
 _HEAD_BYTES = 1 + 9 + 9 + len(_NAMED)
-"""The name of this machine lies within so many bytes of a batch."""
+"""The name of the state machine for access keys lies within this many bytes of the start of a batch."""
 _DENIED = bytes([Answer.DENIED])
 
 
@@ -51,23 +52,14 @@ _decode_head = msgspec.msgpack.Decoder(BatchHead).decode
 
 
 class Access:
-    """The access to one node.
-
-    Parameters
-    ----------
-    raft, machines
-        The Raft core of the node, and the replicated state.
-    network
-        Sends the refusals.
-    wall_ms
-        The wall clock. Tokens expire by that of the leader.
+    """Authorizes the connections and requests of clients at one node. Tokens expire by the leader's wall clock.
 
     Attributes
     ----------
     on_refusal : callable
         Called with the reason of each refusal, for the log.
     drop_subscribers : callable
-        Called when a key is gone that may have subscribed to events.
+        Called when a key that may have subscribed to events is revoked.
     """
 
     def __init__(self, raft: Raft, machines: Machines, network: Network, wall_ms: Callable[[], int]) -> None:
@@ -124,7 +116,7 @@ class Access:
         return began >= max(seen_at, now - CONFIRMED_MS) and raft.log.last_applied >= index
 
     def confirmed(self, reads: list[ReadReady]) -> list[ReadReady]:
-        """Handle the reads started here; return the others."""
+        """Record the confirmed reads that check for unknown keys; return the reads of other modules."""
         context, asked_at = self._asked
         if context == CONTEXTS.start:
             return reads
@@ -134,7 +126,7 @@ class Access:
         return [read for read in reads if read.context not in CONTEXTS]
 
     def keys_changed(self) -> None:
-        """Disconnect the subscribers if the key of one is gone. The others connect again by themselves."""
+        """Disconnect all event subscribers if any of their keys is revoked. Those with valid keys reconnect."""
         if any(map(self._machines.keys.is_revoked, self._subscribers)):
             self._subscribers.clear()
             self.drop_subscribers()
@@ -145,7 +137,7 @@ class Access:
     # -- requests ------------------------------------------------------------------------------------------------------
 
     def check(self, client: bytes, public: str, request: Any, batch: bytes | None) -> Key | None:
-        """Return the key of a request that may be carried out. Refuse any other one, and return None."""
+        """Authorize a request and return its key; if it is not allowed, send a refusal and return None."""
         key = self._machines.keys.by_public.get(public)
         if key is None or self._has_expired(key):
             self._deny(client, request.id, REVOKED)
@@ -153,7 +145,7 @@ class Access:
         reason, session = rights.REQUESTS.get(type(request), rights.UNLISTED).refusal(key), 0
         if not reason:
             reason, session = _judge(request, batch, key)
-        if not reason and session > self._machines.index:  # It may be opened by then, and by anybody.
+        if not reason and session > self._machines.index:  # Any key may have opened the session by then.
             why = f"this node does not know session {session} yet"
             self._network.reply(client, Reply(request.id, Outcome.REFUSED, None, self._raft.leader_hint, why))
             return None
@@ -164,7 +156,7 @@ class Access:
         return None if reason else key
 
     def note(self, result: Result) -> None:
-        """Log what the replicated state has refused to a key."""
+        """Log a denial of access, if the answers in `result` contain any."""
         answers = result.value if isinstance(result.value, list) else []
         if max(answers, default=b"") >= _DENIED and (denials := [each for each in answers if each[:1] == _DENIED]):
             self.on_refusal(max(denials)[1:].decode(errors="replace"))
@@ -185,7 +177,7 @@ def sees_private_status(key: Key | None) -> bool:
 
 
 def _judge(request: Any, batch: bytes | None, key: Key) -> tuple[str, int]:
-    """Return why a key may not send this very request, of a kind that it may send; and the session that it uses, or 0."""
+    """Check a request's content against the key's rights; return the refusal or "", and its session or 0."""
     match request:
         case Commands():
             try:

@@ -1,8 +1,8 @@
-"""Keeps out what is meant for another node, and tells people about it.
+"""Drops messages that are addressed to another node, and warns of them.
 
-Raft assumes that a message reaches the node to which it was sent, or none. A vote does not say for whom it is: a candidate
-that gets another one's vote counts it, and may lead without an acknowledged entry. So each connection names its addressee
-(`zraft.wire.addressing`), and every message passes here first.
+Raft assumes that a message reaches the node to which it was sent, or none. A vote does not say for whom it is: a
+candidate that gets another one's vote counts it, and may lead without an acknowledged entry. So each connection names
+its addressee (`zraft.wire.addressing`), and every message passes here first.
 """
 
 from collections.abc import Callable
@@ -14,43 +14,36 @@ from zraft.raft.types import NodeId
 from zraft.text import one_line
 
 LASTING_MS = 10_000.0
-"""How long a warning stands after the last such message, and how often it is logged."""
+"""How long a warning lasts after the last misaddressed message, and how often it is logged."""
 WARNINGS_MAX = 16
 """How many warnings there are at a time. Strangers can name any number of addressees."""
 _NAME_MAX = 64
 
 
 class _Mistake(msgspec.Struct):
-    """Messages for one other node."""
+    """Tracks the misaddressed messages that were meant for one other node."""
 
     sender: str
-    """Of the last one."""
+    """The sender of the last misaddressed message."""
     last_at: float
     logged_at: float = -inf
 
 
 class Addressee:
-    """Decides whether a message is meant for this node.
-
-    Parameters
-    ----------
-    me
-        This node.
-    now_ms
-        The clock.
-    warn
-        Called with a line for the node's log.
-    """
+    """Decides whether a message is addressed to this node, and warns of those that are not."""
 
     def __init__(self, me: NodeId, now_ms: Callable[[], float], warn: Callable[[str], None]) -> None:
         self._me = me
         self._now_ms = now_ms
         self._warn = warn
         self._mistakes: dict[tuple[NodeId, bool], _Mistake] = {}
-        """By addressee, and by whether the messages are those of clients."""
+        """The recent misaddressed traffic, by addressee and by whether clients sent it."""
 
     def accepts(self, addressee: NodeId | None, sender: str, *, is_client: bool = False) -> bool:
-        """Return whether a message counts here. Older versions name no addressee, nor do clients for which any node will do."""
+        """Return whether a message is addressed to this node or to none; otherwise record a warning.
+
+        Older versions name no addressee, nor do clients for which any node will do.
+        """
         if addressee is None or addressee == self._me:
             return True
         now, key = self._forget_old(), (addressee[:_NAME_MAX], is_client)
@@ -63,7 +56,7 @@ class Addressee:
         return False
 
     def mistaken_for(self) -> list[NodeId]:
-        """Return the nodes for which other nodes have taken this one lately."""
+        """Return the nodes whose peer messages have recently arrived here by mistake."""
         self._forget_old()
         return sorted(one_line(addressee) for addressee, is_client in self._mistakes if not is_client)
 
@@ -78,7 +71,7 @@ class Addressee:
         return [self._text(*key) for key in sorted(known)]
 
     def _forget_old(self) -> float:
-        """Forget the mistakes that have ended, and return the time."""
+        """Drop the expired records of misaddressed messages, and return the current time."""
         now = self._now_ms()
         self._mistakes = {key: each for key, each in self._mistakes.items() if now < each.last_at + LASTING_MS}
         return now
@@ -86,6 +79,6 @@ class Addressee:
     def _text(self, addressee: NodeId, is_client: bool) -> str:
         sender = "a client" if is_client else self._mistakes[addressee, is_client].sender
         return one_line(
-            f"messages for {addressee} arrive here, and are dropped: {sender} has an address for {addressee} that leads to"
-            f" {self._me}; nodes may have swapped addresses, or a name server or a configuration is outdated"
+            f"messages for {addressee} arrive here, and are dropped: {sender} has an address for {addressee} that"
+            f" leads to {self._me}; nodes may have swapped addresses, or a name server or a configuration is outdated"
         )

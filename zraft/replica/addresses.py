@@ -1,4 +1,4 @@
-"""Where each member is. The log knows; the configuration and the operator can overrule it."""
+"""Finds each member's endpoints: from the log, unless the configuration or the operator overrides them."""
 
 from collections.abc import Callable, Collection, Mapping
 
@@ -10,9 +10,9 @@ from zraft.raft.types import Endpoints, Membership, NodeId, Order
 
 
 class Addresses:
-    """Endpoints of the nodes.
+    """Finds the endpoints of each node, from the log, the configuration and the operator's moves.
 
-    The first of these that applies counts:
+    The first source that applies wins:
 
     1. `ahead`: where a newer log than this node's has the member.
     2. `orders`: what ``zraft member move`` was told on this host.
@@ -45,7 +45,7 @@ class Addresses:
         self._recorded = dict(recorded or {})
         self.ahead: Mapping[NodeId, Endpoints] = {}
         self.orders: Mapping[NodeId, Order] = {}
-        """These two are replaced, and never changed."""
+        """The moves ordered by ``zraft member move``. Like `ahead`, the mapping is replaced, never mutated."""
 
     def of(self, membership: Membership) -> dict[NodeId, Endpoints]:
         """Return the endpoints of all members, or of all configured nodes while there are no members.
@@ -56,15 +56,15 @@ class Addresses:
         return {node: at for node, at in found.items() if at is not None}
 
     def shown(self, membership: Membership) -> dict[NodeId, Endpoints]:
-        """Return the same for clients and people."""
+        """Return the members' endpoints as clients and operators should see them."""
         return self.of(membership)
 
     def logged(self, membership: Membership) -> dict[NodeId, Endpoints]:
-        """Return the same, but as the log has them where it does."""
+        """Return the members' endpoints, preferring those in the log to any override."""
         return {node: membership.endpoints.get(node, at) for node, at in self.of(membership).items()}
 
     def former(self, membership: Membership) -> dict[NodeId, tuple[Endpoints, ...]]:
-        """Return the endpoints that members have left. A copy may still answer there."""
+        """Return the previous endpoints of members that have moved. A clone may still answer there."""
         return {node: move.former for node, move in (membership.moves or {}).items() if move.to is None}
 
     def http_of(self, node: NodeId, membership: Membership) -> str | None:
@@ -95,16 +95,9 @@ class Addresses:
 
 
 class FoundAddresses(Addresses):
-    """Endpoints of nodes that are found by a name. They follow from the id, whatever the membership says.
+    """Endpoints of nodes under DNS discovery. They follow from the node id, whatever the membership says.
 
-    Parameters
-    ----------
-    listed
-        The nodes of the configuration.
-    endpoints_of
-        Returns the endpoints of a node.
-    present
-        Returns an endpoint with the address that it has now.
+    `present` resolves an endpoint to its current address.
     """
 
     def __init__(
@@ -117,7 +110,7 @@ class FoundAddresses(Addresses):
         self._endpoints_of, self._present = endpoints_of, present
 
     def shown(self, membership: Membership) -> dict[NodeId, Endpoints]:
-        """Return where the members are now."""
+        """Return the members' endpoints, resolved to their current addresses."""
         found = self.of(membership).items()
         return {node: Endpoints(*map(self._present, msgspec.structs.astuple(at))) for node, at in found}
 

@@ -1,11 +1,11 @@
-"""Lets the nodes that answer at the name of the cluster join, and removes members that are gone.
+"""Adds the nodes that answer at the cluster's DNS name to the membership, and removes members that are gone.
 
-The name gives hints, never a quorum: each decision is an ordinary change of the membership, which the core may refuse.
-A wrong hint costs little, since a node that was removed here joins again when it answers.
+DNS only suggests changes, and never defines a quorum: each decision is an ordinary membership change, which the core
+may refuse. A wrong answer costs little, since a node that was removed here joins again when it answers.
 
 A member is *gone* if it is silent, and the address at which it answered last is missing from the name or answers with
-another id. Only a look-up that has succeeded and includes the leader can show that. If the name server gives partial
-answers, a survey has the addresses of all recent ones (`discovery.answers`).
+another id. Only a lookup that has succeeded and includes the leader can show that. If the name server gives partial
+answers, a lookup has the addresses of all recent answers (`discovery.answers`).
 """
 
 from collections.abc import Callable, Iterable
@@ -21,38 +21,28 @@ from zraft.raft.types import Endpoints, NodeId
 from zraft.wire.requests import MEMBERS_MAX
 
 LOOK_EVERY_MS = 100
-"""How often to ask for a newer survey."""
+"""How often to poll for a newer DNS lookup."""
 STALE_MS = 10_000
-"""After how long without a newer one the last survey counts as failed."""
+"""The age at which the newest DNS lookup counts as failed."""
 
 
 class Discovery(msgspec.Struct, frozen=True):
-    """What a node knows of a cluster that is found by a name."""
+    """The settings and callbacks of a node whose cluster uses DNS discovery."""
 
     cluster_id: int
     expect: int
-    """No voter is removed if fewer would remain."""
+    """The expected number of voters. No voter is removed if fewer would remain."""
     remove_after_ms: int
     """How long a member is gone before it is removed, if no newcomer replaces it."""
     manual: bool
     """Whether newcomers stay learners until a request promotes them."""
     lookup: Callable[[], Lookup | None]
-    """Returns the newest survey, without blocking."""
+    """Returns the newest DNS lookup, without blocking."""
     endpoints_of: Callable[[NodeId], Endpoints]
 
 
 class Pilot:
-    """Follows the surveys; as leader, begins at most one change of the membership for each.
-
-    Parameters
-    ----------
-    raft
-        The Raft core of the node.
-    discovery
-        The settings, and the source of surveys.
-    log
-        Called with level and line, for the node's log.
-    """
+    """Keeps the membership in step with DNS: as leader, starts at most one membership change per lookup."""
 
     def __init__(self, raft: Raft, discovery: Discovery, log: Callable[[str, str], None]) -> None:
         self._raft = raft
@@ -60,22 +50,22 @@ class Pilot:
         self._log = log
         self.look_at = -inf
         self._number: int | None = None
-        """That of the last survey."""
+        """The number of the last lookup that was handled."""
         self._looked_up_at = -inf
-        """When it came."""
+        """When the last new lookup arrived."""
         self._addresses: dict[NodeId, set[str]] = {}
         """Where each member answered last, without the addresses that have answered with another id since."""
         self._voters_then: dict[NodeId, int] = {}
-        """How many voters there were when each member answered last. More than that have taken its place."""
+        """The voter count when each member last answered. A higher count means that it has been replaced."""
         self._leader: Leader | None = None
-        """This node's role at the last survey, if it led."""
+        """This node's leader role at the last poll; None if it did not lead."""
         self._gone_since: dict[NodeId, float] = {}
-        """The members that are gone, the longest first."""
+        """Since when each gone member has been gone, the earliest first."""
         self._is_barred = False
         """Whether the leader keeps this node out, as last logged."""
 
     def turn(self, now: float) -> None:
-        """Act on the newest survey, if it is new."""
+        """Handle a new DNS lookup, if there is one; as leader, add or remove members accordingly."""
         if now < self.look_at:
             return
         self.look_at = now + LOOK_EVERY_MS
@@ -123,7 +113,7 @@ class Pilot:
     # -- who is gone ---------------------------------------------------------------------------------------------------
 
     def _doubt(self) -> None:
-        """Count no member as gone, so that its time starts again."""
+        """Forget which members are gone, which restarts their removal timers."""
         self._gone_since = {}
         if self._leader is not None:
             self._leader.reconfiguration.replaceable = ()
@@ -174,7 +164,7 @@ class Pilot:
     # -- changes -------------------------------------------------------------------------------------------------------
 
     def _change(self, leader: Leader, sightings: list[Sighting], now: float) -> None:
-        """Begin the first change that is due, and that the core accepts. The next survey tries the others."""
+        """Start the first due membership change that the core accepts. The others wait for the next lookup."""
         ours = sorted({each.node for each in sightings if each.cluster_id == self._discovery.cluster_id})
         for change, sentence in (*self._renewals(leader, ours), *self._removals(now), *self._joinings(ours)):
             try:

@@ -1,9 +1,9 @@
 """Backups: the whole replicated state at one moment, sent to a client in pieces. Used by ``zraft snapshot save``.
 
 The moment is that of a linearizable read, so a backup contains every write acknowledged before the request (thesis
-§6.4). An `Export` makes the pieces outside the event loop, and needs no disk space. A request for a piece that is not ready
-is refused with `IN_PROGRESS`, and the client asks again. A backup does not use the snapshots of log compaction, because a
-newer snapshot replaces them before a slow client has read them.
+§6.4). An `Export` makes the pieces outside the event loop, and needs no disk space. A request for a piece that is not
+ready is refused with `IN_PROGRESS`, and the client asks again. A backup does not use the snapshots of log compaction,
+because a newer snapshot replaces them before a slow client has read them.
 
 A stale backup needs no leader: it has what this node knows to be committed.
 
@@ -32,7 +32,7 @@ BACKUPS_MAX = 4
 IDLE_MS_MAX = 30_000
 """How long a backup is kept while its client requests nothing."""
 CONTEXTS_FROM = 1 << 48
-"""Lowest context of the reads started here; all other contexts are lower."""
+"""The lowest ReadIndex context of backups; the contexts of all other reads are lower."""
 
 
 class _Waiting(msgspec.Struct, frozen=True):
@@ -83,20 +83,9 @@ class _Backup:
 
 
 class Backups:
-    """The backups of one node.
+    """Serves the backup requests of one node, piece by piece.
 
-    Parameters
-    ----------
-    raft
-        The Raft core of the node.
-    machines
-        The replicated state.
-    network
-        Sends the replies.
-    export
-        Makes the pieces.
-    split_brain
-        Returns the warning that another generation serves too; empty if none does.
+    `split_brain` returns the warning that another generation serves too; empty if none does.
     """
 
     def __init__(
@@ -107,7 +96,7 @@ class Backups:
         self._machines = machines
         self._network = network
         self._backups: dict[int, _Backup] = {}
-        """By number, which the client has chosen."""
+        """The backups in progress, by the number that the client has chosen."""
         self._waiting: dict[int, _Waiting] = {}
         """By context: clients whose read is not confirmed yet."""
         self._confirmed: list[tuple[Index, _Waiting]] = []
@@ -120,7 +109,7 @@ class Backups:
         return len(self._waiting) + len(self._confirmed)
 
     def request(self, client: bytes, wanted: BackupRequest, now: float, key: Key | None = None) -> None:
-        """Handle a request for a piece."""
+        """Send the requested piece of a backup, or start the backup if it is new."""
         backup = self._backups.get(wanted.copy)
         if backup is not None:
             backup.requested_at = now
@@ -163,7 +152,7 @@ class Backups:
             self._refuse(client, wanted, Outcome.REFUSED, why)
 
     def confirmed(self, reads: list[ReadReady]) -> list[ReadReady]:
-        """Handle the reads started here; return the others."""
+        """Queue the backups whose ReadIndex is now confirmed; return the reads of other modules."""
         for read in reads:
             if read.context >= CONTEXTS_FROM:
                 self._confirmed.append((read.index, self._waiting.pop(read.context)))
@@ -186,7 +175,7 @@ class Backups:
 
     @property
     def can_start(self) -> bool:
-        """Whether the read of a backup is applied."""
+        """Whether a waiting backup can start, because its read index is applied."""
         return bool(self._confirmed) and self._confirmed[0][0] <= self._raft.log.last_applied
 
     def start(self, now: float) -> None:
@@ -234,7 +223,7 @@ class Backups:
         return f"this is the own state of {node}: other nodes may have newer writes{rest}"
 
     def _send_next(self, client: bytes, wanted: BackupRequest, backup: _Backup) -> None:
-        """Send the newest piece again, or the next one."""
+        """Send the next piece of a backup, or repeat the last piece if the client asks for it again."""
         if wanted.offset == backup.offset + len(backup.piece) and not backup.is_last:
             try:
                 is_ready = backup.advance()
@@ -242,7 +231,7 @@ class Backups:
                 self._drop(wanted.copy)
                 self._fail(client, wanted, error)
                 return
-            if not is_ready:  # The reply names no leader: a client would turn to that, which has no such backup.
+            if not is_ready:  # The reply names no leader: the client would go there, and not find its backup.
                 self._network.reply(
                     client, Reply(wanted.id, Outcome.REFUSED, IN_PROGRESS, None, "is making the backup")
                 )

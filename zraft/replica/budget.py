@@ -1,8 +1,9 @@
-"""The budget of a turn: how long a node works on the replicated state before it looks after heartbeats and messages again.
+"""Limits how long one turn of the event loop works on the replicated state, so that heartbeats are not delayed.
 
-Applying entries, answering reads, serving watches and starting a snapshot all need the state for themselves. So they are jobs
-that take turns, each to the end of an entry or a request. A job that has not ended when the budget is spent pauses where it is
-(`zraft.machines.work`), and goes on in the next turn. No other job runs before that, so none sees half an entry.
+Applying entries, answering reads, serving watches and starting a snapshot all need exclusive access to the state. So
+they are jobs that run round-robin, each to the end of an entry or a request. A job that has not ended when the budget
+is spent pauses where it is (`zraft.machines.work`), and resumes in the next turn. No other job runs before that, so
+none sees half an entry.
 """
 
 from collections.abc import Callable, Sequence
@@ -10,18 +11,18 @@ from collections.abc import Callable, Sequence
 from zraft.machines.work import Work
 
 BUDGET_MS = 20
-"""How long one turn works. A job also gets so long before the next one has its turn."""
+"""The time budget of one turn of the event loop, and the time slice of each job."""
 
 IsLate = Callable[[], bool]
-"""Says whether a budget is spent."""
+"""A function that returns whether a time budget is spent."""
 Budget = Callable[[], IsLate]
-"""Begins a budget."""
+"""A function that starts a time budget, and returns its `IsLate` check."""
 Job = Callable[[IsLate], Work[None]]
-"""Does some of what is ready: at least one piece, and no further one once it is late."""
+"""A generator function that does pending work: at least one item, and no more once its budget is spent."""
 
 
 def by_clock(now_ms: Callable[[], float]) -> Budget:
-    """Return budgets of `BUDGET_MS` each."""
+    """Return a function that starts a time budget of `BUDGET_MS` on the given clock."""
 
     def begin() -> IsLate:
         until = now_ms() + BUDGET_MS
@@ -31,24 +32,19 @@ def by_clock(now_ms: Callable[[], float]) -> Budget:
 
 
 class Worker:
-    """Runs jobs in rounds.
+    """Runs jobs round-robin, each within a time budget.
 
-    Parameters
-    ----------
-    budget
-        Begins the budget of each job.
-    jobs
-        In the order of a round: whether a job has anything to do, and the job.
+    `jobs` has pairs of a function that says whether the job has work, and the job.
     """
 
     def __init__(self, budget: Budget, jobs: Sequence[tuple[Callable[[], object], Job]]) -> None:
         self._budget = budget
         self._jobs = jobs
         self._rounds: Work[None] | None = None
-        """Where it has paused."""
+        """The paused generator that runs the jobs; None if no work is paused."""
 
     def run(self, is_late: IsLate) -> bool:
-        """Work until no job is ready, or until it is late; return whether work may be left."""
+        """Run jobs until none is ready or the time budget is spent; return whether work may be left."""
         work, self._rounds = self._rounds, None
         if work is None:
             if (first := self._next_ready(0)) is None:
@@ -67,7 +63,7 @@ class Worker:
             self._rounds = None
 
     def _run_rounds(self, place: int | None) -> Work[None]:
-        """Give each job that is ready its turn, from the one at `place` on, until none is."""
+        """Run the ready jobs round-robin, starting at index `place`, until none is ready."""
         while place is not None:
             _, job = self._jobs[place]
             yield from job(self._budget())
@@ -75,7 +71,7 @@ class Worker:
             place = self._next_ready(place + 1)
 
     def _next_ready(self, first: int) -> int | None:
-        """Return the place of the next job that is ready, in one round from `first` on."""
+        """Return the index of the next ready job, searching cyclically from `first`; None if no job is ready."""
         count = len(self._jobs)
         for place in range(first, first + count):
             is_ready, _ = self._jobs[place % count]

@@ -1,8 +1,9 @@
-"""A follower polls its leader for the commit index, while clients watch it and its last entries are not known to be committed.
+"""Lets a follower with waiting watches poll its leader for the commit index.
 
-A leader tells its commit index with its next entries, or with its next heartbeat. So after the last write, a watch at a follower
-would wait for a heartbeat, and so would the next program in the line for a lock. Such a follower asks for a read index instead:
-the leader then starts a heartbeat round at once. Without watches, and while entries follow each other closely, this costs nothing.
+A leader sends its commit index with its next entries or heartbeat. So after the last write, a watch at a follower would
+wait for a heartbeat, and so would the next waiter for a lock. A follower whose last entries are not known to be
+committed asks for a read index instead: the leader then starts a heartbeat round at once. Without watches, and while
+entries follow each other closely, this costs nothing.
 """
 
 from math import inf
@@ -12,11 +13,11 @@ from zraft.raft.types import Index
 from zraft.replica.leadertasks import ROUND
 
 FIRST_WAIT_MS, BACKOFF_FACTOR = 2.0, 4
-"""How long to wait for news before the first poll. Each further wait is so many times as long, up to a heartbeat interval."""
+"""The delay before the first poll, and the backoff factor. Polling ends when the delay reaches a heartbeat interval."""
 
 
 class CommitPoll:
-    """Decides when one node polls."""
+    """Decides when a follower polls its leader for the commit index."""
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
@@ -27,7 +28,7 @@ class CommitPoll:
         """When to call `turn` next, if nothing happens before."""
 
     def turn(self, now: float, *, is_watched: bool) -> bool:
-        """Ask the leader if that is due; return whether the core has a message to send then."""
+        """Poll the leader for the commit index if that is due; return whether the core has a message to send."""
         raft = self._raft
         seen = raft.log.commit_index, raft.log.stable_index
         if not is_watched or raft.log.stable_index <= raft.log.commit_index or raft.leader == raft.id:

@@ -11,11 +11,11 @@ from zraft.raft.types import EntryId, Index
 from zraft.storage.writequeue import WriteQueue
 
 FLUSH_MS = 2_000.0
-"""How long a commit index waits for a write that takes it along. So a busy node never syncs for it."""
+"""How long a commit index waits to piggyback on a log write before it is flushed. A busy node never syncs for it."""
 
 
 class CommitRecord:
-    """The stored commit index of one node; `stored` is what the start has found, or 0."""
+    """Persists the commit index of one node; `stored` is the index found on disk at startup, or 0."""
 
     def __init__(self, raft: Raft, disk: WriteQueue, stored: Index) -> None:
         self._log, self._disk = raft.log, disk

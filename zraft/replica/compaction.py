@@ -1,20 +1,22 @@
 """Log compaction (paper §7): decides when to take a snapshot, and moves snapshots between disk, core and peers.
 
-A snapshot is due after a certain length of log, the period. The period is `snapshot_bytes`, raised in steps with the size
-of the newest snapshot: to three times that size while this takes little memory, and always to the size itself. So a small state
-keeps the log short, and a large state is not written too often. A short log of heavy requests would take as long to replay as it
-took to apply, so it also gets a snapshot.
+A snapshot is due after a certain length of log, the period. The period is `snapshot_bytes`, raised in steps with the
+size of the newest snapshot: to three times that size while this takes little memory, and always to the size itself. So
+a small state keeps the log short, and a large state is not written too often. A short log of heavy requests would take
+as long to replay as it took to apply, so it also gets a snapshot.
 
-The log is in memory, from the snapshot before the newest one on. If it grows by a whole period while a snapshot is being
-written, the node takes no more entries until that is done. So it has three periods at most, however slow its snapshots are.
+The log is in memory, from the snapshot before the newest one on. If it grows by a whole period while a snapshot is
+being written, the node takes no more entries until that is done. So it has three periods at most, however slow its
+snapshots are.
 
 A snapshot is written by a forked process. The fork stops the node while the system copies its page tables, and
 afterwards every page that the node changes must be copied. Clients hardly notice this on one node, since the others are
-a quorum. So the nodes take turns. The length of the log is part of the replicated state, hence equal on all nodes at
+a quorum. So snapshots are staggered. The length of the log is part of the replicated state, hence equal on all nodes at
 the same entry. Each node takes its snapshots at positions one period apart, and the positions of the members are spread
 evenly over the period. A node forks right after a heartbeat, so that no heartbeat waits for the fork.
 
-If a user's state machine fails to write its snapshot, the node keeps its log and tries again; `loglimit` bounds the log then.
+If a user's state machine fails to write its snapshot, the node keeps its log and tries again; `loglimit` bounds the
+log then.
 """
 
 import math
@@ -33,33 +35,25 @@ from zraft.storage.writequeue import Damaged, Draft, Fetched, Saved, Stored, Uns
 HEARTBEAT_MS = 250
 """How long a due snapshot waits for a heartbeat, sent or received. The only node of a cluster has none."""
 LARGE_PERIOD_BYTES = 64 << 20
-"""A period below this rises by half, and a larger one by an eighth. The log may always grow by half of this during a snapshot."""
+"""The period size below which periods grow by half, and above which by an eighth.
+
+The log may always grow by half of this while a snapshot is written.
+"""
 SIZES_PER_PERIOD, STRETCH_MAX = 3, 5
-"""A period should be so many times the size of a snapshot. To that end the shortest period is stretched up to five times."""
+"""The target ratio of log period to snapshot size, and the most that the shortest period is stretched to reach it."""
 EFFORT_MIN, BYTES_PER_EFFORT = 3_000_000, 16
 """A snapshot is due after so much `Machines.effort`, some seconds of work; for a large state, after more."""
 RETRY_MS = 5_000
 """Delay after a failed snapshot, if the node has no snapshot of the entries that its log no longer holds."""
 PAUSE_LOWER_MS, PAUSE_UPPER_MS, PAUSE_FACTOR = 1_000, 30_000, 2
-"""The pause after a machine has failed doubles between these bounds. It is also so many times as long as the attempt, at least."""
+"""The bounds of the exponential backoff after a state machine fails to write its snapshot.
+
+The pause is also at least `PAUSE_FACTOR` times as long as the failed attempt.
+"""
 
 
 class Compaction:
-    """The snapshots of one node.
-
-    Parameters
-    ----------
-    raft
-        The Raft core of the node.
-    machines
-        The replicated state, which is saved and restored.
-    disk, network, clock
-        Interfaces of the environment.
-    bytes_min
-        The shortest period.
-    log
-        Called with level and line, for the node's log.
-    """
+    """Schedules, sends and installs the snapshots of one node. `bytes_min` is the shortest period."""
 
     def __init__(
         self,
@@ -85,16 +79,16 @@ class Compaction:
         self._started_at = machines.log_bytes
         """`Machines.log_bytes` when the newest snapshot was started."""
         self._effort_at = machines.effort
-        """`Machines.effort` at that time."""
+        """`Machines.effort` when the newest snapshot was started."""
         self._due_at = self._next_mark()
         """`Machines.log_bytes` at which the next snapshot is due."""
         self._saving = False
         """Whether a snapshot is being written."""
         self._started_ms = 0.0
-        """When it was started."""
+        """When the newest snapshot was started."""
         self._pause_ms = PAUSE_LOWER_MS
         self.limit = LogLimit(machines)
-        """What follows if a machine fails to write its snapshot."""
+        """Bounds the log while a state machine fails to write its snapshot."""
         self.after_heartbeat = False
         """Set when a heartbeat is sent or received."""
         self.deadline = math.inf
@@ -103,7 +97,7 @@ class Compaction:
     def is_due(self) -> bool:
         """Return whether to start a snapshot now. Called between two entries, in every turn that gets there."""
         after_heartbeat, self.after_heartbeat = self.after_heartbeat, False
-        if self._machines.handover is not None:  # It is in no snapshot, so the one that is due must wait.
+        if self._machines.handover is not None:  # Snapshots do not store a handover, so they wait for its end.
             if self.deadline < math.inf:
                 self.deadline = self._clock.now_ms() + HEARTBEAT_MS
             return False
@@ -157,7 +151,7 @@ class Compaction:
         return period
 
     def _next_mark(self) -> int:
-        """Return the next position of this node after the start of the newest snapshot."""
+        """Return the `Machines.log_bytes` at which this node's next snapshot is due, staggered among the members."""
         period = self._period()
         members = self._raft.memberships.current.members
         place = members.index(self._raft.id) if self._raft.id in members else 0
@@ -165,7 +159,7 @@ class Compaction:
         return (self._started_at + ahead) // period * period + period - ahead
 
     def handle_disk_events(self) -> bool:
-        """Handle what the disk has finished; return whether there was anything."""
+        """Handle the results of snapshot reads and writes; return whether there were any."""
         event = None
         for event in self._disk.news():
             match event:
@@ -199,7 +193,7 @@ class Compaction:
         self._log("WARNING", self.limit.warning().extended(f"; trying again in {(self.deadline - now) / 1_000:.0f} s"))
 
     def _end_failures(self) -> None:
-        """Note that the snapshot which was started or installed last is on disk."""
+        """Lift the log limit and reset the backoff, now that a snapshot is on disk."""
         if self.limit.failure is not None:
             self._log("INFO", f"there is a snapshot of the state machine {self.limit.failure.machine} again")
         self.limit.saved(self._started_at)
@@ -212,7 +206,7 @@ class Compaction:
         if base.index and (newest is None or newest.last.index < base.index):
             self.deadline = self._clock.now_ms() + RETRY_MS
             then = f"there is none up to index {base.index}, so trying again in {RETRY_MS // 1_000} s"
-        elif self.limit.failure is not None:  # With a full log, none would become due.
+        elif self.limit.failure is not None:  # With a full log, no snapshot would become due.
             self.deadline = self._clock.now_ms() + PAUSE_UPPER_MS
             then = f"trying again in {PAUSE_UPPER_MS // 1_000} s"
         self._log("WARNING", f"snapshot failed: {reason}; {then}")
@@ -223,7 +217,7 @@ class Compaction:
 
     def _send_piece(self, target: NodeId, message: InstallSnapshot | None, term: int) -> None:
         if term != self._raft.term:
-            return  # The leadership that wanted it has ended.
+            return  # The term in which the piece was requested has ended.
         if message is None or not self._network.send(target, message):
             self._raft.unreachable(target)
 

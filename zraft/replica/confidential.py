@@ -1,18 +1,21 @@
 """Warnings and log lines that may show data of a user's machine, such as an argument, or the text of an exception.
 
-A key below the role ``read`` gets the status and the events of a node, but must not see that data. So such a text has a second,
-public form. The node's log file always has the first one.
+A key below the role ``read`` gets the status and the events of a node, but must not see that data. So such a text has a
+second, public form. The node's log file always has the first one.
 """
 
 from typing import Self
 
 
 class Confidential(str):
-    """A text that only those may see who may query the machines. Add to it with `extended`: other operations lose the public form."""
+    """A string that may contain user data, with a redacted form for keys that may not query the state machines.
+
+    Append to it with `extended`: other operations lose the public form.
+    """
 
     __slots__ = ("public",)
     public: str
-    """What all others see instead."""
+    """The redacted text, for keys that may not query the state machines."""
 
     def __new__(cls, text: str, public: str) -> Self:
         """Return `text` with its public form."""
@@ -21,7 +24,7 @@ class Confidential(str):
         return made
 
     def extended(self, end: str) -> "Confidential":
-        """Return both forms with a public text after them."""
+        """Return a copy with `end` appended to both the full and the public text."""
         return Confidential(self + end, self.public + end)
 
 
@@ -31,5 +34,5 @@ def confidential(text: str) -> Confidential:
 
 
 def shown(text: str, *, with_values: bool) -> str:
-    """Return a plain text: the whole one, or else its public form."""
+    """Return the full text if `with_values` is set, and otherwise its redacted form, as a plain `str`."""
     return text.public if isinstance(text, Confidential) and not with_values else str(text)

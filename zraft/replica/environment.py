@@ -44,7 +44,7 @@ class Network(Protocol):
         """Send `message` without blocking; return False if it was refused, or if earlier ones may be lost."""
 
     def send_to(self, address: str, target: NodeId, message: PeerMessage) -> bool:
-        """Do the same for a process at another address than the member has."""
+        """Send `message` to `address` instead of the member's known address; return False if it was not sent."""
 
     def set_generation(self, generation: Generation, *, has_served: bool) -> None:
         """Mark later messages to peers with this generation; with `has_served`, also the replies to clients."""
@@ -62,12 +62,7 @@ class Guard(Protocol):
     def renew(self, seq: int, deadline_ms: int | None, order: Iterable[NodeId], now_ms: float) -> None:
         """Extend the script lease of the `leader` run `seq` to `deadline_ms`; None means no deadline.
 
-        Parameters
-        ----------
-        order
-            The nodes that should campaign if this node dies, the preferred one first.
-        now_ms
-            The time of `Clock.now_ms`.
+        `order` has the nodes that should campaign if this node dies, the preferred one first.
         """
 
 
@@ -75,31 +70,31 @@ class Digester(Protocol):
     """Makes digests of the state without stopping the event loop."""
 
     def begin(self, at: Index, make: Callable[[], Digests]) -> None:
-        """Call `make` with the state as of this call, which is that after the entry `at`; cancel an earlier call."""
+        """Start computing digests by `make`, on the current state, which is at entry `at`. Cancel an earlier run."""
 
     def take(self) -> Digests | None:
-        """Return the result, or why there is none; None if it is not ready. It stays until `cancel`."""
+        """Return the digests or their failure; None if they are not ready. The result stays until `cancel`."""
 
     def cancel(self) -> None:
-        """End the work, if there is any."""
+        """Stop computing the digests, and discard any result."""
 
 
 class InstantDigester:
-    """A `Digester` for virtual time, in which computing takes none."""
+    """A `Digester` that computes synchronously, for simulations in virtual time."""
 
     def __init__(self) -> None:
         self._digests: Digests | None = None
 
     def begin(self, at: Index, make: Callable[[], Digests]) -> None:
-        """Call `make`."""
+        """Compute the digests at once by calling `make`."""
         self._digests = make()
 
     def take(self) -> Digests | None:
-        """Return its result."""
+        """Return the digests that `begin` has computed."""
         return self._digests
 
     def cancel(self) -> None:
-        """Forget it."""
+        """Discard the digests."""
         self._digests = None
 
 
@@ -112,15 +107,16 @@ class Export(Protocol):
         Raises
         ------
         StorageError
-            Making it has failed; `zraft.machines.user.chunks.SnapshotFailed` if that is the mistake of a user's machine.
+            Making it has failed; `zraft.machines.user.chunks.SnapshotFailed` if that is the mistake of a
+            user's machine.
         """
 
     def close(self) -> None:
-        """End the work, if there is any, and release what it holds."""
+        """Stop the export, and release its resources."""
 
 
 Exporter = Callable[[Callable[[], Iterable[bytes]]], Export]
-"""Begins an export of what a function returns, and calls that with the state as of this call. Only `Export.take` raises."""
+"""Starts an `Export` of the chunks that a function yields from the current state. Only `Export.take` raises."""
 
 
 def export_pieces(chunks: Iterable[bytes]) -> Iterator[bytes]:
@@ -157,7 +153,7 @@ class InstantExport:
 
 
 class Environment(msgspec.Struct, frozen=True):
-    """All interfaces as one value."""
+    """Bundles a replica's interfaces to the outside: clock, randomness, network, disk and guard."""
 
     clock: Clock
     random: Random
@@ -168,10 +164,10 @@ class Environment(msgspec.Struct, frozen=True):
     """A generator for secrets, which must be unpredictable."""
     digester: Digester = msgspec.field(default_factory=InstantDigester)
     budget: Budget | None = None
-    """Decides when work pauses, if the clock does not."""
+    """A custom time budget for work on the state; None to use the clock."""
     export: Exporter = InstantExport
     replay_digester: Digester = msgspec.field(default_factory=InstantDigester)
-    """For `zraft.replica.divergence.replaycheck`, which may run beside a comparison of states."""
+    """A second digester for the replay check, which may run at the same time as a comparison of states."""
 
 
 class Host(Protocol):
@@ -181,16 +177,16 @@ class Host(Protocol):
         """Return what a client must know of the cluster: its name, id, endpoints and limits."""
 
     def lookup(self) -> Lookup | None:
-        """Return who answers at the addresses of the cluster's name; None without discovery, and before the first look-up."""
+        """Return the newest lookup of the cluster's DNS name; None without discovery, or before the first lookup."""
 
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that concern the process."""
 
     def conflicts(self) -> list[str]:
-        """Return what is wrong about who is at which address, each with the fix."""
+        """Return the address conflicts, such as another cluster at a member's address, each with its fix."""
 
     def warnings(self) -> list[str]:
-        """Return the other problems of the process, one sentence each."""
+        """Return the problems of the process other than `conflicts`, one sentence each."""
 
     def unfit(self) -> str:
         """Return the reason why this node should not lead; empty if it may."""

@@ -1,14 +1,16 @@
-"""Counts the time of the store's leases on the leader, and ends those that are not kept alive.
+"""Tracks the TTLs of the store's leases on the leader, and revokes those that are not kept alive.
 
 The replicated state has the leases and their keys, but no clock. Only the leader knows when each lease was last kept
-alive. When one has run out, it proposes a command that removes its keys. From then on nothing saves the lease.
+alive. When a lease has expired, the leader proposes a command that removes its keys.
+From then on nothing saves the lease.
 
-A new leader does not know what its predecessor has heard. So it gives each lease its full time again: a change of leader
+A new leader does not know what its predecessor has heard. So it gives each lease its full TTL again: a change of leader
 can lengthen a lease, and never shortens it. A leader that was paused must not keep alive what its successor has ended.
 So a keep-alive counts only after a quorum has confirmed the leader, as for a read.
 
-The command names a lease by its number, and takes effect after all that is in the log already. If a client revokes the lease
-there, the number may belong to a new lease by then. So the leader leaves such a lease alone until that entry is applied.
+The command names a lease by its number, and takes effect after all that is in the log already. If a client revokes the
+lease there, the number may belong to a new lease by then. So the leader leaves such a lease alone
+until that entry is applied.
 """
 
 from collections import deque
@@ -35,49 +37,41 @@ from zraft.replica.budget import IsLate
 from zraft.wire.requests import Answer, Batch
 
 ENDED_MAX = 1_000
-"""How many leases one entry of the log ends. It stops sooner once they have `CHANGES_MAX` keys."""
+"""The most leases that one log entry revokes; fewer once they have `CHANGES_MAX` keys."""
 _REVOKE_BYTES_MAX = 32
-"""No encoding of a `Revoke` is longer."""
+"""The maximum size of an encoded `Revoke`."""
 _DUE = Struct("!dQ")
-"""A time and the number of a lease. Positive numbers sort as these bytes do."""
+"""Packs a due time and a lease number into a sort key. Positive numbers sort as their bytes do."""
 _encode = msgspec.msgpack.Encoder().encode
 _decode_batch = msgspec.msgpack.Decoder(Batch).decode
 Decoded = TypeVar("Decoded")
 
 
 class _Timer(msgspec.Struct):
-    """The time of one lease."""
+    """The expiry timer of one lease."""
 
     lease: Lease
-    """As it was granted; another lease may get the same number later."""
+    """The lease as it was granted; another lease may get the same number later."""
     ends_at: float
     due: bytes = b""
-    """Its key in `Expiry._due`."""
+    """The timer's key in `Expiry._due`."""
 
 
 class Expiry:
-    """The leases of the store, as their leader counts them.
-
-    Parameters
-    ----------
-    raft
-        The Raft core of the node.
-    machines
-        The replicated state.
-    """
+    """Keeps an expiry timer for each lease while this node leads, and answers keep-alives."""
 
     def __init__(self, raft: Raft, machines: Machines) -> None:
         self._raft = raft
         self._machines = machines
         self._term: Term = 0
-        """The term of all fields below; 0 while this node does not count."""
+        """The term to which the timers belong; 0 unless this node is an established leader."""
         self._timers: dict[int, _Timer] = {}
         self._due = SortedKeys()
-        """For each timer: when to look at it. Its lease may have been kept alive since."""
+        """The timers, sorted by when to check them next. A lease may have been kept alive since."""
         self._changed: deque[int] = deque()
         """Leases that have begun or ended, and whose timers may not show that yet."""
         self._proposed = 0
-        """The entry in the log that ends leases."""
+        """The index of the last proposed entry that revokes expired leases."""
         if machines.space is not None:
             machines.space.on_lease = self._note
 
@@ -88,11 +82,11 @@ class Expiry:
             return inf
         if self._changed or (self._term != self._raft.term and self._machines.leases):
             return 0.0
-        # While an end is in the log, there is nothing to do before it is applied.
+        # While a revocation is in the log, there is nothing to do before it is applied.
         return self._next() if self._timers and self._proposed <= self._raft.log.last_applied else inf
 
     def propose(self, now: float, is_late: IsLate) -> None:
-        """End the leases that have run out, if this node leads. Called in every turn."""
+        """Propose to revoke the expired leases, if this node leads. Called in every turn."""
         self.follow_term()
         while self._changed:
             for _ in range(min(SLICE_ITEMS, len(self._changed))):
@@ -133,14 +127,14 @@ class Expiry:
             self._changed.append(number)
 
     def follow_term(self) -> None:
-        """Forget all timers when this node no longer leads; as a new leader, begin to count all leases."""
+        """Drop all timers when this node no longer leads; as a new leader, restart the TTL of every lease."""
         term = self._raft.term if self._raft.is_established else 0
         if self._term != term:
             self._term, self._timers, self._due, self._proposed = term, {}, SortedKeys(), 0
             self._changed = deque(self._machines.leases if term else ())
 
     def _timer_of(self, number: int, now: float) -> _Timer | None:
-        """Return the timer of a lease, which begins now if there is none; drop that of a lease that has ended."""
+        """Return a lease's timer, starting it if needed. If the lease has ended, drop the timer and return None."""
         lease, timer = self._machines.leases.get(number), self._timers.get(number)
         if timer is not None and timer.lease is lease:
             return timer
@@ -163,7 +157,7 @@ class Expiry:
         return float(_DUE.unpack(next(self._due.since(b"")))[0])
 
     def _expired(self, now: float) -> list[int]:
-        """Return some leases that have run out."""
+        """Return the numbers of expired leases, at most as many as one entry may revoke."""
         found: list[int] = []
         keys = 0
         for at, number in map(_DUE.unpack, list(islice(self._due.since(b""), ENDED_MAX))):
@@ -201,7 +195,7 @@ def _revoked_by(entries: Iterable[Entry]) -> Iterator[int]:
 
 
 def _decoded(decode: Callable[[bytes], Decoded], data: bytes) -> Decoded | None:
-    """Return what the data means; None if it is invalid, and will be refused when it is applied."""
+    """Decode `data`; return None if it is invalid, and so will be refused when it is applied."""
     try:
         return decode(data)
     except (msgspec.MsgspecError, ValueError, RecursionError):

@@ -1,4 +1,7 @@
-"""Raises the feature level, and brings users' machines into force, once all members have them; see `zraft.machines.featurelevel`."""
+"""Raises the feature level, and enables the schemas of users' machines, once all members support them.
+
+See `zraft.machines.featurelevel`.
+"""
 
 from math import inf
 
@@ -30,42 +33,34 @@ _NEEDS = {
         (NOT_A_SIMPLE_NAME, featurelevel.TOPIC_TEXTS, "; other names need zraft 0.3"),
     )
 }
-"""The answers that a higher level may change: that level, and the words that say so."""
+"""Maps each refusal that a higher feature level may lift to that level, and to the explanation to append."""
 _INVALID, _SCHEMA_NOT_ENABLED = bytes([Answer.INVALID]), SCHEMA_NOT_ENABLED.encode()
 _NEEDS_LATER = {_INVALID + kv.UNKNOWN_COMMAND.encode(): (featurelevel.DEADLINES, ", or one that needs zraft 0.11")}
-"""The same above level 0."""
+"""Overrides of `_NEEDS` for a cluster above feature level 0."""
 START_MS = 5_000
 """How long the first commands of a user's machine wait for members that have not answered: these may be starting."""
 HEARTBEATS_AWAITED = 3
-"""How long those of a machine in force wait for that, if this leader has a newer class."""
+"""How many heartbeat intervals the commands of an enabled machine wait for silent members, if its class is newer."""
 
 
 class LevelRaiser:
-    """Proposes higher feature levels as leader, and explains what is refused until then.
-
-    Parameters
-    ----------
-    raft
-        The Raft core of the node.
-    machines
-        The replicated state, which has the level in force.
-    """
+    """Proposes higher feature levels as leader, and explains what is refused until then."""
 
     def __init__(self, raft: Raft, machines: Machines) -> None:
         self._raft = raft
         self._machines = machines
         self._proposed: EntryId | None = None
-        """The newest entry that this node has proposed to that end."""
+        """The newest entry that this node has proposed to raise the level or to enable schemas."""
         self._coming: Schemas = {}
-        """What that entry brings into force."""
+        """The schemas that the newest proposed entry enables."""
         self._term: Term = 0
         """The newest term in which this node led."""
         self._led_from = 0.0
-        """Since when."""
+        """When this node's newest leadership began."""
         self._ahead: set[str] = set()
-        """The users' machines of which this node has more than is in force."""
+        """The users' machines whose schema on this node has more than the enabled schema."""
         self.is_done = False
-        """Whether all that this node has is in force, so that there is nothing to propose."""
+        """Whether this node's feature level and schemas are all enabled, so that there is nothing to propose."""
         raft.machines, raft.lacks_any = machines.own.offered, lacks_any
         self.applied()
 
@@ -89,13 +84,13 @@ class LevelRaiser:
         return now - self._led_from
 
     def propose(self, now: float) -> None:
-        """Propose the newest level that all members know, and what they all have of users' machines, if this node leads."""
+        """Propose the highest feature level and the schemas that all members support, if this node leads."""
         raft, rollout = self._raft, self._rollout()
         self._led_for(now)
         if rollout is None or not raft.is_established or self._is_in_flight:
             return
         enabled, ripe = self._machines.feature_level, rollout.ripe()
-        # A machine that may have data must come into force with the level, or the next snapshot would leave it out.
+        # A machine that may have data must be enabled with the level, or the next snapshot would leave it out.
         is_whole = self._machines.own.ungated <= ripe.keys() or enabled >= featurelevel.OWN_MACHINES
         higher = range(FEATURE_LEVEL if is_whole else featurelevel.OWN_MACHINES - 1, enabled, -1)
         level = next((each for each in higher if not self._lagging(each)), enabled)
@@ -106,12 +101,15 @@ class LevelRaiser:
 
     @property
     def _is_in_flight(self) -> bool:
-        """Whether an entry of this term waits to be applied. One of an earlier term may have been overwritten."""
+        """Whether this term's proposal waits to be applied. That of an earlier term may have been overwritten."""
         id = self._proposed
         return id is not None and id.term == self._raft.term and id.index > self._raft.log.last_applied
 
     def applied(self) -> None:
-        """Note that more may be in force, by an entry or a snapshot. From then on nodes that lack it get no entries."""
+        """Pass the enabled level and schemas to the core, after an entry or a snapshot may have changed them.
+
+        From then on, nodes that lack them get no entries.
+        """
         level, own = self._machines.feature_level, self._machines.own
         self._raft.required_level, self._raft.required_machines = level, own.enabled
         self._ahead = {name for name, each in merged(own.enabled, own.offered).items() if each != own.enabled.get(name)}
@@ -141,7 +139,7 @@ class LevelRaiser:
             return Result(Outcome.INVALID, message=no_machine(machine))
         self.propose(now)
         if machine in self._coming and self._is_in_flight:
-            return None  # They follow that entry.
+            return None  # The commands follow the entry that enables the schema.
         if self._may_come(rollout, machine, now):
             return Result(Outcome.REFUSED, message=f"{AGREEING}: {rollout.reason(machine, THE_MACHINE)}")
         if self._machines.has_begun(machine) and (
@@ -151,14 +149,14 @@ class LevelRaiser:
         return Result(Outcome.INVALID, message=self._schema_not_enabled(machine, THE_MACHINE))
 
     def _may_come(self, rollout: Rollout, machine: str, now: float) -> bool:
-        """Return whether more of a machine may be in force in a moment, so that its calls should wait."""
+        """Return whether a newer schema of a machine may be enabled in a moment, so that its calls should wait."""
         if machine not in self._ahead:
             return False
         if not self._raft.is_established or self._is_in_flight:
             return True
         has_begun, interval_ms = self._machines.has_begun(machine), self._raft.settings.heartbeat_interval_ms
         if self._led_for(now) < START_MS and machine in rollout.ripe():
-            return True  # It is proposed in the next turn.
+            return True  # The schema is proposed in the next turn.
         is_early = self._led_for(now) < (HEARTBEATS_AWAITED * interval_ms if has_begun else START_MS)
         return is_early and bool(rollout.silent) and not rollout.without(machine)
 
@@ -171,7 +169,7 @@ class LevelRaiser:
         return f"{what}{NOT_ENABLED}: {reason}"
 
     def warnings(self, now: float) -> list[str]:
-        """Return what waits of the users' machines, and for which members; only a leader knows."""
+        """Return a warning for each schema that is not enabled, naming the members that lack it; leader only."""
         rollout = self._rollout()
         if rollout is None:
             return []
@@ -184,11 +182,10 @@ class LevelRaiser:
         ]
 
     def explained(self, result: Result, machine: str, now: float = inf) -> Result:
-        """Return the result for a client, with a reason for what the cluster does not know yet.
+        """Return `result` with an explanation added to each refusal of a feature that is not enabled yet.
 
-        If it may know it in a moment, a query is refused, so that the client asks again.
-
-        The replicated state cannot have it in its answers: an older node gives another one.
+        If the feature may be enabled in a moment, a query is refused, so that the client asks again. The explanation
+        cannot be part of the replicated answers: an older node would answer differently.
         """
         if not isinstance(result.value, list):
             return result
@@ -215,7 +212,7 @@ class LevelRaiser:
         return Result(result.outcome, [texts.get(each, each) for each in answers], result.message)
 
     def _too_early(self, machine: str, now: float) -> Result:
-        """Return the refusal of commands for a machine that has not begun: an older node would stop at their entry."""
+        """Return the refusal of commands that need a higher feature level: an older node would stop at their entry."""
         level, role = featurelevel.MACHINES_FROM[machine], self._raft.role
         if not isinstance(role, Leader):
             return Result(Outcome.REFUSED, message="this node does not lead")

@@ -1,14 +1,15 @@
 """Keeps the generations of a cluster apart after ``zraft cluster recover``, and lets them find each other.
 
 1. A message of another generation never reaches the Raft core. Its sender gets a `Presence` instead.
-2. A node that starts knocks at its peers. A recovered leader asks at the former addresses. Nodes of related sides that
+2. A node that starts probes its peers. A recovered leader asks at the former addresses. Nodes of related sides that
    have met keep asking each other.
 3. Until a node has had a leader, it can be made to *stay out*, for good:
 
    * by a newer generation that serves, unless a member of its own has had a leader since that member's start;
    * by any generation that serves, if its own has never served.
 
-4. A side that serves is never stopped: only the operator knows whose writes matter. Two such sides report a split brain.
+4. A side that serves is never stopped: only the operator knows whose writes matter. Two such sides report a
+   split brain.
 5. A node without a log takes the generation of a leader that calls it, but never an older one.
 """
 
@@ -30,19 +31,22 @@ from zraft.wire.generations import HOSTS_MAX, ORIGINAL, Generation, Mark, Member
 from zraft.wire.scriptlease import PeerMessage
 
 KNOCK = ReadIndexResponse(0, 0, 0)
-"""An outdated answer. The sender's generation ignores it in every version of zraft; another generation answers it."""
+"""A probe for other generations: a stale response, which the sender's own generation ignores in every version."""
 KNOCKS_PER_TIMEOUT = 10
-"""How often a starting node asks within the shortest election timeout."""
+"""How often a starting node probes for other generations within the shortest election timeout."""
 
-# These are in election timeouts.
+# These durations are in election timeouts.
 FIRST_WAIT_TIMEOUTS = 1.5
-"""How long a node asks at its start. A leader of version 0.11 cannot answer, and needs up to a second to reconnect."""
+"""How long a starting node probes for other generations.
+
+A leader of version 0.11 cannot answer, and needs up to a second to reconnect.
+"""
 MEMBERS_TIMEOUTS = 2
-"""How long a node waits for its own members before it stays out."""
+"""How long a node waits for its own members before it withdraws for good in favour of a newer generation."""
 YIELD_TIMEOUTS = 3
-"""How long it lets a newer generation go first that does not serve yet, as when all hosts boot at once."""
+"""How long a node defers elections for a newer generation that has no leader yet, as when all hosts boot at once."""
 LASTING_TIMEOUTS = 4
-"""How long a `Presence` counts. Nodes repeat it once per timeout."""
+"""How long a received `Presence` stays valid. Nodes repeat it once per election timeout."""
 
 
 class _Heard(NamedTuple):
@@ -58,7 +62,7 @@ class _Caller(NamedTuple):
 
 
 class Generations:
-    """The generation of one node, and what the node knows of related ones. `log` takes a level and a line."""
+    """Tracks this node's cluster generation, and detects others that ``zraft cluster recover`` has left running."""
 
     def __init__(
         self, raft: Raft, mark: Mark, addresses: Addresses, environment: Environment, log: Callable[[str, str], None]
@@ -68,7 +72,7 @@ class Generations:
         self.mark = mark
         settings = raft.settings
         self._address = "" if settings.endpoints is None else settings.endpoints.peer
-        """Empty for identical replicas, which have no generations."""
+        """This node's peer endpoint; empty for identical replicas, which have no generations."""
         self._timeout_ms = settings.election_timeout_upper_ms
         self._knock_ms = settings.election_timeout_lower_ms / KNOCKS_PER_TIMEOUT
         self._starts_until = raft.now + FIRST_WAIT_TIMEOUTS * self._timeout_ms
@@ -76,10 +80,10 @@ class Generations:
         self._newer_since = inf
         """Since when a newer generation has kept this node from elections."""
         self._heard: dict[tuple[NodeId, Generation], _Heard] = {}
-        """The related nodes, also those of this generation."""
+        """The last `Presence` of each related node, including nodes of this generation."""
         self._callers: dict[tuple[NodeId, Generation], _Caller] = {}
         self._asked_at: dict[tuple[NodeId, str], float] = {}
-        """When each address has last accepted a question."""
+        """When a probe was last sent to each node and address."""
         self._last_write = LastWrite(raft.log)
         self._reminders = Reminders(self._remind)
         self.deadline = raft.now if self._address else inf
@@ -94,7 +98,7 @@ class Generations:
 
     @property
     def _is_undecided(self) -> bool:
-        """Whether this node may still come to stay out."""
+        """Whether this node may still have to withdraw for another generation: it has a log, but had no leader yet."""
         raft = self._raft
         return not (self._has_had_leader or raft.leader or self.mark.stays_out_for) and raft.log.last_index > 0
 
@@ -139,7 +143,7 @@ class Generations:
             self.deadline = now
 
     def receive(self, source: NodeId, presence: Presence, now: float) -> None:
-        """Handle a `Presence`."""
+        """Record which generation a node announces, decide whether to yield to it, and reply if it asks."""
         key = source, presence.side.generation
         if not self._address or (key not in self._heard and len(self._heard) >= HOSTS_MAX):
             return
@@ -155,7 +159,7 @@ class Generations:
             self._tell(source, presence.address, now, asks=False)
 
     def _may_join(self, presence: Presence) -> bool:
-        """Return whether this node has nothing of an older generation, and the sender's side has made it a member."""
+        """Return whether this node may adopt the sender's newer generation: it has no data, and is a member there."""
         raft, side = self._raft, presence.side
         is_blank = not raft.log.last_index and not raft.snapshots.is_writing and raft.writing_since == inf
         is_newer = side.generation > self.mark.generation and presence.term >= raft.term
@@ -164,7 +168,7 @@ class Generations:
     # -- deciding ------------------------------------------------------------------------------------------------------
 
     def turn(self, now: float) -> None:
-        """Forget what is old, decide, ask and warn."""
+        """Expire old announcements, decide whether to yield to another generation, send probes, and log warnings."""
         since = now - LASTING_TIMEOUTS * self._timeout_ms
         self._heard = {key: each for key, each in self._heard.items() if each.at > since}
         self._callers = {key: each for key, each in self._callers.items() if each.last_at > since}
@@ -204,7 +208,7 @@ class Generations:
             self._raft.abstains = False
 
     def _has_asked_members(self, now: float) -> bool:
-        """Return whether each member has answered from its address, or has had its time."""
+        """Return whether each member has answered from its address, or the wait has timed out."""
         answered = {each.presence.address for each in self._heard.values()} | {self._address}
         have_all = all(host.endpoints is not None and host.endpoints.peer in answered for host in self._hosts())
         return have_all or now >= self._newer_since + MEMBERS_TIMEOUTS * self._timeout_ms
@@ -218,7 +222,7 @@ class Generations:
     # -- asking --------------------------------------------------------------------------------------------------------
 
     def _ask(self, now: float) -> float:
-        """Send the questions that are due; return in how many milliseconds to look again."""
+        """Send the due probes for other generations; return the milliseconds until the next call."""
         raft = self._raft
         is_urgent = self._is_undecided and (now < self._starts_until or raft.abstains)
         every_ms = self._knock_ms if is_urgent else self._timeout_ms
@@ -232,7 +236,7 @@ class Generations:
         return every_ms if all(have_accepted) else min(every_ms, raft.settings.heartbeat_interval_ms)
 
     def _targets(self) -> list[tuple[NodeId, str]]:
-        """Return name and address of each node to ask."""
+        """Return the name and address of each node to probe for its generation."""
         members = _places(self._hosts())
         taken = {address for _, address in members}
         former = _places(self.mark.former) if self._is_undecided or self._raft.leader == self._raft.id else []
@@ -304,7 +308,7 @@ class Generations:
         return raft.leader if raft.leader == raft.id or (is_heard and raft.hears_leader()) else None
 
     def rivals(self) -> list[Side]:
-        """Return the related generations that serve."""
+        """Return the other generations of this cluster that have a leader."""
         return list({each.side.generation: each.side for _, each in self._relatives() if each.side.leader}.values())
 
     def _serving_sides(self) -> list[Side]:
@@ -319,14 +323,14 @@ class Generations:
         return "asks whether another generation of the cluster serves" if self._raft.abstains else ""
 
     def stays_out(self) -> str:
-        """Return why this node stays out, with the fix; empty if it does not."""
+        """Return why this node has withdrawn in favour of another generation, with the fix; empty if it has not."""
         if not self.mark.stays_out_for:
             return ""
         node, is_joined = self._raft.id, self._raft.settings.is_joined_host
         return f"{node} {self.refusal()}.  {splitbrain.advice_for_out(node, self.mark, has_joined_hosts=is_joined)}"
 
     def split_brain(self) -> str:
-        """Return the warning that this node's side and another one serve; empty if they do not."""
+        """Return the split-brain warning if this generation and another both have a leader; otherwise empty."""
         sides = self._serving_sides()
         return f"{splitbrain.SPLIT_BRAIN}: {splitbrain.summary(sides)}" if sides else ""
 
@@ -337,8 +341,8 @@ class Generations:
         found = [*filter(None, [self.split_brain()])]
         found += splitbrain.about_others_out(sorted(node for node, each in self._relatives() if each.stays_out))
         found += [
-            f"{key[0]} calls from outside this generation, and is ignored: it is an old member with zraft 0.11 or older,"
-            " or belongs to another cluster with this id; stop it, or correct its addresses"
+            f"{key[0]} calls from outside this generation, and is ignored: it is an old member with zraft 0.11 or"
+            " older, or belongs to another cluster with this id; stop it, or correct its addresses"
             for key, each in sorted(self._callers.items())
             if key not in self._heard and each.last_at > each.first_at + MEMBERS_TIMEOUTS * self._timeout_ms
         ]

@@ -1,4 +1,4 @@
-"""The leader's part in a handover: writes the state of a class into the log; `zraft.machines.handover` has the method."""
+"""The leader's part in a handover: writes the state of a class into the log; see `zraft.machines.handover`."""
 
 from collections.abc import Callable
 from math import inf
@@ -17,30 +17,20 @@ from zraft.replica.environment import Export, Exporter
 from zraft.wire.requests import Batch
 
 UNCOMMITTED_BYTES_MAX = 1 << 20
-"""The next piece waits while so much is not committed, so that the commands of clients do not."""
+"""The uncommitted bytes at which a handover pauses, so that it does not delay the commands of clients."""
 LOOK_EVERY_MS = 10.0
 WITHIN_MS, RETRY_MS = 600_000.0, 10_000.0
-"""How long an attempt may take, and the least pause after one that has failed."""
+"""The timeout of a handover attempt, and the minimum delay after a failed attempt."""
 _encode = msgspec.msgpack.Encoder().encode
 
 
 class Handovers:
-    """The handovers of one node.
-
-    Parameters
-    ----------
-    raft, machines
-        The Raft core of the node, and the replicated state.
-    export
-        Writes a state outside the event loop.
-    log
-        Called with level and line.
-    """
+    """Copies the leader's state of a class to all nodes through the log, when the class's codec is upgraded."""
 
     def __init__(self, raft: Raft, machines: Machines, export: Exporter, log: Callable[[str, str], None]) -> None:
         self._raft, self._machines, self._begin_export, self._log = raft, machines, export, log
         self._term: Term = 0
-        """The term of the next five fields."""
+        """The term to which the current attempt and the retry times belong."""
         self._last: EntryId | None = None
         """The newest step that this node has proposed."""
         self._export: Export | None = None
@@ -48,13 +38,13 @@ class Handovers:
         """A step that the core has not accepted yet."""
         self._until = inf
         self._retry_at: dict[str, float] = {}
-        """By machine, after a failure. It is infinite until a command may have removed the cause."""
+        """When to retry each machine's failed handover; infinite until a command may have removed the cause."""
         self._warnings: dict[str, str] = {}
-        """By machine."""
+        """The warning about each machine's last handover, if it failed or showed a divergence."""
 
     @property
     def warnings(self) -> list[str]:
-        """The classes in which this node has differed, and those whose state it could not hand over."""
+        """The warnings about classes in which this node had diverged, or whose state it could not hand over."""
         return list(self._warnings.values())
 
     @property
@@ -70,7 +60,7 @@ class Handovers:
         return inf if self._export is None else now + LOOK_EVERY_MS
 
     def turn(self, now: float) -> None:
-        """Propose the steps that are due. Called while this node leads."""
+        """Propose the next entries of a handover: its start, pieces of state, or its end. Only for a leader."""
         if self._term != self._raft.term:
             self.close()
             self._term, self._last, self._retry_at = self._raft.term, None, {}
@@ -135,8 +125,8 @@ class Handovers:
         if done.difference and not is_replayed:
             self._warn(
                 done.machine,
-                f"the state machine {done.machine} had diverged from the leader in {done.difference}, by what snapshots before"
-                " zraft 0.11 have lost; this node has taken the leader's state: check these values",
+                f"the state machine {done.machine} had diverged from the leader in {done.difference}, by what"
+                " snapshots before zraft 0.11 have lost; this node has taken the leader's state: check these values",
             )
         else:
             self._log("INFO", f"the state machine {done.machine} has the leader's state, in the codec of zraft 0.11")

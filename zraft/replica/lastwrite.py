@@ -1,4 +1,4 @@
-"""Finds the last write of a client in the log, for the operator who must choose between two sides."""
+"""Finds the last write of a client in the log, for the operator who must choose a side of a split brain."""
 
 from bisect import bisect_left
 
@@ -11,7 +11,7 @@ from zraft.wire.requests import BatchHead
 
 
 class LastWrite:
-    """Searches a log on demand, so that a write costs nothing. No entry is searched twice."""
+    """Searches the log for the last client write: on demand, so that writes cost nothing, and no entry twice."""
 
     def __init__(self, log: Log) -> None:
         self._log = log

@@ -17,18 +17,10 @@ WARN_EVERY_MS = 60_000.0
 
 
 class Leaderless:
-    """Follows the pre-votes of a node from one leader to the next.
+    """Logs a periodic warning while this node's pre-votes find no majority.
 
-    Parameters
-    ----------
-    raft
-        The Raft core of the node.
-    log
-        Called with level and line, for the node's log.
-    is_refused
-        Says whether the others have refused this process as their member. Then they may well have a majority.
-    survey
-        Returns who answers at the name of identical replicas; None if the nodes are listed.
+    `is_refused` says whether the others have refused this process as their member; then they may well have a majority.
+    `lookup` returns the newest DNS lookup, and is None if the nodes are listed.
     """
 
     def __init__(
@@ -47,7 +39,7 @@ class Leaderless:
         self._attempt: PreCandidate | None = None
         """The newest pre-vote."""
         self._since = inf
-        """When the first one began."""
+        """When the first pre-vote since the last leader began."""
         self._warned_at = -inf
 
     def end(self) -> None:
@@ -55,7 +47,7 @@ class Leaderless:
         self._attempt, self._since, self._warned_at = None, inf, -inf
 
     def replaces(self, note: Note, now: float) -> bool:
-        """Warn if that is due; return whether the warning stands for the line of this note."""
+        """Warn of a missing majority if that is due; return whether to suppress the log line of `note`."""
         if note.kind == "pre_vote_requested" and isinstance(self._raft.role, PreCandidate):
             before, self._attempt = self._attempt, self._raft.role
             self._since = min(self._since, now)
@@ -87,8 +79,8 @@ class Leaderless:
             advice = "zraft status says why"
         elif self._is_unlisted():
             advice = (
-                "the name lacks this node's address, so the others cannot answer; after a restart, that lasts as long as"
-                f" the name server's cache; {self._last_resort}"
+                "the name lacks this node's address, so the others cannot answer; after a restart, that lasts as long"
+                f" as the name server's cache; {self._last_resort}"
             )
         else:
             advice = f"start the other nodes, or check the network; {self._last_resort}"

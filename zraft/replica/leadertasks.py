@@ -1,7 +1,7 @@
 """Entries that a leader proposes without a client request: expired sessions and commands requested by state machines.
 
-A command requested by a state machine is an errand (`zraft.machines.machine.Proactive`). A TICK entry moves cluster
-time forward, so that a session can expire while no other entry is written.
+A command requested by a state machine is a scheduled command (`zraft.machines.machine.Proactive`). A TICK entry moves
+cluster time forward, so that a session can expire while no other entry is written.
 
 Both are due in cluster time, which advances when a quorum answers a heartbeat round. Nothing is polled: the leader
 sleeps until a round would advance cluster time far enough, and then starts one, unless a heartbeat is due at the same
@@ -25,41 +25,31 @@ from zraft.wire.requests import Batch
 TICK_EVERY_MS = 1_000
 """Sessions that expire within the same interval of cluster time share one TICK."""
 ROUND = 0
-"""Context of the reads that only serve to start a round, here and in `commitpoll`; contexts of client reads start at 1."""
+"""The context of reads that only start a heartbeat round, here and in `commitpoll`. Client reads start at 1."""
 _encode = msgspec.msgpack.Encoder().encode
 
 
 class LeaderTasks:
-    """The tasks of one node while it leads.
-
-    Parameters
-    ----------
-    raft
-        The Raft core of the node.
-    machines
-        The replicated state: sessions, and state machines that may have errands.
-    random
-        Source of randomness for the state machines.
-    """
+    """Proposes the leader's own entries: scheduled commands of state machines, and expiry of sessions and tokens."""
 
     def __init__(self, raft: Raft, machines: Machines, random: Random) -> None:
         self._raft = raft
         self._machines = machines
         self._random = random
         self._term: Term = 0
-        """The term of all fields below; they are reset in a new term."""
+        """The term to which the tasks belong; they are reset in a new term."""
         self._scheduled: dict[str, ScheduledCommand] = {}
-        """Errands not proposed yet, by machine."""
+        """Scheduled commands that are not proposed yet, by machine."""
         self._in_flight: dict[str, Index] = {}
-        """Errands in the log that are not applied yet, by machine."""
+        """The log index of each machine's scheduled command that is proposed, but not applied yet."""
         self._asked_at: Index = 0
-        """Last applied index when the machines were last asked for errands."""
+        """The last applied index when the machines were last asked for scheduled commands."""
         self._due_ms: int | None = None
         """Cluster time of the next task, as of the end of the last turn."""
         self._wakes_at = inf
         """When `propose` has something to do, as of the end of the last turn."""
         self._round_asked = False
-        """Whether a round started here is not confirmed yet."""
+        """Whether a heartbeat round that was started to advance cluster time is still unconfirmed."""
         self._held_back = False
         """Whether a task is due but the core accepts no proposals. Every heartbeat tries again."""
 
@@ -78,7 +68,7 @@ class LeaderTasks:
             self._round_asked = self._raft.read_index(ROUND, now)
 
     def forget_expired(self, wall_ms: int, now: float) -> None:
-        """Propose to forget the tokens that have expired. That is no errand, since it is due by the wall clock."""
+        """Propose to delete the expired tokens. Unlike a scheduled command, this is due by the wall clock."""
         if wall_ms < self._machines.keys.next_end_ms or self._established() is None:
             return
         if self._in_flight.get(keys.MACHINE, 0) <= self._raft.log.last_applied:
@@ -87,14 +77,14 @@ class LeaderTasks:
             self._in_flight[keys.MACHINE] = 0 if id is None else id.index
 
     def confirmed(self, reads: list[ReadReady]) -> list[ReadReady]:
-        """Handle the round started here; return the reads of other modules."""
+        """Note whether the heartbeat round for cluster time is confirmed; return the reads of other modules."""
         others = [read for read in reads if read.context != ROUND]
         if len(others) < len(reads):
             self._round_asked = False
         return others
 
     def deadline(self, now: float) -> float:
-        """Ask the machines for errands if entries were applied since; return when `propose` has something to do."""
+        """Refresh the scheduled commands if entries were applied; return when `propose` has something to do."""
         leader = self._established()
         self._wakes_at = inf if leader is None else self._next_wake(leader, now)
         return self._wakes_at

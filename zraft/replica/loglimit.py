@@ -1,7 +1,7 @@
-"""Bounds the log while a state machine cannot write its snapshot: beyond a limit, the leader refuses commands of clients.
+"""Bounds the log while a state machine cannot write its snapshot: beyond a limit, the leader refuses commands.
 
-All else goes on, since it adds little or nothing to the log: reads, keep-alives, sessions, the script lease, elections and
-membership changes. A follower takes whatever its leader sends.
+All else goes on, since it adds little or nothing to the log: reads, keep-alives, sessions, the script lease, elections
+and membership changes. A follower takes whatever its leader sends.
 """
 
 from collections import Counter
@@ -18,11 +18,11 @@ from zraft.wire.requests import Batch
 BYTES_MIN, PERIODS = 64 << 20, 4
 """The limit of the log since the last snapshot: so many snapshot periods, and so many bytes at least."""
 ROOM_BYTES = 16 << 20
-"""How much a leader takes beyond the limit for the failing machine, where a command may be the cure; as much for keys."""
+"""Extra log space for commands to the failing machine, which may fix it. Commands about access keys get as much."""
 
 
 class LogLimit:
-    """Knows whether a machine of this node fails to write its snapshot, and what follows from that."""
+    """Tracks whether a state machine fails to write its snapshot, and refuses commands once the log is too long."""
 
     def __init__(self, machines: Machines) -> None:
         self._machines = machines
@@ -32,9 +32,9 @@ class LogLimit:
         self._beyond: Counter[str] = Counter()
         """By machine: the bytes that were taken beyond the limit."""
         self.failure: Unsaved | None = None
-        """The last failure of a machine, until a snapshot succeeds."""
+        """A machine's last failure to write its snapshot; None once a snapshot succeeds."""
         self.may_be_fixed = False
-        """Set when a command for that machine is taken beyond the limit."""
+        """Set when a command for the failing machine is accepted beyond the limit, so that the snapshot is retried."""
 
     def saved(self, log_bytes: int) -> None:
         """Note that there is a snapshot of the state with this `Machines.log_bytes`."""
@@ -47,11 +47,11 @@ class LogLimit:
 
     @property
     def is_reached(self) -> bool:
-        """Whether commands are refused."""
+        """Whether snapshots fail and the log has reached its limit, so that commands are refused."""
         return self.failure is not None and self._machines.log_bytes - self._saved_at >= self._bytes_max
 
     def admit(self, batch: Batch, size: int) -> StoreFull | None:
-        """Count a new batch of so many bytes once the limit `is_reached`, or return the error for its commands."""
+        """Charge a batch to the extra space beyond the limit; return the error for its commands if it is refused."""
         assert self.failure is not None, "the log has no limit"
         size += ENTRY_BYTES
         if batch.machine not in (self.failure.machine, KEYS) or self._beyond[batch.machine] + size > ROOM_BYTES:
@@ -63,7 +63,7 @@ class LogLimit:
         return None
 
     def warning(self) -> Confidential:
-        """Return what an operator should know; empty if snapshots succeed."""
+        """Return the warning about failing snapshots and the log limit; empty if snapshots succeed."""
         if self.failure is None:
             return Confidential("", "")
         limit = size_text(self._bytes_max)

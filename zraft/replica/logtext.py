@@ -161,7 +161,7 @@ def entry_text(entry: Entry, describers: Mapping[str, Describer]) -> str:
 
 
 def abridged(entry: Entry, batch: Batch) -> Entry:
-    """Return an entry with the same text, whose commands are empty where the text only counts them."""
+    """Return a smaller copy of `entry` for display: the commands that its text only counts are emptied."""
     shown = batch.commands[:COMMANDS_SHOWN_MAX]
     short = msgspec.structs.replace(batch, commands=shown + [b""] * (len(batch.commands) - len(shown)))
     return msgspec.structs.replace(entry, data=msgspec.msgpack.encode(short))
@@ -223,5 +223,8 @@ def different_pythons(leader: str, own: str, others: Mapping[str, str]) -> list[
         return []
     shown = ", ".join(f"{node} {version}" for node, version in sorted(different.items()))
     return [
-        f"nodes run different versions of Python ({leader} {own}, {shown}): state machines may give different answers; use one version"
+        (
+            f"nodes run different versions of Python ({leader} {own}, {shown}):"
+            " state machines may give different answers; use one version"
+        )
     ]

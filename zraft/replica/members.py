@@ -33,22 +33,13 @@ class _Caller(msgspec.Struct, frozen=True):
     client: bytes
     request: int
     index: Index = 0
-    """For a change: index of the log entry that brought it into force."""
+    """For a change: the index of the log entry with which it took effect."""
 
 
 class MembershipRequests:
-    """Pending membership requests of one node.
+    """Answers clients' requests to list or change the members.
 
-    Parameters
-    ----------
-    raft
-        The Raft core of the node.
-    network
-        Sends the replies.
-    addresses
-        Endpoints of the nodes.
-    bars
-        Whether nodes join by themselves, so that those which a request removes must be recorded.
+    `bars_removed` is for clusters whose nodes join by themselves: a removal is recorded, to keep the node out.
     """
 
     def __init__(
@@ -56,7 +47,7 @@ class MembershipRequests:
     ) -> None:
         self._bars_removed = bars_removed
         self._hosts = hosts
-        """Returns the hosts of replicas."""
+        """Returns the host name of each replica."""
         self._raft = raft
         self._network = network
         self._addresses = addresses
@@ -65,7 +56,7 @@ class MembershipRequests:
         self._changes: list[_Caller] = []
         """Requests that wait for a change to complete."""
         self._next_context = -1
-        """Contexts used here count down from -1; all others are 0 or higher."""
+        """The next ReadIndex context. It counts down from -1; the contexts of other modules are 0 or higher."""
 
     @property
     def count(self) -> int:
@@ -73,7 +64,7 @@ class MembershipRequests:
         return len(self._reads) + len(self._changes)
 
     def request(self, client: bytes, request: MembersRequest | MembershipChange, now: float) -> None:
-        """Handle a request."""
+        """Start to list or change the members; refuse if this node does not lead, or is busy."""
         caller = _Caller(client, request.id)
         if not isinstance(self._raft.role, Leader):
             self._refuse(caller, Outcome.REFUSED, "this node does not lead")

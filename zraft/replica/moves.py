@@ -1,16 +1,17 @@
-"""Lets one process count as each member, and moves a member whose process is at a new address. `raft.moves` says why that is safe.
+"""Moves a member whose process is at a new address, and ignores its clones. `raft.moves` says why that is safe.
 
-A node that no leader reaches sends an `AddressClaim` with its endpoints. The leader answers there, and begins the move once
+A node that no leader reaches sends an `AddressClaim` with its endpoints. The leader answers there, and begins the
+move once
 
 * the old address has not answered as that member for `SILENT_TIMEOUTS`, and
 * a claim repeats the number of an answer, so the new address can be reached.
 
 Until then both sides report why.
 
-A node whose log is behind may have an old address for the leader or a candidate, and could never catch up. So it follows the claim
-of a node whose log is newer than its own, and has that node at the claimed address. A copy that was left behind cannot mislead a
-voter that has the move: leaders send it nothing from the first entry on, so its log is older. And a new address gets entries only
-once the first entry is committed.
+A node whose log is behind may have an old address for the leader or a candidate, and could never catch up. So it
+follows the claim of a node whose log is newer than its own, and has that node at the claimed address. A copy that was
+left behind cannot mislead a voter that has the move: leaders send it nothing from the first entry on, so its log is
+older. And a new address gets entries only once the first entry is committed.
 """
 
 from collections.abc import Callable
@@ -33,13 +34,13 @@ from zraft.replica.reminders import Reminders
 from zraft.text import one_line
 from zraft.wire.moves import AddressAnswer, AddressClaim
 
-# These three are in election timeouts.
+# The next three durations are in election timeouts.
 UNHEARD_TIMEOUTS = 2
 """After how long without a leader a node supposes that the others have a wrong address for it."""
 SILENT_TIMEOUTS = 3
-"""How long the old address must be silent."""
+"""How long a member's old address must be silent before the leader moves the member."""
 LASTING_TIMEOUTS = 5
-"""How long a claim or an answer stands after the last one."""
+"""How long an address claim, or the answer to it, stays valid unless it is repeated."""
 CLAIMS_MAX = 16
 ADDRESS_MAX = 160
 """The longest address that fits into the name of a connection, with any id."""
@@ -55,20 +56,9 @@ class _Claimant(msgspec.Struct):
 
 
 class Moves:
-    """The claims of one node, and those that it hears.
+    """Sends and answers the address claims with which a member moves to new endpoints.
 
-    Parameters
-    ----------
-    raft
-        The Raft core. Without endpoints in its settings, nobody moves.
-    addresses
-        Where the members are.
-    network
-        Sends claims and answers.
-    random
-        For the numbers in the answers.
-    log
-        Called with level and line, for the node's log.
+    If the core's settings have no endpoints, no member moves. `random` generates the nonces in the answers.
     """
 
     def __init__(
@@ -118,7 +108,7 @@ class Moves:
     # -- the claims of others ------------------------------------------------------------------------------------------
 
     def receive(self, source: NodeId, message: AddressClaim | AddressAnswer, now: float) -> None:
-        """Handle a claim, or the answer to one."""
+        """Handle a member's claim of a new address, or the answer to this node's own claim."""
         current = self._raft.memberships.current
         if self._own is None or source not in current.members:
             return
@@ -170,7 +160,7 @@ class Moves:
             self._network.send_to(claim.endpoints.peer, node, answer)
 
     def _why_not(self, node: NodeId, now: float) -> str:
-        """Return what a node that does not lead has to say to a claim."""
+        """Return a non-leader's reason to refuse an address claim; empty if it has none."""
         if self._raft.leader == node and self._raft.hears_leader():
             return self._still_there(node)
         if now < self.led_at + UNHEARD_TIMEOUTS * self._timeout_ms:
@@ -192,7 +182,7 @@ class Moves:
         return f"the leader {self._raft.id} cannot reach that address; check it, and the firewall" if is_late else ""
 
     def _unfit(self, leader: Leader, node: NodeId, claim: AddressClaim) -> str:
-        """Return why waiting would not help a claim; empty if it may."""
+        """Return why an address claim can never succeed by waiting; empty if it may succeed."""
         if self._raft.memberships.has_lost_data(node, claim.disk_id):
             return f"the process there lacks the data of {node}; run zraft member remove {node}, and let it join again"
         if len(claim.endpoints.peer) > ADDRESS_MAX:
@@ -217,8 +207,8 @@ class Moves:
     def _still_there(self, node: NodeId) -> str:
         known = self._addresses.one(node, self._raft.memberships.current)
         return (
-            f"{node} still answers at {known and known.peer}, so one of the two is a clone; stop the clone, and to make it a"
-            " new member, delete its data and let it join under another id"
+            f"{node} still answers at {known and known.peer}, so one of the two is a clone; stop the clone, and to"
+            " make it a new member, delete its data and let it join under another id"
         )
 
     @property
@@ -236,7 +226,7 @@ class Moves:
         return bool(self._ahead or self._addresses.orders or raft.memberships.current.moves) or raft.waits_for_move
 
     def turn(self, now: float) -> None:
-        """Send the claims that are due; as the leader, store what the operator has ordered."""
+        """Send the due address claims; as leader, propose the moves that the operator has ordered."""
         raft, own = self._raft, self._own
         if own is None:
             return
@@ -289,13 +279,13 @@ class Moves:
     # -- what people are told ------------------------------------------------------------------------------------------
 
     def conflicts(self, now: float) -> list[str]:
-        """Return why this node, or a process that it hears, does not count as its member."""
+        """Return why this node, or another process that claims an address, is not accepted as a member there."""
         heard = [each.refusal for each in self._claimants.values() if self._stands(each.last_at, now)]
         own = self._refusal[0] if self._stands(self._refusal[1], now) else self._waiting(now)
         return list(dict.fromkeys(filter(None, [own, *heard])))
 
     def is_refused(self, now: float) -> bool:
-        """Return whether a member has lately told this process why it does not count."""
+        """Return whether a member has recently refused this process's address claim."""
         refusal, told_at = self._refusal
         return bool(refusal) and self._stands(told_at, now)
 

@@ -6,9 +6,10 @@ sequence number, and gets the result of the first application.
 All waiting requests are limited in number and size. So no client can fill the memory of a node or delay other clients
 for long. A request beyond a limit is refused, as by a node that does not lead; the client tries again later.
 
-The time of the applied state stands still while nothing is written. If a query at the leader reads it, and it is a heartbeat
-interval old, the answer is dropped. The leader commits a tick, unless its last entry is new enough, and then answers once more.
-So a query sees only committed time, which never goes back, and there is at most one tick in a heartbeat interval.
+The time of the applied state stands still while nothing is written. If a query at the leader reads it, and it is a
+heartbeat interval old, the answer is dropped. The leader commits a tick, unless its last entry is new enough, and then
+answers once more. So a query sees only committed time, which never goes back, and there is at most one tick in a
+heartbeat interval.
 """
 
 from collections import Counter, deque
@@ -107,31 +108,14 @@ class _Read(msgspec.Struct, frozen=True):
     client: bytes
     request: Queries
     led: bool
-    """Whether this node led when it received them. If not, the core reports their loss (`reads_lost`)."""
+    """Whether this node led when the queries arrived. If not, the core reports their loss (`reads_lost`)."""
     key: Key | None
 
 
 class PendingRequests:
-    """The pending requests of one node.
+    """Tracks the client requests of one node until they are answered.
 
-    Parameters
-    ----------
-    raft
-        The Raft core of the node.
-    machines
-        The replicated state: sessions and state machines.
-    network
-        Sends the replies.
-    addresses
-        Endpoints of the nodes.
-    wall_ms
-        The wall clock, by which tokens expire.
-    bars
-        Whether nodes that a request removes are kept from joining by themselves.
-    export
-        Makes backups outside the event loop.
-    split_brain
-        Returns the warning that another generation serves too; empty if none does.
+    Tokens expire by `wall_ms`. See `MembershipRequests` for `bars_removed`, and `Backups` for `split_brain`.
     """
 
     def __init__(
@@ -155,14 +139,14 @@ class PendingRequests:
         self._reads: dict[int, _Read] = {}
         self._confirmed: deque[tuple[Index, _Read]] = deque()
         self._timed: deque[tuple[Index, Leader, _Read]] = deque()
-        """Reads that need a newer time: the entry that brings it, and the role in which they began to wait."""
+        """Reads that wait for a newer cluster time, each with the index that brings it and the leader role then."""
         self._keep_alives: deque[_Read] = deque()
-        """Confirmed queries for the times of leases. They wait for no entry, so that no load can make a lease run out."""
+        """Confirmed keep-alives and TTL queries. They wait for no entry, so that load cannot make a lease expire."""
         self._commands_waiting = 0
         self._batches_waiting: Counter[int] = Counter()
-        """By session."""
+        """The number of waiting batches, by session."""
         self._newest: dict[int, _Proposal] = {}
-        """By session: the last of them. A repetition waits for it, since a second entry would make a slow network slower."""
+        """Each session's newest proposal. A retry joins it, since a second entry would make a slow network slower."""
         self._repetitions = 0
         self._queries_waiting = 0
         self._query_bytes_waiting = 0
@@ -170,13 +154,13 @@ class PendingRequests:
         self._early: list[tuple[bytes, Any, bytes | None, Key | None]] = []
         """Requests received while this node was a candidate: client, request, batch and key."""
         self.deadline = inf
-        """When to refuse them if the election is still undecided."""
+        """When to refuse the requests that wait for the election, if it is still undecided."""
         self._membership_requests = MembershipRequests(
             raft, network, addresses or Addresses({}), bars_removed=bars_removed, hosts=hosts
         )
         self._backups = Backups(raft, machines, network, export, split_brain)
         self.expiry = Expiry(raft, machines)
-        """Counts the time of leases, and answers questions about it."""
+        """Expires leases, and answers keep-alives and TTL queries."""
         self.watches = Watches(raft, machines, network)
         """Queries that wait for changes."""
         self.access = Access(raft, machines, network, wall_ms)
@@ -195,7 +179,7 @@ class PendingRequests:
         return own + len(self._timed) + len(self._keep_alives) + self._membership_requests.count + self._backups.count
 
     def request(self, client: bytes, request: Any, batch: bytes | None, now: float, key: Key | None = None) -> None:
-        """Handle a request that concerns the replicated state, the membership or leadership; `access` has checked its key."""
+        """Dispatch a request about the replicated state, the membership or leadership; `access` has authorized it."""
         if isinstance(self._raft.role, Candidate) and self._may_wait_for_election(request, batch):
             self._early.append((client, request, batch, key))
             self.deadline = min(self.deadline, now + self._raft.settings.heartbeat_interval_ms)
@@ -266,7 +250,7 @@ class PendingRequests:
             self._answer(client, request, result)
 
     def keys_changed(self) -> None:
-        """End the watches and subscriptions of keys that are gone, before they get what comes later in the log."""
+        """End the watches and subscriptions of revoked access keys, before they see later log entries."""
         self.watches.deny(self._machines.keys.is_revoked)
         self.access.keys_changed()
 
@@ -295,7 +279,7 @@ class PendingRequests:
         return bool(self._confirmed) and self._confirmed[0][0] <= self._raft.log.last_applied
 
     def answer_reads(self, is_late: IsLate, now_ms: Callable[[], float]) -> Work[None]:
-        """Answer the reads of `has_reads`; a `Job`."""
+        """Answer the confirmed reads, and start the backups, whose read index is applied; a `Job`."""
         self._backups.start(now_ms())
         while self._can_answer():
             if self._timed and self._timed[0][0] <= self._raft.log.last_applied:
@@ -319,7 +303,7 @@ class PendingRequests:
                 return
 
     def _settle_time(self, read: _Read, waited_as: Leader | None, now: float) -> bool:
-        """Return whether a read may see the applied time. If not, let it wait for a newer entry, or refuse it."""
+        """Return whether the applied cluster time is fresh enough for a read. If not, requeue or refuse the read."""
         if not read.led:
             return True
         leader, log, interval_ms = self._raft.role, self._raft.log, self._raft.settings.heartbeat_interval_ms
@@ -336,7 +320,7 @@ class PendingRequests:
         return False
 
     def _is_revoked(self, read: _Read) -> bool:
-        """Deny a read if its key has gone while it waited."""
+        """Deny a read if its access key was revoked while it waited; return whether it was denied."""
         if read.key is None or not self._machines.keys.is_revoked(read.key):
             return False
         self._refuse(read.client, read.request.id, Outcome.DENIED, REVOKED)
@@ -348,7 +332,7 @@ class PendingRequests:
         self._answer(read.client, read.request.id, result)
 
     def answer_keep_alives(self, budget: Budget, now_ms: Callable[[], float]) -> bool:
-        """Answer the confirmed keep-alives, also in the middle of an entry; return True if their budget has ended this early.
+        """Answer the confirmed keep-alives, even in the middle of an entry; return whether the budget left some over.
 
         A new leader first applies the entries of its predecessors, which may have ended a lease.
         """
@@ -365,7 +349,7 @@ class PendingRequests:
         return bool(self._keep_alives)
 
     def turn(self, now: float) -> None:
-        """End the watches and backups that have waited long enough. Called at the end of every turn."""
+        """Time out waiting watches and idle backups. Called at the end of every turn."""
         self.watches.turn(now)
         self._backups.drop_unused(now)
 
@@ -484,7 +468,7 @@ class PendingRequests:
             return f"busy: {self._commands_waiting:,} commands are waiting"
         if self._batches_waiting[batch.session] >= SESSION_BATCHES_MAX:
             return f"busy: {SESSION_BATCHES_MAX} batches of session {batch.session} are waiting"
-        # A client that gives up batch after batch would otherwise pile up work that none waits for.
+        # A client that gives up batch after batch would otherwise pile up work that nobody waits for.
         earlier, log = self._newest.get(batch.session), self._raft.log
         if earlier is not None and log.last_applied < log.commit_index and earlier.batch != batch:
             return f"busy: an earlier batch of session {batch.session} waits to be applied"

@@ -1,7 +1,8 @@
-"""Clients that wait until a query of a user's machine has another answer; `zraft.wire.querywatch` has the protocol.
+"""Long polls that wait until the answer to a query of a user's machine changes; see `zraft.wire.querywatch`.
 
-Only a leader that has applied the entries of its predecessors takes them, so its state is never older than a client's answer.
-A query is answered again only after an entry that may have changed its machine, and once for all clients that watch it.
+Only a leader that has applied the entries of its predecessors takes them, so its state is never older than a client's
+answer. A query is answered again only after an entry that may have changed its machine, and once for all clients that
+watch it.
 """
 
 from collections import OrderedDict
@@ -35,39 +36,30 @@ _decode = msgspec.msgpack.Decoder(Watched).decode
 
 
 class _Question:
-    """One query of one machine, for all who watch it."""
+    """A watched query of one state machine, shared by all clients that watch it."""
 
     def __init__(self, machine: str, query: bytes) -> None:
         self.machine, self.query = machine, query
         self.digest: bytes | None = None
-        """Of the newest answer; None before the first."""
+        """The digest of the query's newest answer; None before the first."""
         self.clients: dict[bytes, dict[_Client, None]] = {}
-        """By the digest of the answer that they have."""
+        """The watching clients, by the digest of the answer that they have."""
 
 
 class _Client:
-    """The request of one client."""
+    """A client's waiting request to watch queries."""
 
     def __init__(self, name: bytes, request: Queries, key: Key | None, until: float) -> None:
         self.name, self.request, self.key, self.until = name, request.id, key, until
         self.size = sum(map(len, request.queries))
         self.watched: list[tuple[_Question, bytes]] = []
-        """In the order of the request, each with the digest of the answer that the client has."""
+        """The watched queries in request order, each with the digest of the answer that the client has."""
 
 
 class QueryWatches:
-    """The watched queries of one node.
+    """Reruns watched queries after changes, and notifies the clients whose answer is outdated.
 
-    Parameters
-    ----------
-    raft, machines
-        The Raft core of the node, and the replicated state.
-    network
-        Sends the replies.
-    distrust
-        Returns why this node must not answer reads of a machine; empty if it may.
-    usage
-        Is told of each query.
+    `distrust` returns why this node must not answer reads of a machine; empty if it may.
     """
 
     def __init__(
@@ -76,13 +68,13 @@ class QueryWatches:
         self._usage = usage
         self._raft, self._machines, self._network, self._distrust = raft, machines, network, distrust
         self._clients: OrderedDict[bytes, _Client] = OrderedDict()
-        """By name, in the order of their `until`."""
+        """The waiting clients by name, in the order of their deadlines."""
         self._questions: dict[str, dict[bytes, _Question]] = {}
-        """By machine and query."""
+        """The watched queries, by machine and encoded query."""
         self._changed: dict[str, None] = {}
-        """The machines whose questions are not in `_due` yet."""
+        """The changed machines whose watched queries are not in `_due` yet."""
         self._due: OrderedDict[_Question, None] = OrderedDict()
-        """The questions to answer again, in order."""
+        """The watched queries to run again, in order."""
         self._woken: OrderedDict[_Client, None] = OrderedDict()
         """The clients that have an outdated answer, and no reply yet."""
         self._count = self._size = 0
@@ -90,7 +82,7 @@ class QueryWatches:
     # -- requests ------------------------------------------------------------------------------------------------------
 
     def request(self, name: bytes, request: Queries, now: float, key: Key | None) -> None:
-        """Take the queries of a client in place of its previous ones, which get their reply now."""
+        """Register a client's watched queries. Its previous request, if any, is answered now."""
         if (previous := self._clients.get(name)) is not None:
             self._reply(previous)
         try:
@@ -101,7 +93,7 @@ class QueryWatches:
         client = _Client(name, request, key, now + QUERY_WATCH_S * 1_000)
         if why := self._refusal(client, watched):
             self._refuse(name, request.id, Outcome.REFUSED, why)
-        elif any(each.machine in rights.QUERIES for each in watched):  # These have rights of their own.
+        elif any(each.machine in rights.QUERIES for each in watched):  # Built-in machines have their own rights.
             self._refuse(name, request.id, Outcome.INVALID, "only queries of your own state machines can be watched")
         else:
             self._add(client, watched)
@@ -120,7 +112,7 @@ class QueryWatches:
             questions = self._questions.setdefault(each.machine, {})
             if (question := questions.get(each.query)) is None:
                 question = questions[each.query] = _Question(each.machine, each.query)
-            if question.digest != each.digest:  # Either may be the older one.
+            if question.digest != each.digest:  # Either digest may be the older one.
                 self._due[question] = None
             question.clients.setdefault(each.digest, {})[client] = None
             client.watched.append((question, each.digest))
@@ -153,18 +145,18 @@ class QueryWatches:
         machine = self._machines.last_machine
         if machine in self._questions:
             self._changed[machine] = None
-        elif machine in _FOR_ALL or entry.kind == EntryKind.MEMBERSHIP:  # Any machine may follow these.
+        elif machine in _FOR_ALL or entry.kind == EntryKind.MEMBERSHIP:  # These entries may change any machine.
             self._changed |= dict.fromkeys(self._questions)
         elif machine == keys.MACHINE:
             revoked = [each for each in self._clients.values() if self._machines.keys.is_revoked(each.key)]
             self._end(revoked, Outcome.DENIED, REVOKED)
 
     def has_work(self) -> bool:
-        """Return whether `serve` has anything to do."""
+        """Return whether there are watched queries to rerun, or clients to notify."""
         return bool(self._changed or self._due or self._woken)
 
     def serve(self, is_late: IsLate) -> Work[None]:
-        """Answer the questions that are due, and wake the clients that have another answer; a `Job`."""
+        """Rerun the queries that may have changed, and notify the clients whose answer is outdated; a `Job`."""
         changed, self._changed = self._changed, {}
         for machine in changed:
             self._due.update(dict.fromkeys(self._questions.get(machine, {}).values()))
@@ -192,12 +184,12 @@ class QueryWatches:
         return next(iter(self._clients.values())).until if self._clients else inf
 
     def turn(self, now: float) -> None:
-        """Reply to the clients that have waited long enough. So they notice a leader that has vanished, and it forgets them."""
+        """Reply to the long polls that have timed out. So clients notice a dead leader, and dead clients are freed."""
         while self.deadline <= now:
             self._reply(next(iter(self._clients.values())))
 
     def refuse_all(self, why: str) -> None:
-        """Have all clients ask again, here or elsewhere."""
+        """Refuse all waiting requests, so that their clients retry here or at another node."""
         self._end(list(self._clients.values()), Outcome.REFUSED, why)
 
     def _reply(self, client: _Client) -> None:

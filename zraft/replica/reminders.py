@@ -7,14 +7,14 @@ AGAIN_MS = 60_000.0
 
 
 class Reminders:
-    """The warnings that were logged lately; `warn` writes to the log."""
+    """Logs ongoing warnings through `warn`, each at most once per `AGAIN_MS`."""
 
     def __init__(self, warn: Callable[[str], None]) -> None:
         self._warn = warn
         self._logged_at: dict[str, float] = {}
 
     def log(self, warnings: Iterable[str], now_ms: float) -> None:
-        """Log those of the present warnings that are due."""
+        """Log each of `warnings` that was not logged within the last `AGAIN_MS`."""
         self._logged_at = {line: at for line, at in self._logged_at.items() if now_ms < at + AGAIN_MS}
         for line in warnings:
             if line not in self._logged_at:

@@ -77,11 +77,11 @@ from zraft.wire.requests import (
 from zraft.wire.scriptlease import Notice, PeerMessage
 
 ROUNDS_LOST_EVERY_MS = 10_000.0
-"""A leader without a quorum loses several heartbeat rounds before it steps down. One line of the log says so."""
+"""The minimum time between log lines about lost heartbeat rounds. A leader loses several before it steps down."""
 QUIET_MS_MAX = 1_200
-"""Every part gets a turn at least so often. The comparison of answers causes a full turn each second anyway."""
+"""The longest time between two turns that run all components. Divergence detection causes one each second anyway."""
 BEHIND_MS = 3_000
-"""A node that has had entries to apply for so long without a break says so."""
+"""How long a node may have a backlog of entries to apply before its status warns of it."""
 ENTRY_KEPT_BYTES_MAX = 16 << 10
 """The event text of a larger entry is made at once; otherwise the queued event would keep the whole entry in memory."""
 _ROUTINE = frozenset({Heartbeat, HeartbeatResponse, AppendEntriesResponse, Commands, StatusRequest})
@@ -89,47 +89,29 @@ _ROUTINE = frozenset({Heartbeat, HeartbeatResponse, AppendEntriesResponse, Comma
 
 
 class Replica:
-    """One member of the cluster.
+    """One member of the cluster: drives the Raft core, the state machines and the scripts, without I/O of its own.
 
     Parameters
     ----------
-    settings
-        Settings of the Raft core.
-    recovered
-        What the node has recovered from disk.
     bootstrap
         The first membership of the cluster.
-    world
-        Clock, randomness, network, disk and guard.
     machines
         Sessions and state machines: empty, or restored from the newest snapshot in `recovered`.
-    describers
-        By machine: turns one of its commands into text.
-    scheduler
-        Decides which script is due.
-    publisher
-        Publishes events, for example to the monitor.
-    host
-        Facts that only the node process knows.
     log
         Called with level and line, for the node's log.
     snapshot_bytes
         Length of log after which a snapshot is due; see `compaction`.
-    heartbeats
-        Publish an event for every heartbeat, for the event file.
-    addresses
-        Endpoints of the nodes.
     differences
-        What an earlier process has recorded of how this node differs from others.
+        The divergences of this node that an earlier process has recorded.
     discovery
-        For a cluster that is found by a name: its members join and are removed by themselves.
+        For a cluster that is found by a DNS name: its members join and are removed by themselves.
     last_digests
         What `digests_to_keep` has returned in an earlier process.
     compare_every_ms
         How often a leader compares the states of the users' machines that have been used; 0 for never.
     size_describers
-        For an encrypted cluster: like `describers`, but without values. Keys below the role ``read`` get these texts, and
-        so do all events, since such keys may subscribe. None for a cluster without keys.
+        For an encrypted cluster: like `describers`, but without values. Keys below the role ``read`` get these texts,
+        and so do all events, since such keys may subscribe. None for a cluster without keys.
     mark
         What the data directory records about generations.
     """
@@ -141,7 +123,7 @@ class Replica:
     _led = False
     """Whether this node was leader at the last role change."""
     _quiet_until = _parts_deadline = -inf
-    """Until when only the core and the script lease have work, unless news arrives; the other parts' next deadline."""
+    """Until when a turn may skip all components but the core and the script lease; the others' next deadline."""
     busy = False
     """More work is ready than one turn may do. Call `turn` again at once, after polling the sockets."""
 
@@ -244,7 +226,7 @@ class Replica:
         self._budget = environment.budget or by_clock(environment.clock.now_ms)
         self._worker = self._new_worker()
         self._role_since = now
-        """When it got its role."""
+        """When this node got its current role."""
         self.deadline = self.raft.deadline
         """When to call `tick` and `turn` next, if nothing happens before."""
 
@@ -261,7 +243,7 @@ class Replica:
     # -- input ---------------------------------------------------------------------------------------------------------
 
     def tick(self) -> float:
-        """Read the clock, pass the time on to the core if something is due, and return it.
+        """Read the clock, run the core's timers if they are due, and return the time.
 
         Must come first in every turn, so that no message is handled with an outdated time.
         """
@@ -306,11 +288,11 @@ class Replica:
             if message.required:
                 self._machines.own.require(message.required)
         if isinstance(message, AppendEntries) and self._compaction.is_overrun and _has_commands(message):
-            return  # As if it were lost: the leader sends it again.
+            return  # Drop the message: the leader sends it again.
         self.raft.step(source, message, self._now)
 
     def request(self, client: bytes, request: Any, batch: bytes | None, key: Key | None = None) -> None:
-        """Handle a request from a client. With a `key`, it must have passed `Access.check`; None stands for the secret."""
+        """Handle a client's request. A `key` must have passed `Access.check`; None stands for the cluster secret."""
         if type(request) not in _ROUTINE:
             self._quiet_until = -inf
         match request:
@@ -401,8 +383,8 @@ class Replica:
     def turn(self) -> None:
         """Carry out everything that is ready, as far as the budget of a turn allows; see `zraft.replica.budget`.
 
-        Most turns are *quiet*: heartbeats, entries and their answers concern only the core. The other parts run after other
-        input, at their deadlines, and when the core commits or confirms something.
+        Most turns are *quiet*: heartbeats, entries and their answers concern only the core. The other parts run after
+        other input, at their deadlines, and when the core commits or confirms something.
         """
         self.busy = False
         if self._now >= self._quiet_until:
@@ -422,7 +404,7 @@ class Replica:
         self._end_quiet_turn()
 
     def _end_quiet_turn(self) -> None:
-        """Renew the script lease. No other part has work."""
+        """Finish a turn that concerned only the core: renew the script lease, and set the next deadline."""
         invariants.check(self.raft)
         self._compaction.after_heartbeat = False
         lease = self.lease_holder
@@ -431,7 +413,7 @@ class Replica:
         self.deadline = min(self.raft.deadline, lease.deadline, self._parts_deadline)
 
     def _start_due_work(self, is_late: IsLate) -> None:
-        """Let the parts that act by themselves send and propose."""
+        """Run the timer-driven components, such as leader tasks and the autopilot, which may send and propose."""
         self.pending.handle_early(self._now)
         if self._led:
             self._propose(is_late)
@@ -452,7 +434,7 @@ class Replica:
         applied, last = self.raft.log.last_applied, self.raft.log.last_index
         self.busy = self._worker.run(is_late) or self.busy
         self.busy = (self._led and self.pending.answer_keep_alives(self._budget, now_ms)) or self.busy
-        self.busy = self.busy or self.raft.log.last_applied != applied  # The core may have something to say to that.
+        self.busy = self.busy or self.raft.log.last_applied != applied  # The core may have a new `Ready` then.
         self.busy = self.busy or self.raft.log.last_index != last  # A read has proposed a tick.
         self.pending.turn(self._now)
         if self._now >= self._parts_deadline:
@@ -465,7 +447,7 @@ class Replica:
         self._plan(now)
 
     def _plan(self, now: float) -> None:
-        """Set the next deadline, and until when turns may be quiet."""
+        """Set the next deadline, and until when turns may skip all components but the core and the script lease."""
         due = min(
             self.generations.deadline,
             self._commit_record.deadline,
@@ -488,7 +470,7 @@ class Replica:
             self._quiet_until = min(due, look_at, self._verifier.due_at, self._quiet_until)
 
     def _polls(self) -> bool:
-        """Return whether a part waits for something that has no deadline, and so must look after each heartbeat."""
+        """Return whether a component waits for something without a deadline, and so must run after each heartbeat."""
         if self.raft.role.leader is None or self._compaction.deadline < inf or self._replay_check.is_comparing:
             return True
         if self._led and (not self._levels.is_done or self._leader_tasks.polls or self._handovers.polls):
@@ -496,7 +478,7 @@ class Replica:
         return self.moves.polls
 
     def _propose(self, is_late: IsLate) -> None:
-        """Propose what a leader does without a request."""
+        """Propose the leader's own entries: scheduled commands, feature levels, expiries and handovers."""
         self._leader_tasks.propose(self._now)
         if not self._levels.is_done:
             self._levels.propose(self._now)
@@ -554,7 +536,7 @@ class Replica:
             self._publisher.publish("heartbeat", what=what, peer=peer, round=number)
 
     def _apply_committed(self, is_late: IsLate) -> Work[None]:
-        """Apply entries; a `Job`."""
+        """Apply committed entries to the state machines until the time budget is spent; a `Job`."""
         while self._committed:
             if self.pending.watches.is_behind():
                 yield from self.pending.watches.find_due()
@@ -571,7 +553,7 @@ class Replica:
                 return
 
     def _report_enabled(self, level: int, schemas: Schemas) -> None:
-        """Note what an entry has brought into force; the arguments are what was in force before it."""
+        """Record and log the feature level and schemas that an entry has enabled; the arguments are the old values."""
         self._levels.applied()
         if self._machines.feature_level != level:
             self._log("INFO", f"the cluster has feature level {self._machines.feature_level} now")
@@ -715,13 +697,13 @@ class Replica:
         )
 
     def _outgoing(self) -> list[NodeId]:
-        """Return the voters before a change. If a leader fails before it has committed the end of it, they count again."""
+        """Return the old voters of a joint consensus. They count again if the leader fails to commit its end."""
         known = self.raft.memberships
         earlier = known.others(self.raft.log.commit_index) if self._led else ()
         return list(next((each.outgoing for each in (known.current, *earlier) if each.outgoing), ()))
 
     def _warnings(self) -> list[str]:
-        """Return how this node differs, how full it is, and the problems that a leader knows of. Only the leader tracks its followers."""
+        """Return warnings about divergence, quota and state machines; as leader, also about the followers."""
         role = self.raft.role
         own = [f"{each.text}; {each.advice}" for each in self.comparison.differences.values()]
         own += filter(None, [self._machines.quota.warning(), self._compaction.limit.warning()])

@@ -1,4 +1,4 @@
-"""What the members have of the users' machines, as their leader has heard: what can come into force, and who holds up the rest."""
+"""Compares the members' schemas on the leader: what can be enabled, and which members hold up the rest."""
 
 from zraft.machines.schemas import AS, AS_DEFAULT, EXACT, GRAPHS, missing_from
 from zraft.machines.user.versions import THE_MACHINE, OwnMachines, common, merged
@@ -7,15 +7,7 @@ from zraft.raft.types import NodeId, Schema, Schemas
 
 
 class Rollout:
-    """The editions of all members at one moment.
-
-    Parameters
-    ----------
-    leader
-        The role of the node that leads.
-    own
-        Its machines.
-    """
+    """The schemas of users' machines that each member has reported to the leader."""
 
     def __init__(self, leader: Leader, own: OwnMachines) -> None:
         self._own = own
@@ -27,7 +19,7 @@ class Rollout:
         self._old = [peer for peer, each in peers.items() if each.feature_level is not None and each.machines is None]
 
     def ripe(self) -> Schemas:
-        """Return what all members have, of the machines in which that is more than is in force."""
+        """Return the schemas that all members support, and that go beyond the enabled schemas."""
         offers, enabled = self._offers.values(), self._own.enabled
         names = [name for name in self._own.offered if all(name in each for each in offers)]
         shared = {name: common((each[name] for each in offers), enabled.get(name)) for name in names}
@@ -47,7 +39,7 @@ class Rollout:
         return sorted(node for node, each in self._offers.items() if not _has(each.get(machine), name))
 
     def reason(self, machine: str, name: str) -> str:
-        """Return which members hold something up, and the cure."""
+        """Return a text that says which members keep `name` of a machine from being enabled, and the fix."""
         lagging = self.lagging(machine, name)
         silent, old = ([node for node in lagging if node in group] for group in (self.silent, self._old))
         fix = "upgrade zraft there" if name in (EXACT, GRAPHS) else "restart with the new class there"
@@ -62,7 +54,7 @@ class Rollout:
         return "; ".join(reasons) or "all members have it by now; try again"
 
     def waiting(self) -> list[tuple[str, str]]:
-        """Return, for each machine of which some member has more than is in force, the first thing that waits."""
+        """Return, for each machine, the first part of its schema that is not enabled because some members lack it."""
         found: dict[str, str] = {}
         for machine, schema in (item for each in self._offers.values() for item in each.items()):
             enabled = self._own.enabled.get(machine)
@@ -77,7 +69,7 @@ class Rollout:
 
 
 def _new_names(schema: Schema, enabled: Schema) -> list[str]:
-    """Return what an edition has beyond what is in force. All members may have a new field, but with different defaults."""
+    """Return the names in `schema` that `enabled` lacks, with their defaults, which may differ between members."""
     names = missing_from(enabled, schema)
     defaults = (name for name in schema.all_names if AS_DEFAULT in name and name.partition(AS)[0] in names)
     return names + sorted(defaults)

@@ -44,22 +44,10 @@ CAMPAIGN_EVERY_MS = 50.0
 
 
 class LeaseHolder:
-    """Acquires, renews and releases the script lease for one node.
+    """Acquires, renews and releases the script lease, which lets one node run the `leader` script.
 
-    Parameters
-    ----------
-    raft, machines
-        The Raft core of the node, and the replicated state.
-    scheduler
-        Decides which script is due.
-    clock, network, guard
-        Interfaces of the environment.
-    secrets
-        Generates the secrets of a lease, which must be unpredictable.
-    unfit
-        Returns the reason why this node should not lead; empty if it may.
-    log
-        Called with level and line.
+    `secrets` generates the secrets of a lease, and must be unpredictable. `unfit` returns why this node should not
+    lead; empty if it may.
     """
 
     _lease_seen = 0, 0.0
@@ -115,7 +103,7 @@ class LeaseHolder:
         self._bounded_at = -1
         """`LeaseState.changes` when this node proposed an entry that gives the lease a deadline again."""
         self.is_stale = True
-        """Something has happened since the last update."""
+        """Whether the next `turn` must re-evaluate the lease, after a role change, a report or a health change."""
         self._last_seen = (False, 0, 0, False)
         """State of core and log at the last update."""
         self._removed_holder: tuple[Term, float] = (0, inf)
@@ -189,7 +177,7 @@ class LeaseHolder:
     # -- one turn ------------------------------------------------------------------------------------------------------
 
     def turn(self, now: float) -> bool:
-        """Do what is due; the last step of a turn. Return whether the core was called."""
+        """Acquire, renew or release the lease as needed, late in a turn; return whether the core was called."""
         raft = self._raft
         changes = (self._machines.lease_state.changes, raft.memberships.changed_at)
         seen = (raft.is_established, *changes, raft.is_removed)
@@ -398,24 +386,17 @@ class LeaseHolder:
         return self._scheduler.last_run(self._clock.now_ms())
 
     def warnings(self) -> list[str]:
-        """Return what a person should know of the scripts of this node."""
+        """Return the warnings about this node's scripts, such as a failed cleanup."""
         failure = self._scheduler.cleanup_failure
         failed = failure and f"the follower script has failed ({failure}): zraft hooks history"
         return [each for each in (failed, self.start_stop.warning(self._clock.now_ms())) if each]
 
 
 class LeaseNotices:
-    """The notices known to one node, and what they prove about the last lease in the log.
+    """Collects, verifies and forwards the notices that prove that the last script lease has ended.
 
     A notice for a lease that this node has not applied yet is kept until then; one for an older lease is ignored. A
     forged notice proves nothing, since it lacks the secret of the lease.
-
-    Parameters
-    ----------
-    raft, machines, clock, network
-        As for `LeaseHolder`.
-    log
-        Called with level and line.
     """
 
     def __init__(
@@ -442,7 +423,7 @@ class LeaseNotices:
         return 0 if self._proof is None else self._proof.term
 
     def take(self, source: NodeId, notice: Notice) -> None:
-        """Handle a notice from `source`."""
+        """Store a notice from `source` that a script lease has ended, and verify it against the log."""
         self._pending[source] = notice
         self.look()
         self.has_news = True
@@ -470,13 +451,13 @@ class LeaseNotices:
             self.look()
 
     def pass_on(self, leader: NodeId) -> None:
-        """Send the newest proof to a new leader, which may have missed it, for example because it was down."""
+        """Send the proof that the last lease has ended to a new leader, which may have been down and missed it."""
         held = self._machines.lease_state.held
         if self._proof is not None and held is not None and self._proof.term == held.lease.term:
             self._network.send(leader, self._proof)
 
     def remind(self) -> None:
-        """Send the newest proof to the leader again.
+        """Send the proof that the last lease has ended to the leader again.
 
         It may have been lost, and a leader may wait for it without a time limit.
         """
@@ -519,12 +500,7 @@ def lease_view(
 ) -> LeaseView | None:
     """Return the lease holder for `zraft status`, and what a leader without the lease waits for; None without either.
 
-    Parameters
-    ----------
-    left_ms
-            Time until this node may acquire the lease.
-        unfit
-            The reason why this node should not lead; empty if it may.
+    `left_ms` is the time until this node may acquire the lease. `unfit` is why it should not lead; empty if it may.
     """
     lease_state, role = machines.lease_state, raft.role
     waits_for = ""

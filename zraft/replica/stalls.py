@@ -1,8 +1,8 @@
-"""The leader's view of which members do not help it to commit, and why.
+"""Detects on the leader which members do not help it to commit, and why.
 
-A member may answer every heartbeat while its log does not grow: its disk has stalled, or the entries do not reach it. That
-shows only over time. So the leader looks at each member once per heartbeat interval, and adds up for how long it has lacked
-entries without getting further. A member that is far behind and gets further is not hindered.
+A member may answer every heartbeat while its log does not grow: its disk has stalled, or the entries do not reach it.
+That shows only over time. So the leader checks each member once per heartbeat interval, and adds up for how long it has
+lacked entries without progress. A member that is far behind but makes progress is not stalled.
 """
 
 from collections.abc import Callable
@@ -17,45 +17,37 @@ from zraft.raft.types import Index, NodeId
 from zraft.wire.requests import StallReason
 
 STUCK_MS = 3_000.0
-"""A member that lacks entries and gets no further for so long is stuck, but not before two election timeouts."""
+"""How long a lagging member may make no progress before it counts as stuck; at least two election timeouts apply."""
 
 
 class _Mark(msgspec.Struct):
-    """How far a member was at the last look."""
+    """A member's replication progress at the last check."""
 
     progress: Progress | None
-    """None for the leader."""
+    """The core's replication state of the member; None for the leader itself."""
     index: Index = 0
     offset: int = 0
-    """In the snapshot that it receives."""
+    """The byte offset in the snapshot that the member is receiving."""
     waited_ms: float = 0.0
-    """For how long it has answered and lacked entries since it last got further."""
+    """How long the member has answered and lacked entries since its last progress."""
     is_refilled: bool = False
-    """It has lost entries in this term, and has got no further since."""
+    """Whether the member has lost entries in this term, and has made no progress since."""
     is_stuck: bool = False
 
 
 class StallDetector:
-    """Tracks the members while this node leads.
-
-    Parameters
-    ----------
-    raft
-        The Raft core of the node.
-    log
-        Called with level and line, for the node's log.
-    """
+    """Detects members whose replication has stalled, while this node leads."""
 
     def __init__(self, raft: Raft, log: Callable[[str, str], None]) -> None:
         self._raft = raft
         self._log = log
         self._term = 0
-        """The term of the marks."""
+        """The term in which the members' progress was recorded."""
         self._marks: dict[NodeId, _Mark] = {}
         self._looked_at = 0.0
 
     def look(self, now: float) -> None:
-        """Record how far each member is. It needs no deadline of its own: a leader has one in each heartbeat interval."""
+        """Record each member's replication progress. No deadline is needed: a leader wakes for every heartbeat."""
         leader, interval_ms = self._raft.role, self._raft.settings.heartbeat_interval_ms
         if not isinstance(leader, Leader) or now < self._looked_at + interval_ms / 2:
             return
@@ -86,7 +78,7 @@ class StallDetector:
         return StallReason.REFILLED if mark.is_refilled or mark.progress is not progress else None
 
     def all(self) -> dict[NodeId, str]:
-        """Return the hindered members, for the status."""
+        """Return the stall reason of each stalled member, for the status."""
         return {node: why.value for node in self._raft.memberships.current.members if (why := self.of(node))}
 
     def warnings(self) -> list[str]:
@@ -113,12 +105,12 @@ class StallDetector:
             self._log("WARNING", _stuck_line(node, mark))
 
     def _patience_ms(self, progress: Progress | None) -> float:
-        """Return how long a member may get no further. A piece of a snapshot gets the time of a slow network on top."""
+        """Return how long a member may make no progress. A snapshot piece adds the time of a slow network."""
         piece = 0 if progress is None or progress.snapshot is None else min(CHUNK_BYTES_MAX, progress.snapshot.size)
         return max(STUCK_MS, 2 * self._raft.settings.election_timeout_upper_ms) + piece / SLOW_BYTES_PER_MS
 
     def _why_absent(self, node: NodeId, leader: Leader) -> StallReason | None:
-        """Return why the answers of a follower are missing. A new leader gives all an election timeout for the first."""
+        """Return why a follower's answers are missing or ignored. A new leader first waits one election timeout."""
         members = leader.reconfiguration
         is_new = self._raft.now < leader.timer_from + leader.timeout_ms
         if node in members.lost:

@@ -1,7 +1,7 @@
 """Tracks which of the users' machines this node has used since their states were last compared.
 
-A command may change the state differently on each node, and a query may change it by mistake. A replay and a new edition count
-too. The node reports these machines, and the leader has them compared; see `divergence.leader`.
+A command may change the state differently on each node, and a query may change it by mistake. A replay and a new schema
+count too. The node reports these machines, and the leader has them compared; see `divergence.leader`.
 """
 
 from collections.abc import Collection
@@ -12,7 +12,7 @@ from zraft.wire.comparison import Inquiry
 
 
 class Usage:
-    """The used machines of one node."""
+    """Tracks the users' machines that this node has called since their states were last compared."""
 
     def __init__(self, machines: Machines) -> None:
         self._machines = machines
@@ -21,7 +21,7 @@ class Usage:
         self._order: EntryId | None = None
         """The entry that has ordered digests, until a leader is done with them."""
         self._covered: set[str] = set()
-        """The used machines that it covers. They count again if that comparison is broken off."""
+        """The used machines in the running comparison. They count as used again if it is aborted."""
 
     def note(self, machine: str) -> None:
         """Note that a machine has been called."""

@@ -1,10 +1,10 @@
-"""Queries that wait for changes of the store: answered when there are some, on any node.
+"""Watches of the key-value store: long polls that any node answers when their keys change.
 
-A query waits for a few seconds at most. So a client notices a node that has vanished, and a node forgets a client that has.
-A client has one such query at a time: a new one takes the place of the one before.
+A query waits for a few seconds at most. So a client notices a node that has vanished, and a node forgets a client that
+has. A client has one such query at a time: a new one takes the place of the one before.
 
-A change costs by the queries that it concerns: an index finds them, and the others are not looked at. A client asks for the
-same keys again and again. So its ranges stay in the index for a while after its answer.
+A change costs time only for the queries that it matches: an index finds them, and the others are not looked at. A
+client asks for the same keys again and again. So its ranges stay in the index for a while after its answer.
 """
 
 from collections import deque
@@ -29,7 +29,7 @@ from zraft.replica.environment import Network
 from zraft.wire.requests import REVOKED, Answer, Outcome, Queries, Reply
 
 WAIT_MS = 5_000.0
-"""How long a query waits, and how long its ranges are kept after that."""
+"""The timeout of a watch's long poll, and how long its ranges stay in the index after that."""
 WAITING_MAX = 10_000
 """How many clients may watch one node."""
 SHARED_BYTES_MAX = 32 << 20
@@ -61,57 +61,47 @@ class _Client:
         self.query = WatchRest(0, [])
         self.encoded_ranges = b""
         self.asked_from = 0
-        """Where it would go on at another node. `query` moves on with the revisions that have nothing for it."""
+        """The revision from which the client would resume elsewhere. `query` skips revisions without matches."""
         self.until = 0.0
-        """When to answer its query, or to forget the client."""
+        """The deadline at which the client's query times out, or the idle client is forgotten."""
         self.stems: set[bytes] = set()
-        """Under which it is in the index."""
+        """The key prefixes under which the client is in the range index."""
         self.is_indexed = False
-        """Whether these are the stems of its query."""
+        """Whether `stems` matches the ranges of the client's current query."""
 
     def go_on_from(self, revision: int) -> None:
-        """Note that there is nothing for it before a revision."""
+        """Advance the query to `revision`, since no earlier change matches it."""
         if revision > self.query.first:
             self.query = WatchRest(revision, self.query.ranges, self.query.previous)
 
 
 class Watches:
-    """The waiting queries of one node.
-
-    Parameters
-    ----------
-    raft
-        The Raft core of the node.
-    machines
-        The replicated state.
-    network
-        Sends the answers.
-    """
+    """Serves the watches of the key-value store at one node, as long polls."""
 
     def __init__(self, raft: Raft, machines: Machines, network: Network) -> None:
         self._raft = raft
         self._machines = machines
         self._network = network
         self._clients: dict[bytes, _Client] = {}
-        """By name, in the order of their `until`."""
+        """The watching clients by name, in the order of their deadlines."""
         self._due: dict[_Client, None] = {}
-        """Those for which there may be news, in order. One that asks again keeps its place."""
+        """The queue of clients that may have changes to receive. A client that asks again keeps its position."""
         self._idle: dict[_Client, None] = {}
-        """Those whose query has no news up to `_seen`."""
+        """The clients whose query matches no change up to `_seen`."""
         self._gone: deque[_Client] = deque()
-        """Those that are forgotten, and still in the index."""
+        """The clients that have timed out, but are still in the range index."""
         self._index = RangeIndex[_Client]()
         self._seen = (0, 0)
         """The store's revision, and the oldest one that it knew, when its changes were last looked up in the index."""
         self._shared: dict[tuple[bytes, int, bool, int], bytes] = {}
-        """The answers with changes since the last time that no client was due, by query."""
+        """Caches answers by query, for clients that ask the same. Cleared when no client is due."""
         self._leaderless_since = inf
         """Since when this node has heard no leader."""
         self.deadline = inf
         """When to call `turn` next, if nothing happens before."""
 
     def request(self, name: bytes, request: Queries, now: float, key: Key | None = None) -> None:
-        """Take a query, which `serve` will look at. The one that it replaces is answered at once, with its progress."""
+        """Queue a watch request for `serve`. The client's previous request is answered at once, with its progress."""
         space, client = self._machines.space, self._clients.get(name) or _Client(name)
         try:
             (query,) = map(_decode_query, request.queries)
@@ -141,7 +131,7 @@ class Watches:
         self._clients.pop(client.name, None)
         self._clients[client.name], client.until = client, now + WAIT_MS
 
-    # -- news --------------------------------------------------------------------------------------------------------------
+    # -- news ----------------------------------------------------------------------------------------------------------
 
     @property
     def is_waiting(self) -> bool:
@@ -149,7 +139,7 @@ class Watches:
         return bool(self._idle)
 
     def has_work(self) -> bool:
-        """Return whether `serve` has anything to do."""
+        """Return whether there are watches to check or to remove from the index."""
         return bool(self._due or self._gone) or self.is_behind()
 
     def is_behind(self) -> bool:
@@ -158,7 +148,7 @@ class Watches:
         return bool(self._idle) and space is not None and (space.revision, space.compacted) != self._seen
 
     def serve(self, is_late: IsLate) -> Work[None]:
-        """Answer the queries for which there is news; a `Job`."""
+        """Answer the watches whose keys have changed; a `Job`."""
         space = self._machines.space
         assert space is not None, "checked by `request`"
         yield from self.find_due()
@@ -174,11 +164,12 @@ class Watches:
             self._shared.clear()
 
     def find_due(self) -> Work[None]:
-        """Look up the newest changes in the index. Do that before the next entry, which may compact them."""
+        """Queue the watches that match the newest changes. Call it before the next entry, which may compact them."""
         space = self._machines.space
         assert space is not None and space.history is not None, "checked by `request`"
         first, compacted = self._seen[0] + 1, space.compacted
-        if compacted != self._seen[1]:  # Who has asked from before must learn where to go on, or that this is too late.
+        # A client that watches from a compacted revision must learn where to resume, or that it is too late.
+        if compacted != self._seen[1]:
             self._make_due([each for each in self._idle if each.asked_from < compacted or first < space.history.first])
         keys = (change[0] for change in chain.from_iterable(each for _, each in space.history.changes(first)))
         for part in sliced(keys) if self._idle else ():
@@ -197,7 +188,7 @@ class Watches:
             self._due[client] = None
 
     def _look(self, space: KeySpace, client: _Client) -> Work[None]:
-        """Answer a query if there is something for it; otherwise let it wait. It may be replaced while this pauses."""
+        """Answer a watch if changes match it, or mark it idle. Its query may be replaced while this job pauses."""
         if client.request is None:
             del self._due[client]
             return
@@ -206,14 +197,14 @@ class Watches:
         answer, first = self._shared.get(key), query.first
         if answer is None:
             news = yield from changes.read(space, query, self._machines.term)
-            first, has_more = news.next, news.next <= space.revision  # Than one answer looks at.
+            first, has_more = news.next, news.next <= space.revision  # One answer scans only so many revisions.
             if news.changes or news.compacted or has_more or client.asked_from < space.compacted:
                 answer = self._share(key, news)
             elif not client.is_indexed:
                 yield from self._put_into_index(client, query.ranges)
                 client.is_indexed = client.query.ranges is query.ranges
         if client.query != query or client.request is None or (answer is None and not client.is_indexed):
-            return  # It is looked at again.
+            return  # The client stays due, and is checked again.
         del self._due[client]
         if answer is not None:
             self._send(client, answer)
@@ -222,7 +213,7 @@ class Watches:
             self._idle[client] = None
 
     def _share(self, key: tuple[bytes, int, bool, int], news: changes.News) -> bytes:
-        """Return an answer, and keep it for other clients that may ask the same."""
+        """Encode `news` as an answer, and cache it for other clients with the same query."""
         answer = _answer(news)
         if (news.changes or news.part) and len(self._due) > 1:
             if len(self._shared) > SLICE_ITEMS or sum(map(len, self._shared.values())) + len(answer) > SHARED_BYTES_MAX:
@@ -231,7 +222,7 @@ class Watches:
         return answer
 
     def _put_into_index(self, client: _Client, ranges: list[tuple[bytes, bytes]]) -> Work[None]:
-        """Have the index know these ranges of a client, and no others."""
+        """Replace a client's key ranges in the index with `ranges`."""
         wanted: set[bytes] = set()
         for part in sliced(ranges):
             wanted.update([stem_of(start, end) for start, end in part])
@@ -242,7 +233,7 @@ class Watches:
             client.stems.symmetric_difference_update(stems)
             yield
 
-    # -- time --------------------------------------------------------------------------------------------------------------
+    # -- time ----------------------------------------------------------------------------------------------------------
 
     def turn(self, now: float) -> None:
         """Answer the queries that have waited long enough, and forget the clients that have not asked again."""
@@ -262,7 +253,7 @@ class Watches:
         self.deadline = now if self._gone else min(until, lonely_at if self._idle or self._due else inf)
 
     def _lonely_at(self, now: float) -> float:
-        """Return from when on this node has heard no leader for so long that it may miss changes."""
+        """Return when this node will have been without a leader for so long that its watches may miss changes."""
         raft, patience_ms = self._raft, self._raft.settings.election_timeout_upper_ms
         self._leaderless_since = min(self._leaderless_since, now) if raft.leader is None else inf
         if raft.leader is None or isinstance(raft.role, Leader):
@@ -270,10 +261,10 @@ class Watches:
         # A removed node and a learner never stand for election, so they do not forget a leader that is silent.
         return raft.role.timer_from + 2 * patience_ms
 
-    # -- answers -----------------------------------------------------------------------------------------------------------
+    # -- answers -------------------------------------------------------------------------------------------------------
 
     def _answer_nothing(self, client: _Client) -> None:
-        """Answer that there was nothing so far, if a query waits."""
+        """Answer the client's waiting query, if any, with no changes and the revision to resume from."""
         if client in self._idle:
             client.go_on_from(self._seen[0] + 1)
         if client.request is not None:
@@ -284,17 +275,17 @@ class Watches:
         self._network.reply(client.name, reply)
 
     def refuse_all(self, why: str) -> None:
-        """Send all waiting clients to another node."""
+        """Refuse all waiting watches, so that their clients try another node."""
         for client in [each for each in (*self._due, *self._idle) if each.request is not None]:
             self._refuse(client.name, self._take_request(client), Outcome.REFUSED, why)
 
     def deny(self, is_revoked: Callable[[Key | None], bool]) -> None:
-        """End the queries of keys that are gone."""
+        """Deny the waiting watches whose access key is revoked."""
         for client in [each for each in (*self._due, *self._idle) if each.request is not None and is_revoked(each.key)]:
             self._refuse(client.name, self._take_request(client), Outcome.DENIED, REVOKED)
 
     def _take_request(self, client: _Client) -> int:
-        """Return the id of a query that waits, which then waits no more."""
+        """Mark the client's waiting query as answered, and return its request id."""
         request, client.request = client.request, None
         assert request is not None, "each query gets one answer"
         self._idle.pop(client, None)

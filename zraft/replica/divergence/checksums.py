@@ -16,20 +16,20 @@ KEPT_MAX = 1 << 16
 SIZE = 4
 """Bytes of one checksum."""
 PICKLES_MAX = 512
-"""Bytes of pickled answers to one entry that are compared. They count by their values, which takes up to 2 ms for so many."""
+"""The most bytes of pickled answers per entry that are compared. Hashing their values takes up to 2 ms at this size."""
 _DONE = int(Answer.DONE)
 _PICKLE_BEGINS = bytes([_DONE, 0x80])
-"""To look for this in all answers at once is faster than to match each."""
+"""The prefix of a pickled answer. Searching all answers for it at once is faster than matching each."""
 _NO_ANSWERS = bytes(SIZE)
 _UNKNOWN = b"\xff" * SIZE
-"""The checksum of answers that cannot be compared. It differs from none."""
+"""The placeholder for answers that cannot be compared. It matches every checksum."""
 _encode = msgspec.msgpack.Encoder().encode
 
 
 def checksum_of(result: Result, *, may_pickle: bool = False) -> bytes:
     """Return the checksum of the answers to one batch; `may_pickle` if they are those of a user's machine.
 
-    Of a refusal it covers only that it is one. Its words may quote an exception, which versions of Python word differently.
+    The text of a refusal is left out: it may quote an exception, which versions of Python word differently.
     """
     answers = result.value if isinstance(result.value, list) else ()
     results = [answer if answer[0] == _DONE else None for answer in answers]
@@ -43,13 +43,7 @@ def checksum_of(result: Result, *, may_pickle: bool = False) -> bytes:
 
 
 class Checksums:
-    """One checksum for each entry from `first` to `last`.
-
-    Parameters
-    ----------
-    after
-        The entry after which the first one will come.
-    """
+    """The checksums of the answers to the entries from `first` to `last`, starting after the index `after`."""
 
     def __init__(self, after: Index) -> None:
         self.first: Index = after + 1
@@ -59,11 +53,11 @@ class Checksums:
 
     @property
     def last(self) -> Index:
-        """The newest entry."""
+        """The index of the newest entry that has a checksum."""
         return self.first + len(self._machines) - 1
 
     def add(self, machine: str, result: Result) -> None:
-        """Add the next entry; `machine` is empty if it has no commands."""
+        """Append the checksum of the next entry's result; `machine` is empty if the entry has no commands."""
         self._sums += checksum_of(result, may_pickle=machine not in DESCRIBERS) if machine else _NO_ANSWERS
         self._machines.append(machine)
         if len(self._machines) == 2 * KEPT_MAX:
@@ -76,12 +70,12 @@ class Checksums:
         return b"" if found == _UNKNOWN else found
 
     def after(self, index: Index) -> tuple[Index, bytes]:
-        """Return the newest checksums after an entry, and the entry with which they begin."""
+        """Return the first index and the concatenated checksums of the newest entries after `index`."""
         first = max(index + 1, self.first, self.last + 1 - KEPT_MAX)
         return first, self._between(first, self.last)
 
     def mismatches(self, first: Index, others: bytes) -> Iterator[tuple[Index, str]]:
-        """Yield each entry, with its machine, for which another node has another checksum; these begin at `first`."""
+        """Yield index and machine of each entry whose checksum differs in `others`, which starts at `first`."""
         begin, end = max(first, self.first), min(first + len(others) // SIZE - 1, self.last)
         if begin > end:
             return

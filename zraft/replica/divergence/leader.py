@@ -1,12 +1,14 @@
 """The leader's part in the comparison of states: asks all nodes, finds the majority, and tells them; see `node`.
 
-The leader holds the checksums of each node against its own. Where two differ, that entry is disputed, and all nodes are asked
-for theirs. The leader may be the one that is wrong: it counts as one node, and gets each inquiry as the others do.
+The leader compares the checksums of each node with its own. Where two differ, that entry is disputed, and all nodes
+are asked for theirs. The leader may be the one that is wrong: it counts as one node, and gets each inquiry as the
+others do.
 
-It also compares states by itself: those of the machines that any node reports as used. It does so at an interval, and soon after
-its election, since another node answers queries from then on. If no machine was used, it appends nothing.
+It also compares states by itself: those of the machines that any node reports as used. It does so at an interval, and
+soon after its election, since another node answers queries from then on. If no machine was used, it appends nothing.
 
-Everything here belongs to one term. A node keeps its checksums until a leader is done with them, so the next one goes on.
+Everything here belongs to one term. A node keeps its checksums until a leader is done with them, so the next leader
+can continue.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -26,13 +28,13 @@ from zraft.wire.comparison import ANSWERS, STATE, DigestOrder, Digests, Finding,
 from zraft.wire.requests import StallReason
 
 EVERY_MS = 1_000.0
-"""How often the nodes are asked, and how long a dispute waits for all of them."""
+"""How often the leader asks the nodes for checksums, and how long a dispute waits for all answers."""
 SILENCE_MS = 5_000.0
 """How long a comparison of states waits for a member that does not answer: it may be about to start again."""
 RECHECK_MS = 600_000
-"""How long one may take that the leader has begun by itself."""
+"""The timeout of a state comparison that the leader starts by itself."""
 FIRST_AFTER_MS = 2_000.0
-"""When a new leader compares the used machines, from when it is established. The nodes have reported them by then."""
+"""The delay from a leader's establishment to its first state comparison. The used machines are reported by then."""
 _GETS_NO_ENTRIES = (StallReason.STUCK, StallReason.TOO_OLD, StallReason.LACKS_MACHINE)
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -42,9 +44,9 @@ class _Dispute(msgspec.Struct):
 
     at: Index
     due: float
-    """When to count without the nodes that have not told theirs."""
+    """The deadline after which the dispute is decided without the missing nodes."""
     values: dict[NodeId, bytes] = {}
-    """Empty for a node that does not know."""
+    """Each node's checksum for the entry; empty for a node that has none."""
 
 
 class _Poll(msgspec.Struct):
@@ -55,24 +57,13 @@ class _Poll(msgspec.Struct):
     began: float
     digests: dict[NodeId, Digests] = {}
     replaced: tuple[str, ...] = ()
-    """The machines of the comparison that this one has ended."""
+    """The machines of the earlier comparison that this comparison has superseded."""
 
 
 class Referee:
-    """The comparisons of one leader in one term.
+    """Collects all nodes' checksums and digests as the leader of one term, and finds the nodes that have diverged.
 
-    Parameters
-    ----------
-    raft, leader
-        The Raft core of the node, and its role.
-    own
-        This node's part in the comparisons.
-    hindrances
-        Which members get no entries.
-    network
-        Sends the inquiries.
-    every_ms
-        How often to compare the states of the used machines; 0 for never.
+    `every_ms` is how often to compare the states of the used machines; 0 for never.
     """
 
     def __init__(
@@ -91,26 +82,26 @@ class Referee:
         self._stalls = stalls
         self._network = network
         self._reports: dict[NodeId, Report] = {}
-        """The newest of each node."""
+        """The newest report of each node."""
         self._compared: dict[NodeId, Index] = {}
         self._disputes: dict[str, _Dispute] = {}
-        """By machine."""
+        """The open disputes about checksums, by state machine."""
         self._findings: dict[tuple[str, str], Finding] = {}
-        """The newest of each machine and kind."""
+        """The newest finding, by state machine and kind (answers or state)."""
         self._poll: _Poll | None = None
         self._recheck: set[str] = set()
         """Machines whose states are compared as soon as no other comparison is in progress."""
         self._used: dict[NodeId, tuple[str, ...]] = {}
-        """What each node has reported since the last comparison of states."""
+        """The machines that each node has reported as used since the last comparison of states."""
         self._every_ms = every_ms
         self._used_due: float | None = None if every_ms else inf
-        """When to compare these; None until this leader is established."""
+        """When to compare the used machines next; None until this leader is established."""
         self._ask_at = 0.0
 
     # -- input ---------------------------------------------------------------------------------------------------------
 
     def take(self, node: NodeId, report: Report, now: float) -> None:
-        """Handle the report of a node."""
+        """Record a node's report, and compare its checksums with the leader's."""
         self._reports[node] = report
         if self._poll is None:  # Otherwise the node may not have seen the order yet.
             self._used[node] = report.used
@@ -139,7 +130,10 @@ class Referee:
         return compared
 
     def compare_states(self, order: DigestOrder, now: float) -> str:
-        """Begin to compare states, unless that is in progress; return what it waits for. An order for all replaces one for some."""
+        """Start a comparison of states unless one is in progress; return a text that says what it waits for.
+
+        An order for all machines replaces an order for some.
+        """
         replaced = () if self._poll is None else self._poll.order.machines
         if self._poll is None or (replaced and not order.machines):
             id = self._raft.propose(EntryKind.TICK, _encode(order), now)
@@ -157,13 +151,13 @@ class Referee:
 
     @property
     def due_at(self) -> float:
-        """From when on `turn` has work without a further report."""
+        """The time at which `turn` has work, even if no further report arrives."""
         if self._disputes or self._recheck or self._poll is not None or self._used_due is None:
             return -inf
         return min(self._ask_at, self._used_due)
 
     def turn(self, now: float) -> Verification | None:
-        """Count what is complete, and ask the nodes if that is due; return the result if all states have just been compared."""
+        """Decide disputes and comparisons, and send due inquiries; return a full comparison that has just ended."""
         for machine, dispute in list(self._disputes.items()):
             self._decide(machine, dispute, now)
         poll, verification = self._poll, None
@@ -182,7 +176,7 @@ class Referee:
         return verification
 
     def _compare_used(self, now: float) -> None:
-        """Have the used machines compared, and plan the next time; a new leader only plans."""
+        """Queue a comparison of the used machines, and schedule the next. A new leader only schedules."""
         if self._used_due is not None:
             self.compare_soon(machine for used in self._used.values() for machine in used)
             self._used_due = now + self._every_ms
@@ -190,7 +184,7 @@ class Referee:
             self._used_due = now + FIRST_AFTER_MS
 
     def ask_soon(self) -> None:
-        """Ask all nodes in this turn."""
+        """Make the next call of `turn` send an inquiry to all nodes."""
         self._ask_at = 0.0
 
     def _ask(self, now: float) -> None:
@@ -215,12 +209,12 @@ class Referee:
     # -- counting ------------------------------------------------------------------------------------------------------
 
     def _decide(self, machine: str, dispute: _Dispute, now: float) -> None:
-        """Count the answers to a disputed entry. Without a majority, it stays open for the nodes that are missing."""
+        """Tally the checksums of a disputed entry. Without a majority, the dispute stays open for missing nodes."""
         missing = [node for node in self._raft.memberships.current.members if node not in dispute.values]
         if now < dispute.due and any(map(self._is_there, missing)):
             return
         values = {node: value for node, value in dispute.values.items() if value}
-        # Two nodes that have parted earlier may give the same answer by chance. That must not outvote a third.
+        # Two nodes that have diverged earlier may give the same answer by chance. That must not outvote a third.
         parted = [
             node
             for node, report in self._reports.items()

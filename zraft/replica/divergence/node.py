@@ -1,16 +1,17 @@
-"""Finds out whether this node's state is that of the others, and draws the consequences if it is not.
+"""Detects whether this node's state has diverged from the other replicas, and restricts the node if it has.
 
-Raft makes the logs equal. The states are equal only if the machines are deterministic and correct. So they are compared:
+Raft makes the logs equal. The states are equal only if the machines are deterministic and correct. So they
+are compared:
 
-* **Answers**, all the time. A node keeps a checksum of the answers to each entry (`checksums`), and reports the new ones when
-  the leader asks. That finds a difference within seconds, if it shows in an answer.
-* **States**, on request, and now and then those of the users' machines that have been used (`usage`). The leader appends an
-  entry, at which each node makes a digest of the snapshot of each machine.
+* **Answers**, all the time. A node keeps a checksum of the answers to each entry (`checksums`), and reports the new
+  ones when the leader asks. That finds a difference within seconds, if it shows in an answer.
+* **States**, on request, and now and then those of the users' machines that have been used (`usage`). The leader
+  appends an entry, at which each node makes a digest of the snapshot of each machine.
 
-The leader only collects and counts (`leader`). Each node decides for itself what a finding means for it. If it differs from a
-majority that agrees, it does not lead while another node can, and answers no reads of that machine. If no majority agrees, no
-node is known to be wrong, and all go on. A difference ends only when the state of the node is found to be that of a majority.
-It is recorded as an event, so that it outlasts a restart, and goes with the data directory.
+The leader only collects and counts (`leader`). Each node decides for itself what a finding means for it. If it differs
+from a majority that agrees, it does not lead while another node can, and answers no reads of that machine. If no
+majority agrees, no node is known to be wrong, and all go on. A difference ends only when the state of the node is found
+to be that of a majority. It is recorded as an event, so that it outlasts a restart, and goes with the data directory.
 
 Nothing of this is part of the replicated state, so it needs no feature level. Older nodes are not asked.
 """
@@ -33,26 +34,14 @@ from zraft.replica.usage import Usage
 from zraft.wire.comparison import STATE, Difference, Digests, Finding, Inquiry, Report, read_order
 
 _MACHINE_OF = {CHANGES: MACHINE, LEASE_TIMES: MACHINE}
-"""Watches and the times of leases have names of their own, but they are reads of the store."""
+"""Maps the query targets for watches and lease TTLs to the key-value store, which they read."""
 
 
 class Comparison:
-    """One node's part in the comparisons.
+    """Computes this node's checksums and digests, and tracks where it has diverged from the other nodes.
 
-    Parameters
-    ----------
-    raft, machines
-        The Raft core of the node, and the replicated state.
-    digester
-        Makes digests outside the event loop.
-    usage
-        Tracks the machines that need a comparison.
-    known
-        The differences that an earlier process of this node has recorded.
-    log
-        Called with level and line.
-    on_change
-        Called with a difference of this node when it has begun or changed, and with one that has ended.
+    `known` has the differences that an earlier process of this node has recorded. `on_change` is called when a
+    difference begins, changes or ends.
     """
 
     def __init__(
@@ -77,21 +66,21 @@ class Comparison:
         """By machine: how this node differs."""
         self._verified: dict[str, Index] = {}
         self._is_fresh = True
-        """These two are as in `Report`."""
+        """Whether this node has not reported since it started or installed a snapshot; see `Report`."""
         self._reported: Index = 0
         """The last entry whose checksum was reported."""
         self._compared: Index = 0
-        """The last one that a leader is done with."""
+        """The last entry whose checksum a leader has finished comparing."""
         self._taken: dict[tuple[str, str], Finding] = {}
         """The newest finding of each machine and kind. The leader repeats them, since messages may be lost."""
         self._first_new_index = raft.log.last_index + 1
-        """Orders before this entry were meant for an earlier process."""
+        """The first index after the recovered log. Digest orders before it were meant for an earlier process."""
         self._digests = Digests(0)
-        """The newest ones; empty while they are being made."""
+        """The newest state digests; empty while they are being computed."""
         self._digesting_until = inf
         """When to give up the digests that are being made; infinite if none are."""
         self._is_automatic = False
-        """Whether the leader has ordered them by itself. Then no client learns of a failure."""
+        """Whether the leader ordered the digests without a client's request. Then no client learns of a failure."""
         raft.differs = bool(self.refusal())
         for difference in self.differences.values():
             log("ERROR", f"{difference.text}; {difference.advice}")
@@ -125,7 +114,7 @@ class Comparison:
         return self._digesting_until < inf
 
     def finish_digests(self, now: float) -> bool:
-        """Take the digests if they are ready, or give them up if it is too late; return whether either has happened."""
+        """Collect the digests if they are ready, or cancel them at their timeout; return whether either happened."""
         if self._digesting_until == inf:
             return False
         digests = self._digester.take()
@@ -149,7 +138,7 @@ class Comparison:
     # -- the leader's questions ----------------------------------------------------------------------------------------
 
     def answer(self, inquiry: Inquiry) -> Report:
-        """Take in what the leader has found, and return what it wants to know."""
+        """Process the findings in the leader's inquiry, and return this node's report of checksums and digests."""
         for finding in inquiry.findings:
             self._take(finding)
         checksums = self.checksums
@@ -174,7 +163,7 @@ class Comparison:
         return Digests(index, failure="was starting or catching up; try again") if has_passed else None
 
     def _take(self, finding: Finding) -> None:
-        """Let a finding count, if it is new and about the present state of this node."""
+        """Record or clear a divergence according to a finding, if it is new and about this node's current state."""
         key, machine, me = (finding.machine, finding.seen_in), finding.machine, self._raft.id
         if self._taken.get(key) == finding or finding.at <= self._verified.get(machine, 0):
             return
@@ -195,7 +184,7 @@ class Comparison:
         return self._digests.machines.get(finding.machine, b"") if self._digests.at == finding.at else b""
 
     def _agree(self, finding: Finding) -> None:
-        """End a difference if the whole state is right, or if the very answers that were in doubt have found a majority."""
+        """Clear a divergence if this node's whole state, or the very answers in dispute, match the majority."""
         known = self.differences.get(finding.machine)
         if finding.seen_in == STATE:
             self._verified[finding.machine] = finding.at
@@ -209,7 +198,7 @@ class Comparison:
             self._changed(known)
 
     def _differ(self, found: Difference) -> None:
-        """Record a difference. Of one that is known already, the entries stay: later ones say less about its cause."""
+        """Record a divergence. A known one keeps its entry range, since later entries say less about the cause."""
         known = self.differences.get(found.machine)
         if known is not None:
             if known.majority and not found.majority:

@@ -1,8 +1,9 @@
-"""Notices when a changed class makes another state of the same log.
+"""Warns when a changed class replays the same log to a different state.
 
-Nodes that all get the new class at once replay their logs alike, so no comparison between them would show it. Therefore a node that
-stops cleanly keeps the digests of its `Replicated` classes. After the next start it compares them at the same entry. It only warns:
-the user may have meant it, and a class that is not deterministic would otherwise never start again.
+Nodes that all get the new class at once replay their logs alike, so no comparison between them would show it.
+Therefore a node that stops cleanly keeps the digests of its `Replicated` classes. After the next start it compares
+them at the same entry. It only warns: the user may have meant it, and a class that is not deterministic would
+otherwise never start again.
 
 A `Digester` of its own makes the digests, so the event loop goes on, and so does a comparison between nodes.
 """
@@ -17,22 +18,13 @@ from zraft.replica.environment import Digester
 from zraft.wire.comparison import Digests
 
 WITHIN_MS = 600_000
-"""How long the digests after a start may take."""
+"""The timeout for computing the digests after a restart."""
 
 
 class ReplayCheck:
-    """The digests of the last clean stop, and what has come of them.
+    """Compares the state after a restart with the digests of the last clean stop.
 
-    Parameters
-    ----------
-    machines
-        The replicated state.
-    digester
-        Makes digests outside the event loop.
-    before
-        What `digests` has returned in an earlier process.
-    log
-        Called with level and line.
+    `before` is what `digests` has returned in an earlier process.
     """
 
     def __init__(
@@ -42,7 +34,7 @@ class ReplayCheck:
         self.at = self._before.at
         """The entry after which to call `compare`."""
         self.is_comparing = False
-        """Whether `turn` has anything to do."""
+        """Whether the digests of the replayed state are being computed, so that `turn` must be called."""
         self._until = inf
         self.warnings: list[str] = []
 
@@ -58,20 +50,20 @@ class ReplayCheck:
             self._conclude()
 
     def _conclude(self) -> None:
-        """Warn of each machine whose state is another one than before the stop."""
+        """Warn of each machine whose replayed state differs from its state before the stop."""
         self.is_comparing = False
         found = self._take("the replay of the log")
         for name, digest in self._before.machines.items():
             if found.machines.get(name, digest) != digest:
                 self.warnings.append(
-                    f"the state machine {name} has another state after entry {self.at} than before this node's restart: its class"
-                    " makes something else of the log now. Unless you want that, keep the old way for the entries of the old"
-                    " version (self.at.version), and restart before the next snapshot"
+                    f"the state machine {name} has another state after entry {self.at} than before this node's"
+                    " restart: its class makes something else of the log now. Unless you want that, keep the old way"
+                    " for the entries of the old version (self.at.version), and restart before the next snapshot"
                 )
                 self._log("WARNING", self.warnings[-1])
 
     def _take(self, what: str) -> Digests:
-        """End the work of the digester, and return what it has. Log what is not checked for lack of a digest."""
+        """Stop the digester and return its digests. If it has failed, log that `what` is not checked."""
         found = self._digester.take() or Digests(0, failure="did not finish in time")
         self._digester.cancel()
         if found.failure:
@@ -80,9 +72,9 @@ class ReplayCheck:
         return found
 
     def digests(self, wait: Callable[[], object]) -> Digests | None:
-        """Return what to keep at a stop between two entries; None if there is nothing, or if the earlier digests must stay.
+        """Compute the digests to save at a clean stop; None if there are none, or the earlier ones must stay.
 
-        `wait` returns when the digester has finished, or when the stop can wait no longer.
+        Call it between two entries. `wait` returns when the digester has finished, or when the stop can wait no longer.
         """
         if self.is_comparing:
             wait()

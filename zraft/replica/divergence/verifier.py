@@ -17,20 +17,9 @@ from zraft.wire.requests import Outcome, Reply, VerifyRequest
 
 
 class Verifier:
-    """Answers the leader's inquiries as a follower, has a `Referee` as the leader, and answers ``zraft verify``.
+    """Runs divergence detection: reports as a follower, runs a `Referee` as leader, and answers ``zraft verify``.
 
-    Parameters
-    ----------
-    raft
-        The Raft core of the node.
-    own
-        This node's part in the comparisons.
-    hindrances
-        Which members get no entries.
-    network
-        Sends messages and replies.
-    every_ms
-        How often a leader compares the states of the used machines; 0 for never.
+    `every_ms` is how often a leader compares the states of the used machines; 0 for never.
     """
 
     def __init__(self, raft: Raft, own: Comparison, stalls: StallDetector, network: Network, every_ms: int = 0) -> None:
@@ -41,12 +30,15 @@ class Verifier:
         self._every_ms = every_ms
         self._referee: Referee | None = None
         self._inquiry: tuple[NodeId, Inquiry] | None = None
-        """The newest one, and its sender."""
+        """The sender of the newest inquiry, and that inquiry."""
         self._newest: Verification | None = None
-        """It outlasts the term: a leader that turns out to differ has lost its role when the client asks again."""
+        """The result of the newest full comparison.
+
+        It outlasts the term: a leader that turns out to differ has lost its role when the client asks again.
+        """
 
     def receive(self, source: NodeId, message: Inquiry | Report, now: float) -> None:
-        """Handle a message of a peer."""
+        """Answer the leader's inquiry, or pass a follower's report to the referee."""
         if isinstance(message, Inquiry):
             self._inquiry = source, message
             self._report()
@@ -66,7 +58,7 @@ class Verifier:
     def compare_soon(self, machines: Iterable[str]) -> bool:
         """Have the states of these machines compared, even with `every_ms` 0; return False if this node does not lead.
 
-        The wish ends with the term. The nodes learn the findings as those of any other comparison.
+        The request ends with the term. The nodes learn the findings as those of any other comparison.
         """
         referee = self._present_referee()
         if referee is not None:
@@ -75,11 +67,11 @@ class Verifier:
 
     @property
     def due_at(self) -> float:
-        """From when on `turn` has work without a further message."""
+        """The time at which `turn` has work, even if no further message arrives."""
         return -inf if self._own.is_digesting else inf if self._referee is None else self._referee.due_at
 
     def turn(self, now: float) -> None:
-        """Do what is due. It needs no deadline of its own: heartbeats cause turns on all nodes."""
+        """Report finished digests, and run the referee as leader. No deadline is needed: heartbeats cause turns."""
         referee = self._present_referee()
         has_digests = self._own.finish_digests(now)
         if referee is None and has_digests:
@@ -98,7 +90,7 @@ class Verifier:
         return self._referee
 
     def _report(self) -> None:
-        """Answer the newest inquiry, if it is of the present term, and that term is on disk as for any other message."""
+        """Answer the newest inquiry if it is of the current term. As for any message, the term must be durable."""
         if self._inquiry is not None:
             leader, inquiry = self._inquiry
             if inquiry.term == self._raft.term == self._raft.durable.term:
