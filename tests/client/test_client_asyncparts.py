@@ -28,7 +28,8 @@ def test_part_has_each_method_of_its_blocking_twin(client, path):
     for name in names:
         if callable(method := getattr(blocking, name)):
             twin = getattr(awaited, name)
-            assert inspect.iscoroutinefunction(twin) and twin.__wrapped__ is method.__func__
+            assert inspect.iscoroutinefunction(twin) and twin.__name__ == name
+            assert inspect.signature(twin) == inspect.signature(method)
 
 
 def test_blocking_method_gets_its_arguments_outside_the_event_loop(client, monkeypatch):

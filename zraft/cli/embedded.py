@@ -1,6 +1,5 @@
 """The child process of `zraft.run_node`: runs one node, and reports to `zraft.cluster.embedded` in its parent."""
 
-import gc
 import os
 import re
 import sys
@@ -43,10 +42,7 @@ def _run(order: Order) -> int:
     check_system()
     check_file_limit()
     settings = config.apply_priority(order.config, order.node)
-    logsinks.configure(settings, order.node, quiet=True)
-    logsinks.say_warnings(settings)
-    gc.disable()  # As in `zraft node run`.
-    with logsinks.saying_end():
+    with server.node_process(settings, order.node, quiet=True):
         settings = msgspec.structs.replace(settings, machines=_as_in_parent(order))
         listening = config.listening(settings, order.node)
         return server.run(

@@ -1,6 +1,5 @@
 """``zraft node run``: runs one node in this process."""
 
-import gc
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -75,7 +74,8 @@ def run(
 ) -> None:
     """Run a node until SIGTERM.
 
-    A leader transfers leadership before it stops. With discovery.dns, the node finds the others by that name, and needs no id.
+    A leader transfers leadership before it stops. With discovery.dns, the node finds the others by that name, and
+    needs no id.
     """
     streams.reader_wait_s = 1.0  # A node must exit to be started again. Its log has the reason too.
     if supervised is not None:
@@ -95,7 +95,7 @@ def run(
         node = listed_node(settings, config_file, node)
         settings = config.apply_priority(config.apply_join(settings, node) if join else settings, node)
     os.environ.setdefault("LOGURU_AUTOINIT", "False")  # Else loguru adds a sink that we would have to remove.
-    from zraft.node import logsinks, server  # noqa: PLC0415 - only now, after the checks and that variable
+    from zraft.node import server  # noqa: PLC0415 - only now, after the checks and that variable
 
     directory = None
     if node is None:
@@ -104,13 +104,11 @@ def run(
         directory = identical.take_directory(settings)
         node = directory.identity.node
     report = Report(settings.path, settings_of(settings, node), supervised is not None)
-    logsinks.configure(settings, node, file=log_file, quiet=quiet)
-    if supervised is None:
-        logsinks.say_warnings(settings)  # The supervisor logs them once for all of its nodes.
-    else:
+    # A supervisor logs the warnings once for all of its nodes.
+    process = server.node_process(settings, node, quiet=quiet, log_file=log_file, warns=supervised is None)
+    if supervised is not None:
         settings = as_supervised(settings)
-    gc.disable()  # Until the event loop runs: the recovered state stays, and scanning it as it grows takes time.
-    with _telling_supervisor(supervised is not None), logsinks.saying_end():
+    with _telling_supervisor(supervised is not None), process:
         if directory is not None:
             code = identical.run(settings, directory, join=join, status_every_s=status_every, report=report)
         else:

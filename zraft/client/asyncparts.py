@@ -3,7 +3,7 @@
 from typing import Generic
 
 from zraft.client.calls.awaiting import awaited, threaded
-from zraft.client.calls.operations import Part
+from zraft.client.calls.operations import Part, submitting
 from zraft.client.catalog import Brokers, CatalogClient, Partitions, Producers, Topics
 from zraft.client.escort import EscortClient
 from zraft.client.history import HistoryClient
@@ -99,11 +99,11 @@ class AsyncBrokers(_AsyncPart[Brokers]):
     register = awaited(Brokers.register)
     change = awaited(Brokers.change)
     delete = awaited(Brokers.delete)
-    submit_get = threaded(Brokers.submit_get)
-    submit_list = threaded(Brokers.submit_list)
+    submit_get = threaded(submitting(Brokers.get))
+    submit_list = threaded(submitting(Brokers.list))
     submit_register = threaded(Brokers.submit_register)
     submit_change = threaded(Brokers.submit_change)
-    submit_delete = threaded(Brokers.submit_delete)
+    submit_delete = threaded(submitting(Brokers.delete))
 
 
 class AsyncTopics(_AsyncPart[Topics]):
@@ -114,11 +114,11 @@ class AsyncTopics(_AsyncPart[Topics]):
     register = awaited(Topics.register)
     change = awaited(Topics.change)
     delete = awaited(Topics.delete)
-    submit_get = threaded(Topics.submit_get)
-    submit_list = threaded(Topics.submit_list)
+    submit_get = threaded(submitting(Topics.get))
+    submit_list = threaded(submitting(Topics.list))
     submit_register = threaded(Topics.submit_register)
     submit_change = threaded(Topics.submit_change)
-    submit_delete = threaded(Topics.submit_delete)
+    submit_delete = threaded(submitting(Topics.delete))
 
 
 class AsyncPartitions(_AsyncPart[Partitions]):
@@ -129,11 +129,11 @@ class AsyncPartitions(_AsyncPart[Partitions]):
     register = awaited(Partitions.register)
     change = awaited(Partitions.change)
     delete = awaited(Partitions.delete)
-    submit_get = threaded(Partitions.submit_get)
+    submit_get = threaded(submitting(Partitions.get))
     submit_list = threaded(Partitions.submit_list)
     submit_register = threaded(Partitions.submit_register)
     submit_change = threaded(Partitions.submit_change)
-    submit_delete = threaded(Partitions.submit_delete)
+    submit_delete = threaded(submitting(Partitions.delete))
 
 
 class AsyncProducers(_AsyncPart[Producers]):
@@ -144,11 +144,11 @@ class AsyncProducers(_AsyncPart[Producers]):
     register = awaited(Producers.register)
     change = awaited(Producers.change)
     delete = awaited(Producers.delete)
-    submit_get = threaded(Producers.submit_get)
+    submit_get = threaded(submitting(Producers.get))
     submit_list = threaded(Producers.submit_list)
     submit_register = threaded(Producers.submit_register)
     submit_change = threaded(Producers.submit_change)
-    submit_delete = threaded(Producers.submit_delete)
+    submit_delete = threaded(submitting(Producers.delete))
 
 
 class AsyncCatalogClient(_AsyncPart[CatalogClient]):

@@ -70,7 +70,7 @@ def _describe_schemas(command: bytes) -> str:
         schemas = _decode_schemas(command)
     except (msgspec.MsgspecError, UnicodeDecodeError):
         return f"not a feature level ({len(command)} B)"
-    return one_line("in force: " + ", ".join(f"version {each.version} of {name}" for name, each in schemas.items()))
+    return one_line("enabled: " + ", ".join(f"version {each.version} of {name}" for name, each in schemas.items()))
 
 
 def commands(level: int, schemas: Schemas) -> list[bytes]:

@@ -85,7 +85,7 @@ class EventFile:
         self._lost_told = 0
         """How many lost events were reported."""
         self._failing = False
-        """Whether it was reported that events are being lost."""
+        """Whether the loss of events has been reported."""
         self._sync_at: float | None = None
         """When the next sync is due; None if everything is synced."""
         self.hooks = self._journal("hooks")

@@ -13,8 +13,9 @@ import secrets
 import signal
 import socket
 import time
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -96,6 +97,19 @@ SILENT_INTERVALS = 3
 """After how many heartbeat intervals without a heartbeat the leader counts as gone since the last one."""
 LOADING_MS_MAX = 10_000
 """How long the guard may take to start. It needs almost a second on a busy host."""
+
+
+@contextmanager
+def node_process(
+    config: Config, node_id: NodeId, *, quiet: bool, log_file: Path | None = None, warns: bool = True
+) -> Iterator[None]:
+    """Set up this process for the node that the block runs: open its log, and log the error that ends the node."""
+    logsinks.configure(config, node_id, file=log_file, quiet=quiet)
+    if warns:
+        logsinks.say_warnings(config)
+    gc.disable()  # Until the event loop runs: the recovered state stays, and scanning it as it grows takes time.
+    with logsinks.saying_end():
+        yield
 
 
 def run(

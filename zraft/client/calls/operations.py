@@ -56,7 +56,8 @@ def submitting(
 
     submit.__name__ = submit.__qualname__ = f"submit_{blocking.__name__}"
     submit.__doc__ = f"Like `{blocking.__name__}`, but return a future at once."
-    vars(submit)["__signature__"] = shown.replace(return_annotation=Future[shown.return_annotation])  # type: ignore[name-defined]
+    returned = Future[shown.return_annotation]  # type: ignore[name-defined]
+    vars(submit)["__signature__"] = shown.replace(return_annotation=returned)
     return submit
 
 

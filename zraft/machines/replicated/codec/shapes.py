@@ -97,7 +97,8 @@ class Shape:
     def _prepare(self) -> None:
         if TEXTUAL.isdisjoint(self.scalars):
             with suppress(TypeError):  # msgspec refuses this union.
-                self._decoder = msgspec.msgpack.Decoder(list[Union[tuple(self.scalar_annotations)]])  # type: ignore[misc]  # noqa: UP007
+                item: Any = Union[tuple(self.scalar_annotations)]  # noqa: UP007
+                self._decoder = msgspec.msgpack.Decoder(list[item])
                 return
         members = [Shape() for _ in self.scalar_annotations]
         for member, annotation in zip(members, self.scalar_annotations, strict=True):
