@@ -121,7 +121,7 @@ def test_replica_keeps_the_pledge_that_it_has_shown_through_a_crash(name):
     replica = name.start_replica(1, ZRAFT_DISCOVERY_EXPECT="2")
     node = eventually("it answers", hellos)[0]["node"]
     proposal = {"founders": ["00000000", node], "number": 1, "cluster": f"{7:016x}"}
-    with name.greeter(2, "00000000", 0, cluster="zraft", bootstrap={"expect": 2, "pledge": proposal, "given_up": 0}):
+    with name.greeter(2, "00000000", 0, cluster="zraft", founding={"expect": 2, "pledge": proposal, "given_up": 0}):
         eventually("it pledges", lambda: [each["founding"]["pledge"] for each in hellos()] == [proposal] * 2)
         replica.kill()
     replica.wait()

@@ -103,6 +103,16 @@ CHECKS = {
         _pytest("tests/client/test_client_watches_model.py", "tests/client/test_client_watches.py"), _failed_test
     ),
     "leases": Check(_pytest("tests/client/test_client_locks.py", "tests/client/test_client_leases.py"), _failed_test),
+    "twins": Check(
+        _pytest(
+            "tests/client/test_client_asyncparts.py",
+            "tests/client/test_client_released_paths.py",
+            "-m",
+            "not processes",
+        ),
+        _failed_test,
+    ),
+    "schemas": Check(_pytest("tests/replicated/test_replicated_editions.py"), _failed_test),
     "addresses": Check(_pytest("tests/node/test_node_transport_addressees.py"), _failed_test),
     "names": Check(
         _pytest("tests/discovery/test_discovery_answers.py", "tests/node/test_node_namewatch.py"), _failed_test

@@ -42,10 +42,10 @@ class PreviousRuns(NamedTuple):
     """Proof of release for the last lease without a deadline; valid once a cleanup has ended in this process."""
 
 
-def read_previous_runs(recorded: Iterable[Event], directory: Path, *, cleans: bool = True) -> PreviousRuns:
+def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanup: bool = True) -> PreviousRuns:
     """Read what became of the scripts of earlier node processes, and delete the reports of an orphaned guard.
 
-    `cleans` says whether a cleanup script runs when the node starts. If not, a lease has ended as soon as no process of
+    `has_cleanup` says whether a cleanup script runs when the node starts. If not, a lease has ended once no process of
     its script is left.
 
     Raises
@@ -63,7 +63,7 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, cleans: bo
     released, unbounded = (_notice(_read(directory / name)) for name in (RELEASED, UNBOUNDED))
     if unbounded is not None and released is not None and released.term >= unbounded.term:
         unbounded = None  # It would replace the newer proof.
-    elif unbounded is not None and not cleans and _is_idle(directory):
+    elif unbounded is not None and not has_cleanup and _is_idle(directory):
         released, unbounded = unbounded, None
     return PreviousRuns(_is_interrupted(runs), alone, released, unbounded)
 

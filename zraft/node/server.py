@@ -301,7 +301,9 @@ class Node:
     def _new_scheduler(self) -> HookScheduler:
         """Return the scheduler of the leader scripts; publish what the previous guard did after its node had exited."""
         cleans = any(self._config.hooks.program(event) for event in CLEANERS)
-        self._past = read_previous_runs(self._event_file.hooks, self._config.data_directory(self._id), cleans=cleans)
+        self._past = read_previous_runs(
+            self._event_file.hooks, self._config.data_directory(self._id), has_cleanup=cleans
+        )
         for seen in self._past.alone:
             self._publisher.publish("hook", **seen)
         settings = hook_settings(self._config, self._id, self._peer_membership.clients)

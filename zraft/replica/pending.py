@@ -332,7 +332,7 @@ class PendingRequests:
         self._answer(read.client, read.request.id, result)
 
     def answer_keep_alives(self, budget: Budget, now_ms: Callable[[], float]) -> bool:
-        """Answer the confirmed keep-alives, even in the middle of an entry; return whether the budget left some over.
+        """Answer the confirmed keep-alives, even in mid-entry; return whether some remain for lack of budget.
 
         A new leader first applies the entries of its predecessors, which may have ended a lease.
         """

@@ -34,8 +34,8 @@ class Level(StrEnum):
     DEGRADED = "DEGRADED"
     """The cluster serves, but needs attention.
 
-    A voter is not up or not healthy, nodes differ, addresses conflict, or only other nodes than the leader have a
-    leader script.
+    A voter is not up or not healthy, nodes differ, addresses conflict, scripts are paused, a node stays out, two
+    clusters share an id, or only other nodes than the leader have a leader script.
     """
     FAILING = "FAILING"
     """The cluster serves, but its leader script fails."""

@@ -148,7 +148,7 @@ class Route:
         self.connected(endpoint)
 
     def transferring(self, node: NodeId) -> None:
-        """Record that a long message is still on its way to or from `node`."""
+        """Note for the error message of a timeout that `node` is behind a slow network."""
         self._reasons[node] = "is behind a slow network and needs a longer timeout"
 
     def disconnected(self, node: NodeId, now: float) -> None:
