@@ -111,7 +111,7 @@ def test_holder_that_stood_still_knows_at_once(app: Clusters, client: Client) ->
         assert quiet.lost.wait()
         logging.basicConfig(stream=sys.stdout, format="%(levelname)s %(name)s %(message)s")
         with client.lock("other") as other:
-            client.kv.delete(other.turn.key)
+            client.kv.delete(other.holder.key)
             assert other.lost.wait()
     """
     with start(app, program) as running:

@@ -104,7 +104,7 @@ class PeerLinks:
             self._open(node, endpoint)
 
     def disconnect_others(self, kept: Collection[NodeId]) -> None:
-        """Disconnect the peers that are not in `kept`, and also guests that have been silent for `GUEST_ROUNDS` calls."""
+        """Disconnect the peers that are not in `kept`, and also guests that were silent for `GUEST_ROUNDS` calls."""
         for node in list(self._guests):
             self._guests[node] -= 1
             if self._guests[node] <= 0:

@@ -1,13 +1,16 @@
 """Reads from the stacks of a program's threads what they are doing."""
 
+import gc
 import inspect
+import operator
 import signal
 import sys
 import threading
 import traceback
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import pairwise
 from types import FrameType
+from typing import Any
 
 Calls = dict[tuple[str, str], FrameType]
 """The frames of a stack, by module and function."""
@@ -19,6 +22,23 @@ _IDLE = {
     *(("multiprocessing.pool", name) for name in ("worker", "_handle_workers", "_handle_tasks")),
 }
 """A thread inside these functions waits for work, or its pool lists that work elsewhere."""
+
+
+def current_frames() -> dict[int, FrameType]:
+    """Return the innermost frame of each thread, by the thread's id.
+
+    In Python 3.11, a garbage collection inside `sys._current_frames` can deadlock the whole process (CPython issue
+    106883). So the collector is off during that call. `map` runs the steps without bytecode between them, so that no
+    other thread can turn the collector on too early, or fork while it is off.
+    """
+    if not gc.isenabled():
+        return sys._current_frames()
+    steps: tuple[Callable[[], Any], ...] = gc.disable, sys._current_frames, gc.enable
+    try:
+        return dict([*map(operator.call, steps)][1])
+    except BaseException:  # An audit hook may forbid the call.
+        gc.enable()
+        raise
 
 
 def calls_in(frame: FrameType | None) -> Calls:
@@ -39,7 +59,7 @@ def background_work(ignored: tuple[str, str]) -> dict[object, str]:
 
     A thread inside the function `ignored` does not count.
     """
-    threads, frames = program_threads(), sys._current_frames()
+    threads, frames = program_threads(), current_frames()
     stacks = [(each, calls_in(frames.get(each.ident or 0))) for each in threads]
     return {job: each.name for each, calls in stacks if ignored not in calls for job in _jobs_of(each, calls)}
 

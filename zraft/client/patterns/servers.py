@@ -6,7 +6,7 @@ import os
 import sys
 import threading
 
-from zraft.system.threads import calls_in
+from zraft.system.threads import calls_in, current_frames
 
 _RELOADERS = {
     "werkzeug._reloader": "run Flask with --no-reload or use_reloader=False, or create the singleton only if"
@@ -36,7 +36,7 @@ def warn_of_reloader(name: str) -> None:
     """Warn if the singleton `name` runs in the parent process of a development server's auto-reloader."""
     for module, fix in _RELOADERS.items():
         if module in sys.modules:
-            main = sys._current_frames().get(threading.main_thread().ident or 0)
+            main = current_frames().get(threading.main_thread().ident or 0)
             if (module, "restart_with_reloader") in calls_in(main):
                 _warn_once(f"zraft: singleton {name} runs in the reloader's parent, which keeps the old code; {fix}")
 

@@ -1,0 +1,34 @@
+"""Reading the stacks of other threads."""
+
+import subprocess
+import sys
+
+from tests.sandbox import clean_environment
+
+PROGRAM = """
+import gc, threading
+from zraft.system.threads import background_work
+
+def read(done):
+    for threshold in range(1, 40):
+        gc.collect(0)
+        garbage = threading.local()
+        garbage.cycle = garbage
+        del garbage
+        gc.set_threshold(threshold)
+        background_work(("", ""))
+    done.append(True)
+
+read(done := [])
+threads = [threading.Thread(target=read, args=(done,)) for _ in range(3)]
+[each.start() for each in threads], [each.join() for each in threads]
+assert gc.isenabled() and len(done) == 4
+gc.disable()
+read(done)
+assert not gc.isenabled()
+"""
+
+
+def test_garbage_collection_does_not_deadlock_the_reader_of_stacks():
+    """Freeing a `threading.local` needs a lock that `sys._current_frames` holds."""
+    subprocess.run([sys.executable, "-c", PROGRAM], env=clean_environment(), timeout=20, check=True)
