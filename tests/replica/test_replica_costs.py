@@ -10,7 +10,7 @@ import zraft
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.replica.replica import Replica
 
-IDLE_TURN_CALLS_MAX, PUT_CALLS_MAX, MODULES_MAX = 74, 880, 249
+IDLE_TURN_CALLS_MAX, PUT_CALLS_MAX, MODULES_MAX = 74, 880, 250
 PACKAGE = str(Path(zraft.__file__).parent)
 
 

@@ -10,13 +10,18 @@ import gc, threading
 from zraft.system.threads import background_work
 
 def read(done):
-    for threshold in range(1, 40):
+    for threshold in range(1, 60, 3):
+        end = threading.Event()
+        for _ in range(30):  # The call allocates a frame for each new thread, which starts a collection.
+            threading.Thread(target=end.wait).start()
+        gc.set_threshold(1_000)
         gc.collect(0)
-        garbage = threading.local()
-        garbage.cycle = garbage
+        garbage = [threading.local()]
+        garbage.append(garbage)
         del garbage
         gc.set_threshold(threshold)
         background_work(("", ""))
+        end.set()
     done.append(True)
 
 read(done := [])
