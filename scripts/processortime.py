@@ -2,17 +2,22 @@
 
 import os
 import time
+from contextlib import suppress
 from pathlib import Path
 
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+ENDED = FileNotFoundError, ProcessLookupError
+"""What /proc raises for a process or thread that has just ended, and so has no children."""
 
 
 def family_of(pids: list[int]) -> list[int]:
     """Return these processes, and their descendants."""
     found = list(pids)
     for pid in found:
-        for children in Path(f"/proc/{pid}/task").glob("*/children"):
-            found += map(int, children.read_text().split())
+        with suppress(*ENDED):
+            for thread in Path(f"/proc/{pid}/task").iterdir():
+                with suppress(*ENDED):
+                    found += map(int, (thread / "children").read_text().split())
     return found
 
 
