@@ -55,8 +55,8 @@ def test_pickles_of_the_last_release_load_and_work(zraft_config, tmp_path):
     with client, named:
         shared["a"] = 1
         assert dict(shared) == {"a": 1} and history is client.history
-        resolver = named._caller._given.resolver
-        resolver.stop()
-        assert resolver.name == "localhost"
+    resolver = named._caller._given.resolver
+    resolver.stop()  # Only now: an open client keeps the lookups running.
+    assert resolver.name == "localhost"
     election = ElectionRecord(3, "n1", (Candidacy("n1", "won"),))
     assert values == (election, LeaderPeriod(3, "n1", 1, 2, "crashed"), ScheduledCommand(5, b"a"))

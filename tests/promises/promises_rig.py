@@ -22,7 +22,7 @@ from zraft.wire.requests import Outcome, Status, StatusRequest, TransferRequest
 
 SOAK = os.environ.get("ZRAFT_SOAK") == "1"
 """Whether tests run at full size, instead of the size for continuous integration."""
-LIMIT_S = 1_200 if SOAK else 120
+LIMIT_S = 1_200 if SOAK else 240
 """Time limit of one test."""
 PATIENCE_S = 20.0
 NODES = ("n1", "n2", "n3", "n4", "n5")

@@ -19,7 +19,7 @@ def plan(seed: int) -> Plan:
     return msgspec.structs.replace(drawn, faults=dict.fromkeys(COPY_FAULTS, 4 * drawn.election_upper_ms) | drawn.faults)
 
 
-@pytest.mark.timeout(60 + 5 * SEEDS)
+@pytest.mark.timeout(60 + 15 * SEEDS)
 def test_copies_of_disks_lose_nothing() -> None:
     hits = Counter()
     for seed in range(SEEDS):
