@@ -47,6 +47,6 @@ def call(node: Adapter, name: str, *arguments: Any, client: Adapter | None = Non
 
 
 def as_released(node: Adapter) -> Adapter:
-    """Put the edition in force that a cluster with a node of zraft 0.11 has."""
+    """Enable the schema that a cluster with a node of zraft 0.11 has."""
     node.follow(msgspec.structs.replace(node.schema, extras=()))
     return node

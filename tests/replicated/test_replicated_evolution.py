@@ -3,7 +3,7 @@
 import dataclasses
 import os
 from collections import defaultdict
-from datetime import date
+from datetime import date, timedelta
 from pathlib import Path
 from random import Random
 from typing import Annotated, Any, Literal, NamedTuple, TypedDict
@@ -22,7 +22,7 @@ from zraft import OrderedSet
 from zraft.errors import InvalidRequest, UnfitMachine
 from zraft.machines.digest import digest_of
 from zraft.machines.replicated.adapter import Adapter
-from zraft.machines.user.versions import OwnMachines
+from zraft.machines.user.versions import OwnMachines, require_steady_defaults
 
 SEEDS = int(os.environ.get("ZRAFT_SEEDS", "150")) // 3
 Cat, Dog = (dataclasses.make_dataclass(name, [("name", str)]) for name in ("Cat", "Dog"))
@@ -213,3 +213,33 @@ def test_field_of_a_model_may_default_to_none_under_any_hint():
     model = pydantic.create_model("Item", note=(str, None))
     (node := holding(model, model())).restore(list(node.snapshot()))
     assert node.state.held == [model()]
+
+
+def test_stored_model_gains_the_defaults_that_validation_gives_a_new_model():
+    class Item(pydantic.BaseModel, validate_default=True, str_to_lower=True, frozen=True):
+        name: str
+        parent: "Item | None" = None
+        ttl: timedelta = "PT5S"
+        zone: str = "EU"
+        label: str = pydantic.Field("RAW", validate_default=False)
+        tags: list[str] = []
+        _tagged = pydantic.field_validator("tags")(lambda tags: [*tags, "new"])
+        _checked = pydantic.model_validator(mode="after")(lambda self: self)
+
+    old = pydantic.create_model("Item", name=(str, ...))
+    before, after = holding(old, old(name="a"), old(name="b")), holding(Item)
+    OwnMachines({"own": after}).require({"own": before.schema})
+    after.restore(list(before.snapshot()))
+    first, second = after.state.held
+    assert (first.ttl, first.zone, first.label, first.tags) == (timedelta(seconds=5), "eu", "RAW", ["new"])
+    assert [first, second] == [Item(name="a"), Item(name="b")] and first.tags is not second.tags
+
+
+@pytest.mark.parametrize("derive", [lambda _, info: info.data["name"], lambda _: os.urandom(8).hex()])
+def test_new_field_whose_validated_default_is_not_constant_is_refused(derive):
+    slug = Annotated[str, pydantic.AfterValidator(derive)], pydantic.Field("", validate_default=True)
+    old, new = (pydantic.create_model("Item", name=(str, ...), **more) for more in ({}, {"slug": slug}))
+    with pytest.raises(UnfitMachine, match="slug"):
+        require_steady_defaults("own", holding(new), holding(old).schema)
+        OwnMachines({"own": holding(new)}).require({"own": holding(old).schema})
+    assert call(holding(new), "echo", {"name": "a"}).slug

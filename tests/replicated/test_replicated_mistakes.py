@@ -2,10 +2,14 @@
 
 import errno
 import threading
+from typing import Annotated
 
+import msgspec
+import pydantic
 import pytest
 from loguru import logger
 
+import zraft
 from tests.awaiting import eventually
 from tests.replicated import mistaken
 from tests.replicated.mistaken import Counts, Lazy, Returning, Tags, place
@@ -47,6 +51,25 @@ def load(kind):
 def test_class_is_refused_at_the_load(kind, says):
     (mistake,) = raised(load, kind).mistakes
     assert "machines.own: " in mistake and says in mistake
+
+
+class Payment(pydantic.BaseModel):
+    amount: pydantic.PositiveInt
+
+
+class Till(zraft.Replicated):
+    @zraft.command
+    def pay(self, amount: pydantic.PositiveInt, notes: list[Annotated[str, pydantic.Field(max_length=9)]] | None):
+        pass
+
+    @zraft.command
+    def checked(self, a: Payment, b: Annotated[int, msgspec.Meta(gt=0)], c: Annotated[int, pydantic.Field(title="c")]):
+        pass
+
+
+def test_pydantic_constraint_outside_a_model_is_a_warning():
+    _, (warning,) = load(Till)
+    assert "does not check the pydantic constraints of pay(amount), pay(notes); move" in warning
 
 
 class Costly(Tags):

@@ -115,6 +115,7 @@ def configured_machines(
             if name in taken:
                 raise Unfit("zraft has a state machine of that name itself; choose another")
             machines[name] = _create(path)
+            loadcheck.check_constraints(name, machines[name], warn)
             if (spare := loadcheck.spare_of(machines[name])) is not None:
                 loadcheck.try_snapshot(name, spare, warn)
         except Unfit as why:

@@ -15,7 +15,7 @@ from msgspec import UNSET
 from msgspec.structs import asdict
 
 from zraft.errors import ConfigError, InvalidRequest, MachineFailed, OutcomeUnknown, Unavailable, WrongArgument
-from zraft.machines.replicated import legacy
+from zraft.machines.replicated import legacy, models
 from zraft.machines.replicated.annotations import PLAIN, UNSTORABLE, Records, is_default, records_in
 from zraft.machines.replicated.answers import Errors, Form, Raised, decode_graph, rebuilt
 from zraft.machines.replicated.base import Replicated
@@ -334,6 +334,16 @@ class Interface:
     def commands(self) -> Iterable[Method]:
         """The methods that change the state."""
         return [each for each in self.methods.values() if each.is_command]
+
+    @property
+    def ignored_constraints(self) -> list[str]:
+        """The arguments with pydantic constraints that nothing checks, each as ``method(argument)``."""
+        return [
+            f"{method.name}({name})"
+            for method in self.methods.values()
+            for name, annotation in method.annotations.items()
+            if models.has_constraints(annotation)
+        ]
 
 
 @functools.cache

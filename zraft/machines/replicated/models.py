@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Iterator
 from copy import deepcopy
 from functools import cache, partial
-from typing import Any, Optional
+from typing import Any, Optional, get_args
 
 import msgspec
 from msgspec import inspect as types
@@ -24,6 +24,7 @@ _MARKERS: dict[str, Any] = {
     "IPvAnyInterface": ipaddress.IPv4Interface | ipaddress.IPv6Interface,
 }
 """Maps pydantic's marker annotations to the real types of their values."""
+_CONSTRAINT_MODULES = ("annotated_types", "pydantic.types", "pydantic.functional_validators")
 
 
 def is_model(kind: Any) -> bool:
@@ -55,7 +56,9 @@ def fields_of(kind: Any, describe: Callable[[Any], types.Type]) -> Iterator[type
     for name, each in declared(kind).items():
         # pydantic accepts ``x: str = None``.
         annotation = Optional[each.annotation] if each.default is None else each.annotation  # noqa: UP045
-        yield with_default(types.Field(name, name, describe(annotation)), each)
+        field = with_default(types.Field(name, name, describe(annotation)), each)
+        option = kind.model_config.get("validate_default") if each.validate_default is None else each.validate_default
+        yield _with_validated_default(field, kind) if option and not field.required else field
 
 
 def with_default(field: types.Field, info: Any) -> types.Field:
@@ -69,6 +72,42 @@ def with_default(field: types.Field, info: Any) -> types.Field:
         is_empty = type(info.default) in (list, dict) and not info.default
         factory = type(info.default) if is_empty else partial(deepcopy, info.default)
     return types.Field(field.name, field.name, field.type, False, default, factory)
+
+
+def _with_validated_default(field: types.Field, kind: Any) -> types.Field:
+    """Return a field with the default that `validate_default` gives it, which stored models must get too."""
+    validator = _field_validator(kind, field.name)
+
+    def factory() -> Any:
+        return validator.get_default_value().value
+
+    try:
+        value = factory()
+    except Exception:  # noqa: BLE001 - the user's validator refuses the default, or reads other fields
+        return types.Field(field.name, field.name, field.type)
+    written = field.default_factory() if field.default_factory in (list, dict) else field.default
+    if type(value) is type(written) and repr(value) == repr(written):
+        return field
+    return types.Field(field.name, field.name, field.type, False, default_factory=factory)
+
+
+def _field_validator(kind: Any, name: str) -> Any:
+    """Return pydantic's `SchemaValidator` for one field of a model, with the model's validators of that field."""
+    core, schema = sys.modules["pydantic_core"], kind.__pydantic_core_schema__
+    definitions, config = {each["ref"]: each for each in schema.get("definitions", ())}, None
+    while schema["type"] not in ("model-fields", "default") and schema.keys() & {"schema", "schema_ref"}:
+        config = schema.get("config", config)
+        schema = schema.get("schema") or definitions[schema["schema_ref"]]
+    inner = schema["fields"][name]["schema"] if schema["type"] == "model-fields" else schema
+    return core.SchemaValidator(core.core_schema.definitions_schema(inner, [*definitions.values()]), config)
+
+
+def has_constraints(annotation: Any) -> bool:
+    """Return whether an annotation has pydantic constraints or validators outside of models, as `PositiveInt` has."""
+    if type(annotation).__name__ == "FieldInfo":
+        return bool(annotation.metadata)
+    is_constraint = type(annotation).__module__ in _CONSTRAINT_MODULES and not isinstance(annotation, type)
+    return is_constraint or any(map(has_constraints, get_args(annotation)))
 
 
 def aliases(kind: Any) -> dict[str, str]:

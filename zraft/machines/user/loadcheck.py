@@ -31,6 +31,15 @@ def check_methods(path: str, machine: object) -> None:
             )
 
 
+def check_constraints(name: str, machine: StateMachine, warn: Callable[[str], None]) -> None:
+    """Warn of arguments whose pydantic constraints are ignored. A refusal would stop clusters that run the class."""
+    if is_adapter(machine) and (arguments := machine.interface.ignored_constraints):
+        warn(
+            f"the state machine {name} does not check the pydantic constraints of {', '.join(arguments)};"
+            " move each argument into a pydantic model, or use msgspec.Meta, as in Annotated[int, msgspec.Meta(gt=0)]"
+        )
+
+
 def spare_of(machine: StateMachine) -> StateMachine | None:
     """Return a copy of a new machine; None if it holds something that cannot be had twice, such as a file or a lock.
 
