@@ -32,8 +32,8 @@ from multiprocessing.connection import Connection, wait
 from pathlib import Path
 from typing import NamedTuple
 
-from bench import free_ports, run
 from bench_snapshots import snapshot_costs
+from benchclusters import free_ports, run
 
 import zraft
 from zraft.client.load import Speed, median  # The released path: --against runs this file with older commits.

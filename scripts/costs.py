@@ -272,7 +272,7 @@ KINDS = {
     "leases": Kind(leases, 3_000),
     "old": Kind(old, 90_000),
     "waiters": Kind(waiters, 400),
-    "put": Kind(put, 10_000, 3),
+    "put": Kind(put, 10_000, 3, parts=5),
     "single": Kind(single, 100, 3, parts=20),
     "start": Kind(start, 5, parts=3),
     "idle": Kind(idle, 0, 5),
