@@ -15,7 +15,6 @@ Figures are medians of all rounds. After each measurement the class must have co
 """
 
 import argparse
-import json
 import logging
 import multiprocessing
 import os
@@ -32,7 +31,7 @@ from multiprocessing.connection import Connection, wait
 from pathlib import Path
 from typing import NamedTuple
 
-from bench_snapshots import snapshot_costs
+from bench_snapshots import STATES, snapshot_ms
 from benchclusters import free_ports, run
 
 import zraft
@@ -45,6 +44,8 @@ TICK_S = 0.002
 BUFFER_BYTES = 1 << 20
 """For PySyncObj's sockets; a little faster than its default of 64 KiB."""
 PATIENCE_S = 60
+TURNS = 8
+"""How often two commits alternate within a round."""
 ROOT = Path(__file__).resolve().parents[1]
 
 
@@ -113,14 +114,14 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=5.0, help="how long each load lasts in a round")
     parser.add_argument("--against", metavar="COMMIT", help="compare with this commit in place of PySyncObj")
-    parser.add_argument("--one-round", action="store_true", help=argparse.SUPPRESS)
+    parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("loads", nargs="*", type=int, default=[1, 256, 5_000], metavar="IN_FLIGHT")
     args = parser.parse_args()
     if args.against:
         print("\n".join(against(args.against, args.rounds, args.seconds, args.loads)))
         return
-    if args.one_round:
-        print(json.dumps(one_round(args.seconds, args.loads)))
+    if args.serve:
+        serve(args.seconds)
         return
     with our_table() as table:
         systems = {
@@ -221,25 +222,32 @@ def ours(table: Table, in_flight: int, seconds: float) -> Speed:
 def against(commit: str, rounds: int, seconds: float, loads: list[int]) -> Iterator[str]:
     """Yield the figures of a commit beside those of this checkout.
 
-    The two alternate, each with its own nodes and client.
+    The two take short turns, each with its own nodes and client: the speed of a host drifts within seconds.
     """
-    words = [sys.executable, __file__, "--one-round", f"--seconds={seconds}", *map(str, loads)]
-    with tempfile.TemporaryDirectory(prefix="zb-") as place:
+    titles = {str(each): f"calls a second, {each:,} in flight" for each in loads}
+    titles |= {name: f"CPU ms of a snapshot, {name}" for name in STATES}
+    words = [sys.executable, __file__, "--serve", f"--seconds={seconds / TURNS}"]
+    start = partial(subprocess.Popen, words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    with tempfile.TemporaryDirectory(prefix="zb-") as place, ExitStack() as stack:
         archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)  # noqa: S603, S607
         subprocess.run(["tar", "-x", "--no-same-permissions"], input=archive, cwd=place, check=True)  # noqa: S607
-        sides = [os.environ | {"PYTHONPATH": str(code)} for code in (place, ROOT)]
-        found = [[json.loads(subprocess.check_output(words, env=each)) for each in sides] for _ in range(rounds)]  # noqa: S603
-    for name in found[0][0]:
-        before, after = (statistics.median(each[side][name] for each in found) for side in (0, 1))
-        ratios = ", ".join(f"{new[name] / old[name]:.2f}" for old, new in found)
-        yield f"{name:52}{before:>9,.0f} ->{after:>9,.0f}{after / before:>7.2f}x  (by round: {ratios})"
+        sides = [stack.enter_context(start(env=os.environ | {"PYTHONPATH": str(code)})) for code in (place, ROOT)]
+        for work, title in titles.items():
+            found: list[list[float]] = [[], []]
+            for turn in range(rounds * TURNS):
+                for side in (turn % 2, 1 - turn % 2):
+                    print(work, file=sides[side].stdin, flush=True)
+                    found[side].append(float(sides[side].stdout.readline() or sys.exit(f"{title}: failed")))
+            before, after = map(statistics.median, found)
+            ratio = statistics.median(new / old for old, new in zip(*found, strict=True))
+            yield f"{title:54}{before:>9,.0f} ->{after:>9,.0f}  median ratio of the turns: {ratio:.2f}x"
 
 
-def one_round(seconds: float, loads: list[int]) -> dict[str, float]:
-    """Return the figures of the zraft that this process has imported."""
+def serve(seconds: float) -> None:
+    """Be one side: print a figure for each line of input, which is a number of calls in flight or a kind of state."""
     with our_table() as table:
-        calls = {f"calls a second, {each:,} in flight": ours(table, each, seconds).per_second for each in loads}
-    return calls | {f"CPU ms of a snapshot, {name}": each for name, each in snapshot_costs()}
+        for work in map(str.strip, sys.stdin):
+            print(snapshot_ms(work) if work in STATES else ours(table, int(work), seconds).per_second, flush=True)
 
 
 # -- PySyncObj ---------------------------------------------------------------------------------------------------------

@@ -2,7 +2,7 @@
 
 import gc
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -14,7 +14,6 @@ import zraft
 from zraft.machines.replicated.adapter import Adapter
 
 COUNT = 100_000
-TRIES = 3
 
 
 @dataclass
@@ -75,18 +74,14 @@ STATES: dict[str, Callable[[], State]] = {
 }
 
 
-def snapshot_costs() -> Iterator[tuple[str, float]]:
-    """Yield the fastest snapshot of each state, in milliseconds.
-
-    The garbage collector is off, as in a node's child process.
-    """
+def snapshot_ms(name: str) -> float:
+    """Return the CPU time of a snapshot of a kind of state. The garbage collector is off, as in a node's child."""
     gc.disable()
-    for name, make in STATES.items():
-        took_s = []
-        for _ in range(TRIES):
-            machine = Adapter(State)
-            machine.state = make()
-            began = time.process_time()
-            list(machine.snapshot())
-            took_s.append(time.process_time() - began)
-        yield name, min(took_s) * 1e3
+    try:
+        machine = Adapter(State)
+        machine.state = STATES[name]()
+        began = time.process_time()
+        list(machine.snapshot())
+        return (time.process_time() - began) * 1e3
+    finally:
+        gc.enable()
