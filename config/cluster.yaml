@@ -34,9 +34,9 @@ cluster:
 # while the node restarts.
 #
 # Optional keys of a node:
-#   priority: N  0 to 100, default 1. Leadership moves to the node with the highest priority once it has had the whole
-#                log for two election timeouts. A node with priority 0 votes but never leads. ZRAFT_PRIORITY=N sets the
-#                priority of the one node that is started with it.
+#   priority: N  0 to 100, default 1. Leadership moves to the node with the highest priority after
+#                election.failback_after_ms. A node with priority 0 votes, but never runs the leader program.
+#                ZRAFT_PRIORITY=N sets the priority of the one node that is started with it.
 #   join: true   The node does not start a new cluster. Without data it waits until `zraft member add` adds it.
 #   listen: "0.0.0.0"  Where the node itself listens, if HOST is no address of its host (NAT, a published port), or a
 #                name that means a loopback address there. The ports are those above; "0.0.0.0:9000" means 9000 (peer),
@@ -103,6 +103,10 @@ election:
   # are further apart, it takes longer to replace a failed leader.
   # Also: ZRAFT_ELECTION_TIMEOUT_UPPER_MILLIS.
   timeout_upper_ms: 1000
+  # How long a node of higher priority must have been fit and connected before it takes leadership back. auto is twice
+  # timeout_upper_ms, and null means never. The time doubles, up to six times, whenever that node fails again within
+  # ten minutes.
+  failback_after_ms: auto
 
 # Your own state machines: the name that clients use and the class, as in {jobs: "jobs:Jobs"}. Each node imports the
 # class when it starts. `zraft cluster up --machine jobs:Jobs` writes this for you: see `zraft help state-machines`.
@@ -193,6 +197,10 @@ hooks:
   # Exit code 75 always asks for another run.
   leader: ../scripts/leader.sh
   # Runs when a node starts, and after each run of the leader program on that node. It must be safe to run twice.
+  # on_failure:
+  #   retry      (default) The node is unfit until the program has succeeded. It is repeated after a pause that doubles
+  #              from 0.25 s to 32 s, and at once when the check recovers.
+  #   ignore     Do nothing.
   # Default: null
   # Also: ZRAFT_SCRIPT_FOLLOWER_PATH.
   follower: ../scripts/follower.sh
@@ -200,13 +208,15 @@ hooks:
   stop: null
   # Runs when a node becomes a candidate; it may lose the election.
   candidate: null
-  # Runs on every node when the leader changes. ZRAFT_LEADER is the new leader.
+  # Runs on every node when the leader changes. ZRAFT_LEADER is the new leader. on_failure: as for follower.
   leader_changed: null
   # Health check: exit code 0 means that this node is fit to lead. A path, or a map:
-  #   {run: [PATH, ARG], interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3, user: NAME, env_file: PATH}
-  # It runs every `interval_ms`, and fails if it takes longer than `timeout_ms`, which must be shorter. After `fall`
-  # failures in a row the node starts no election and transfers leadership. After `rise` successes in a row it is fit
-  # again.
+  #   {run: [PATH, ARG], interval_ms: 2000, timeout_ms: 1000, rise: 2, fall: 3, required: false, start_period_ms: 0,
+  #    user: NAME, env_file: PATH}
+  # It runs at the node's start and then every `interval_ms`, and fails if it takes longer than `timeout_ms`, which must
+  # be shorter. The node is unfit until the check has passed, and after `fall` failures in a row. After `rise` successes
+  # in a row it is fit again. An unfit node runs the leader program only if no node is fit; with `required`, never.
+  # For `start_period_ms` after the start of the leader program, failures do not count until a run has passed.
   check: null
   # When a node loses leadership, its leader program gets SIGTERM, and SIGKILL after this time. If a whole host
   # fails, the next leader may have to wait this long before it starts its own program. If only the node process fails,

@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from zraft.machines.replicated.base import Replicated, command, query
     from zraft.orderedset import OrderedSet
 
-__version__ = "0.12.0"
+__version__ = "0.13.0"
 __all__ = [
     "AccessDenied",
     "Applied",

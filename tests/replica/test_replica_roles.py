@@ -324,27 +324,23 @@ def test_turn_limits_applied_entries_and_keeps_heartbeats(cluster: VirtualCluste
 
 def test_failed_health_check_transfers_leadership(cluster: VirtualCluster) -> None:
     leader = cluster.settled()
-    cluster.unfit[leader.id] = "its health check fails: exit code 1"
-    leader.replica.lease_holder.fitness_changed()
+    leader.set_check(failure="exit code 1")
     other = cluster.led(other_than=leader.id)
     cluster.settled()
     assert runs(leader)[-1] == ("follower", leader.term, "check_failed")
     assert runs(other)[-1][0] == "leader"
-    assert leader.replica.raft.reluctant
+    assert leader.replica.raft.priority == 0
     other.kill()
     third = cluster.led()
     assert third is not leader, "it does not stand while another can"
     other.start()
-    cluster.unfit.clear()
-    leader.replica.lease_holder.fitness_changed()
-    cluster.run(100)
-    assert not leader.replica.raft.reluctant
+    leader.set_check()
+    assert leader.replica.raft.priority == 1
 
 
 def test_leader_that_cannot_be_relieved_reports_reason() -> None:
     cluster = VirtualCluster(1, office=True).start()
     leader = cluster.settled()
-    cluster.unfit[leader.id] = "its health check fails: exit code 1"
-    leader.replica.lease_holder.fitness_changed()
+    leader.set_check(failure="exit code 1")
     cluster.run(3_000)
     assert leader.role == Role.LEADER

@@ -13,6 +13,7 @@ import msgspec
 
 from tests.replica.virtual_environment import CLUSTER_ID, Clock, Disk, Link, ListGuard, Packet
 from tests.storage.crashfs import CrashFS
+from zraft.hooks.healthcheck import CheckResult
 from zraft.hooks.programs import HookSettings, Program
 from zraft.hooks.scheduler import HookScheduler
 from zraft.machines.kv.commands import Put, encode
@@ -92,7 +93,9 @@ class VirtualNode:
         self.requests: list[tuple[bytes, Any, bytes | None]] = []
         self.publisher = Publisher("c", self.id, self.boot_id, lambda: 0, self.events.append)
         self.replica = Replica(
-            Settings(self.id, storage.disk_id, *ELECTION_MS, HEARTBEAT_MS),
+            Settings(
+                self.id, storage.disk_id, *ELECTION_MS, HEARTBEAT_MS, **cluster.options.get(self.id, {}).get("raft", {})
+            ),
             start_from(storage, self.machines.restore, lambda line: self.lines.append(("ERROR", line))),
             Membership(
                 () if self.id in cluster.spares else tuple(id for id in cluster.ids if id not in cluster.spares)
@@ -125,7 +128,7 @@ class VirtualNode:
         return HookSettings(
             node=self.id,
             cluster="c",
-            programs=PROGRAMS if self.cluster.office else {"follower": PROGRAMS["follower"]},
+            programs=self.cluster.programs,
             grace_ms=10,
             base_env={},
             config_path="",
@@ -146,9 +149,14 @@ class VirtualNode:
     def lookup(self) -> None:
         """Return no survey: the nodes are listed."""
 
-    def unfit(self) -> str:
-        """Return why the node should not lead, if a test has set a reason."""
-        return self.cluster.unfit.get(self.id, "")
+    def check_result(self) -> CheckResult:
+        return self.cluster.checks.get(self.id, CheckResult())
+
+    def set_check(self, **result: Any) -> None:
+        """Change what the health check has found; no arguments mean that it passes."""
+        self.cluster.checks[self.id] = CheckResult(**result)
+        self.replica.lease_holder.fitness_changed()
+        self.turn()
 
     def health(self) -> dict[str, Any]:
         return {"endpoint": "nowhere", "healthy": True, "uptime_s": 0.0, "pid": 1}
@@ -237,11 +245,11 @@ class VirtualCluster:
         compare_every_ms: int = 0,
     ) -> None:
         self.compare_every_ms = compare_every_ms
-        self.office = office
+        self.programs = dict(PROGRAMS) if office else {"follower": PROGRAMS["follower"]}
         self.discovery: Discovery | None = None
         """Set before the start, if members are to join and leave by themselves."""
-        self.unfit: dict[NodeId, str] = {}
-        """By node: the reason why it should not lead."""
+        self.checks: dict[NodeId, CheckResult] = {}
+        """By node: what its health check has found."""
         self.mount = mount
         self.export: Exporter = InstantExport
         self.snapshot_bytes = snapshot_bytes

@@ -120,7 +120,9 @@ def _as_text(config: Config, settings: HookSettings) -> Iterator[str]:
             yield f"{event}: no program (zraft cluster up uses a script that comes with zraft)"
     found = config.hooks.check
     if found is not None:
-        given = "" if found.user is None else f"as user {found.user}; "
+        given = "required; " if found.required else ""
+        given += f"start period {found.start_period_ms:,} ms; " if found.start_period_ms else ""
+        given += "" if found.user is None else f"as user {found.user}; "
         given += "" if found.env_file is None else f"variables from {found.env_file}; "
         yield (
             f"check: {shlex.join(found.run)}; every {found.interval_ms:,} ms, timeout {found.timeout_ms:,} ms; unfit"
@@ -133,8 +135,8 @@ def _properties(config: Config, event: str, program: Program) -> Iterator[str]:
     if event == "leader":
         yield _MODES[program.mode]
     yield "no timeout" if program.timeout_ms is None else f"timeout {program.timeout_ms:,} ms"
-    if event == "leader":
-        yield _FAILURES[program.on_failure]
+    if on_failure := config.hooks.on_failure_of(event):
+        yield _FAILURES[OnFailure(on_failure)]
     configured = config.hooks.program(event)
     if configured is not None and configured.user is not None:
         yield f"as user {configured.user}"
@@ -150,9 +152,7 @@ def _as_keys(config: Config, settings: HookSettings) -> dict[str, Any]:
     found = {event: _program_keys(config, event, program) for event, program in settings.programs.items()}
     check = config.hooks.check
     if check is not None:
-        options = {
-            name: getattr(check, name) for name in ("interval_ms", "timeout_ms", "rise", "fall", "user", "env_file")
-        }
+        options = {name: getattr(check, name) for name in check.__struct_fields__ if name != "run"}
         found["check"] = {"run": list(check.run), **options, **_file(check.run[0])}
     return found
 
@@ -160,7 +160,8 @@ def _as_keys(config: Config, settings: HookSettings) -> dict[str, Any]:
 def _program_keys(config: Config, event: str, program: Program) -> dict[str, Any]:
     configured = config.hooks.program(event)
     assert configured is not None, f"a program for {event} that is not configured"
-    leaders = {"mode": program.mode.value, "on_failure": program.on_failure.value} if event == "leader" else {}
+    leaders = {"mode": program.mode.value} if event == "leader" else {}
+    leaders |= {"on_failure": on_failure} if (on_failure := config.hooks.on_failure_of(event)) else {}
     return {
         "run": list(program.argv),
         "command": _command_line(event, program),

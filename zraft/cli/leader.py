@@ -11,6 +11,8 @@ from zraft.cli.leaderwatch import watch
 from zraft.cli.options import AsJson, ConfigFile
 from zraft.cli.target import client_config, find_config
 from zraft.client.observe.leader import Leader, find_leader, transfer
+from zraft.client.observe.service import failback_warning
+from zraft.client.transport.status import ask_all
 from zraft.errors import ConfigError, NotFound
 
 app = typer.Typer(add_completion=False)
@@ -57,6 +59,8 @@ def leader(
         raise typer.Exit(watch(config, lambda found: _print(found, as_json=as_json), command or (), warn=_warn))
     if transfer_to is not None:
         found: Leader | None = transfer(config, transfer_to, timeout)
+        if warning := failback_warning(ask_all(config)[1], transfer_to):
+            _warn(warning)
     else:
         found = find_leader(config)
     _print(found, as_json=as_json)

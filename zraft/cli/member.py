@@ -14,6 +14,7 @@ import typer
 import zmq
 
 from zraft import config as configuration
+from zraft.cli.drain import set_drained
 from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, ConfigFile, Timeout, Yes, confirm_removal
 from zraft.cli.target import client_config, find_config, load_config
@@ -88,6 +89,7 @@ def _members_without_leader(answers: Mapping[NodeId, Status | None]) -> Members 
             node=name,
             role="learner" if name in known and known[name].role == Role.LEARNER else "voter",
             leader=False,
+            drained=name in max(known.values(), key=lambda each: each.last_applied).drained,
             promote=None,
             replaces=None,
             match_index=known[name].last_index if name in known else 0,
@@ -130,6 +132,25 @@ def add(
             node, endpoints, manual=_is_manual(config, manual), http=http or _listed_url(config, node)
         )
     show(known, as_json=as_json)
+
+
+@app.command()
+def drain(node: Name, config_file: ConfigFile = None, timeout: Timeout = 60.0, as_json: AsJson = False) -> None:
+    """Move the leader script off a member, and keep it off.
+
+    The member still votes. The drain lasts until zraft member undrain, also across restarts. The command waits until
+    another node has the script.
+
+    Exit code 2: no other node could run the script. Exit code 1: the member is drained, but the script has not moved
+    in time.
+    """
+    show(set_drained(find_config(config_file), node, timeout, is_drained=True), as_json=as_json)
+
+
+@app.command()
+def undrain(node: Name, config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
+    """Let a drained member run the leader script again."""
+    show(set_drained(find_config(config_file), node, timeout, is_drained=False), as_json=as_json)
 
 
 @app.command()
@@ -346,6 +367,9 @@ def _line(member: Member, known: Members) -> Line:
     notes += [f"to promote: zraft member promote {member.node}"] if member.promote == "manual" else []
     notes += [f"has lost its data: zraft member replace {member.node}"] if member.lost_data else []
     notes += ["its zraft is too old for this cluster: install that of the others"] if member.too_old else []
+    if member.priority is not None and len({each.priority for each in known.members} - {None}) > 1:
+        notes.append(f"priority {member.priority}")
+    notes += [f"drained: zraft member undrain {member.node}"] if member.drained else []
     is_known = member.match_index or member.answers or member.lost_data
     cells = (
         member.node,

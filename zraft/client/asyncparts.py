@@ -43,6 +43,8 @@ class AsyncMembersClient(_AsyncPart[MembersClient]):
     promote = threaded(MembersClient.promote)
     remove = threaded(MembersClient.remove)
     renew = threaded(MembersClient.renew)
+    drain = threaded(MembersClient.drain)
+    undrain = threaded(MembersClient.undrain)
 
 
 class AsyncKeysClient(_AsyncPart[KeysClient]):

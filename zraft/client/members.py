@@ -11,7 +11,7 @@ from zraft.config import endpoints as parsing
 from zraft.errors import InvalidRequest
 from zraft.raft.types import Endpoints, NodeId
 from zraft.system.clock import monotonic
-from zraft.wire.requests import Joining, Members, MembershipChange, MembersRequest, Outcome
+from zraft.wire.requests import DrainRequest, Joining, Members, MembershipChange, MembersRequest, Outcome, Reply
 
 
 class MembersClient:
@@ -78,7 +78,22 @@ class MembersClient:
         """Make members that have lost their data learners again; members that have their data stay as they are."""
         return self._ask(MembershipChange(0, renew=nodes))
 
+    def drain(self, node: NodeId) -> Members:
+        """Keep the leader script off a member until `undrain`. Returns without waiting for the script to move."""
+        self._send(DrainRequest(0, node, True))
+        return self.list()
+
+    def undrain(self, node: NodeId) -> Members:
+        """Let a drained member run the leader script again."""
+        self._send(DrainRequest(0, node, False))
+        return self.list()
+
     def _ask(self, request: MembersRequest | MembershipChange) -> Members:
+        members = read_result(self._send(request), Members)
+        self._known = {each.node: each.endpoints.client for each in members.members if each.endpoints is not None}
+        return members
+
+    def _send(self, request: MembersRequest | MembershipChange | DrainRequest) -> Reply:
         client = self._client
         until = monotonic() + client.timeout_s
         topology = client.topology()
@@ -88,15 +103,13 @@ class MembersClient:
             reply = leader.ask(
                 lambda id: msgspec.structs.replace(request, id=id),
                 until,
-                changes=isinstance(request, MembershipChange),
+                changes=not isinstance(request, MembersRequest),
             )
         finally:
             leader.close()
         if reply.outcome != Outcome.DONE:
             raise InvalidRequest(reply.message)
-        members = read_result(reply, Members)
-        self._known = {each.node: each.endpoints.client for each in members.members if each.endpoints is not None}
-        return members
+        return reply
 
 
 def absolute(endpoints: Endpoints) -> Endpoints:

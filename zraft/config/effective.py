@@ -115,6 +115,8 @@ def _values(config: Config, node: NodeId | None) -> Iterator[tuple[str, Place, A
         value = getattr(getattr(config, section), name)
         if section == "hooks" and name in _PROGRAMS:
             yield from _program_values(name, HookProgram((value,)) if isinstance(value, str) else value)
+            if name != "check" and (on_failure := config.hooks.on_failure_of(name)):
+                yield f"{key}.on_failure", (section, name, "on_failure"), on_failure
         else:
             yield key, (section, name), value
     for name, class_path in config.machines.items():
@@ -124,7 +126,7 @@ def _values(config: Config, node: NodeId | None) -> Iterator[tuple[str, Place, A
 def _program_values(event: str, program: HookProgram | HookCheck | None) -> Iterator[tuple[str, Place, Any]]:
     yield f"hooks.{event}.run", ("hooks", event), program and program.run
     for name in () if program is None else program.__struct_fields__[1:]:
-        if event == "leader" or name not in ("mode", "on_failure"):
+        if name != "on_failure" and (event == "leader" or name != "mode"):
             yield f"hooks.{event}.{name}", ("hooks", event, name), getattr(program, name)
 
 

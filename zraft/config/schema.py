@@ -12,6 +12,7 @@ from zraft.raft.types import NodeId
 
 Milliseconds = Annotated[int, msgspec.Meta(ge=1, le=86_400_000)]
 """A duration: 1 ms to one day."""
+Delay = Annotated[int, msgspec.Meta(ge=0, le=86_400_000)]
 Count = Annotated[int, msgspec.Meta(ge=1, le=10_000_000)]
 PRIORITY_MAX = 100
 Priority = Annotated[int, msgspec.Meta(ge=0, le=PRIORITY_MAX)]
@@ -39,7 +40,7 @@ class Node(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     events: str
     """Endpoint to which monitors subscribe."""
     priority: Priority = 1
-    """Nodes with a higher priority are preferred as leader; a node with 0 votes but never leads."""
+    """Nodes with a higher priority are preferred as leader; a node with 0 votes, but never runs the leader script."""
     join: bool = False
     """The node does not start a new cluster: without data it waits until it is added to one."""
     listen: str | None = None
@@ -91,6 +92,11 @@ class Election(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     timeout_lower_ms: Milliseconds = 500
     timeout_upper_ms: Milliseconds = 1_000
+    failback_after_ms: Delay | Literal["auto"] | None = "auto"
+    """How long a node of higher priority must be fit and connected before it takes over; None for never.
+
+    ``auto`` is twice the longest election timeout.
+    """
 
 
 class Heartbeat(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -151,7 +157,7 @@ class HookProgram(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     timeout_ms: Milliseconds | None = None
     """Time limit; None: see `Hooks.timeout_of`."""
     on_failure: Literal["step_down", "retry", "ignore"] = "step_down"
-    """Only for `leader`: what the node does when the program fails."""
+    """What the node does when `leader` fails. For `RETRIED_EVENTS`, the default means ``retry``."""
     user: str | None = None
     """User that it runs as; by default that of the node."""
     cwd: str | None = None
@@ -179,6 +185,10 @@ class HookCheck(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """User that it runs as; by default that of the node."""
     env_file: str | None = None
     """As in `HookProgram`."""
+    required: bool = False
+    """Whether an unfit node never starts the leader program, even if no node is fit."""
+    start_period_ms: Delay = 0
+    """How long after the start of the leader program failures do not count, unless a run has passed since."""
 
 
 class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -208,6 +218,13 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         found: str | HookProgram | None = getattr(self, event)
         return HookProgram((found,)) if isinstance(found, str) else found
 
+    def on_failure_of(self, event: str) -> str | None:
+        """Return what a failure of the program for `event` causes; None if there is no such program or choice."""
+        program = self.program(event)
+        if program is None or event not in ("leader", *RETRIED_EVENTS):
+            return None
+        return "retry" if event != "leader" and program.on_failure != "ignore" else program.on_failure
+
     def timeout_of(self, event: str) -> int | None:
         """Return the time limit of the program for `event`; None for a leader program, unless it is a oneshot."""
         program = self.program(event)
@@ -228,6 +245,8 @@ class Hooks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 HOOK_EVENTS = ("leader", "follower", "stop", "candidate", "leader_changed")
 """Events for which a program can be configured."""
+RETRIED_EVENTS = ("follower", "leader_changed")
+"""Events whose program is repeated after a failure, unless it has ``on_failure: ignore``."""
 
 
 class Log(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -14,7 +14,7 @@ import msgspec
 
 from zraft.config import endpoints
 from zraft.config.environment import PREFIX, nearest
-from zraft.config.schema import HOOK_EVENTS, OPTIONS, SECTIONS, Config, HookCheck, HookProgram, Node
+from zraft.config.schema import HOOK_EVENTS, OPTIONS, RETRIED_EVENTS, SECTIONS, Config, HookCheck, HookProgram, Node
 from zraft.config.yamlreader import Place, missing_space, read
 from zraft.keys import is_secret
 
@@ -34,8 +34,9 @@ _CHECK = "hooks.check"
 _LEADER = "hooks.leader"
 _PROGRAM_KEYS = frozenset((*(f"hooks.{event}" for event in HOOK_EVENTS), _CHECK))
 """Options whose value is a program."""
-_LEADER_FIELDS = ("mode", "on_failure")
-"""Fields of a program that only `hooks.leader` may have."""
+_RETRIED = tuple(f"hooks.{event}" for event in RETRIED_EVENTS)
+_ONLY_FOR = {"mode": (_LEADER,), "on_failure": (_LEADER, *_RETRIED)}
+"""The fields that only some programs may have."""
 _VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 
@@ -314,10 +315,11 @@ class _ProgramReader:
             return self._read_arguments(value)
         if name == "env":
             return self._read_variables(value)
-        if name in _LEADER_FIELDS and self._key != _LEADER:
-            return self._refuse((name,), f"is only for {_LEADER}; remove it")
+        if name in _ONLY_FOR and self._key not in _ONLY_FOR[name]:
+            return self._refuse((name,), f"is only for {', '.join(_ONLY_FOR[name])}; remove it")
+        is_retried = name == "on_failure" and self._key in _RETRIED
         try:
-            found = convert(value, self._fields[name].type, strict=True)
+            found = convert(value, Literal["retry", "ignore"] if is_retried else self._fields[name].type, strict=True)
         except ValueError as error:
             return self._refuse((name,), str(error))
         if isinstance(found, str) and (not found or "\0" in found):
@@ -393,8 +395,9 @@ def describe_type(kind: Any) -> str:
     if is_text_type(kind):
         return "text" if kind is str else "text or null"
     if NoneType in get_args(kind):
-        (some,) = (each for each in get_args(kind) if each is not NoneType)
-        return f"{', '.join(get_args(some)) if get_origin(some) is Literal else describe_type(some)} or null"
+        some = [each for each in get_args(kind) if each is not NoneType]
+        parts = [", ".join(get_args(each)) if get_origin(each) is Literal else describe_type(each) for each in some]
+        return f"{', '.join(parts)} or null"
     if get_origin(kind) is Literal:
         words = get_args(kind)
         return f"{', '.join(words[:-1])} or {words[-1]}"

@@ -88,7 +88,7 @@ class GuardProcess:
         """Return the descriptor to poll for reading; when it is readable, call `receive`."""
         return self._reports.fileno()
 
-    def tell(self, order: dict[str, object]) -> None:
+    def tell(self, order: Mapping[str, object]) -> None:
         """Send an order of `zraft.hooks.guard.protocol` without blocking. Does nothing once the guard is `closed`."""
         if self.closed is not None:
             return
@@ -282,7 +282,7 @@ class _OwedCleanup:
         self._lacks_guard = False
         """Whether starting a replacement guard for the cleanup has failed."""
 
-    def ordered(self, order: dict[str, Any]) -> None:
+    def ordered(self, order: Mapping[str, Any]) -> None:
         if order.get("afterwards") is not None:
             self._order, self._settling = order["afterwards"], {order["afterwards"]["seq"]}
         elif self._order is not None and order.get("event") in CLEANERS:

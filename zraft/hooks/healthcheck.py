@@ -4,16 +4,21 @@ It has its own guard, so that the check and the other scripts never wait for eac
 """
 
 from collections.abc import Mapping
+from math import inf
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from loguru import logger
 
+from zraft.hooks.guard.protocol import EndReport, RunOrder, as_end_report
 from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.guardprocess import GuardProcess
 from zraft.hooks.programs import PASSED_THROUGH
 from zraft.raft.types import NodeId
+
+FIRST_POLL_MS = 20.0
+"""How often to look for the result of the first run. No heartbeat wakes the node before there is a leader."""
 
 
 class CheckSettings(msgspec.Struct, frozen=True):
@@ -38,6 +43,37 @@ class CheckSettings(msgspec.Struct, frozen=True):
     user: Mapping[str, Any] | None = None
     env: Mapping[str, str] = {}
     """The configured environment variables. Like `user`, they come from `ScriptEnvironment`."""
+    is_required: bool = False
+    """Whether an unfit node must not start the leader script even as the last resort."""
+    start_period_ms: int = 0
+    """How long after the start of the leader script failures do not count, unless a run has passed since."""
+
+
+class CheckContext(NamedTuple):
+    """What the other scripts of the node have done, as far as the health check must know."""
+
+    leader_run: int = 0
+    """The number of the run of the leader script that is in effect; 0 if none is."""
+    role_run: int = 0
+    """The number of the newest successful run of `follower` or `leader_changed`."""
+    leader: NodeId = ""
+    leader_host: str = ""
+
+
+class CheckResult(NamedTuple):
+    """What the health check has found; the defaults are those of a node without a check."""
+
+    failure: str = ""
+    """How the check fails, such as ``exit code 1``; empty unless it has made the node unfit."""
+    is_unchecked: bool = False
+    """Whether no run has ended yet."""
+    is_required: bool = False
+    is_starting: bool = False
+    """Whether the start period lasts."""
+    confirmed_run: float = inf
+    """The `CheckContext.role_run` of the newest run of the check; -1 if that has failed."""
+    recoveries: int = 0
+    """How often a run has passed after a failed run, or has made the node fit."""
 
 
 class HealthCheck:
@@ -53,23 +89,17 @@ class HealthCheck:
         self._guard: GuardProcess | None = None
         self._run = 0
         """Number of the newest run."""
+        self.result = self._state.result
+        self.deadline = self._state.deadline
+        """When to call `turn` next."""
 
-    @property
-    def trouble(self) -> str:
-        """The reason why the node should not lead; empty if it may."""
-        return self._state.trouble
-
-    @property
-    def deadline(self) -> float:
-        """When the next health check is due, so that `turn` must be called."""
-        return self._state.deadline
-
-    def turn(self, now_ms: float) -> bool:
-        """Handle the check's reports, and start the next run if due; return whether the node's health has changed.
+    def turn(self, now_ms: float, context: CheckContext) -> bool:
+        """Handle the check's reports, and start the next run if due; return whether `result` has changed.
 
         Must be called in each turn of the event loop, hence at least once per heartbeat.
         """
         news = ""
+        self._state.observe(context, now_ms)
         for report in [] if self._guard is None else self._guard.receive():
             news = self._state.reported(report) or news
         if self._guard is not None and self._guard.closed is not None:
@@ -85,10 +115,12 @@ class HealthCheck:
         if self._guard is not None:
             self._guard.flush()
         if news:
-            logger.log("ERROR" if self._state.trouble else "INFO", "{}", news)
-        return bool(news)
+            logger.log("INFO" if self._state.fit else "ERROR", "{}", news)
+        before, self.result = self.result, self._state.result
+        self.deadline = min(self._state.deadline, now_ms + FIRST_POLL_MS if self.result.is_unchecked else inf)
+        return self.result != before
 
-    def _start(self, order: dict[str, Any]) -> str:
+    def _start(self, order: RunOrder) -> str:
         try:
             self._guard = self._guard or GuardProcess(0, self._lock)
         except OSError as error:
@@ -108,9 +140,9 @@ class CheckState:
 
     def __init__(self, settings: CheckSettings) -> None:
         self._settings = settings
-        self.fit = True
-        """Whether the node may lead; true until the check has failed often enough."""
-        self.deadline = 0.0
+        self.fit = False
+        """Whether the check passes. The first run decides alone; later it takes `rise` or `fall` runs in a row."""
+        self.deadline = -inf
         """When the next health check is due, so that `tick` must be called."""
         self._seq = 0
         """Number of the newest run."""
@@ -119,8 +151,34 @@ class CheckState:
         """Number of runs in a row that contradict `fit`."""
         self._last_failure = ""
         """The newest failure, as text."""
+        self._context = self._run_context = CheckContext()
+        """The context now, and at the start of the newest run."""
+        self._start_period_until = -inf
+        self._confirmed_run = -1
+        self._recoveries = 0
 
-    def tick(self, now_ms: float) -> dict[str, Any] | None:
+    @property
+    def result(self) -> CheckResult:
+        """What the runs have found so far."""
+        return CheckResult(
+            failure="" if self.fit else self._last_failure,
+            is_unchecked=not (self.fit or self._last_failure),
+            is_required=self._settings.is_required,
+            is_starting=self._start_period_until > -inf,
+            confirmed_run=self._confirmed_run,
+            recoveries=self._recoveries,
+        )
+
+    def observe(self, context: CheckContext, now_ms: float) -> None:
+        """Follow the other scripts and the time. Call this before `reported` and `tick`."""
+        if context.leader_run != self._context.leader_run:
+            self._streak = 0  # Runs for another role have asked another question.
+            self._start_period_until = now_ms + self._settings.start_period_ms if context.leader_run else -inf
+        if now_ms >= self._start_period_until:
+            self._start_period_until = -inf
+        self._context = context
+
+    def tick(self, now_ms: float) -> RunOrder | None:
         """Return the order for the next run if one is due and no run is active."""
         if now_ms < self.deadline:
             return None
@@ -129,46 +187,59 @@ class CheckState:
         if self._running:
             return None
         self._seq += 1
-        self._running = True
+        self._running, self._run_context = True, self._context
         env = {name: text for name, text in settings.base_env.items() if name in PASSED_THROUGH or name[:3] == "LC_"}
         env |= settings.env
-        env |= {"ZRAFT_NODE": settings.node, "ZRAFT_CLUSTER": settings.cluster}
-        limits = {"timeout_ms": settings.timeout_ms, "grace_ms": 0, "deadline_ms": None}
-        run = {
+        env |= {
+            "ZRAFT_NODE": settings.node,
+            "ZRAFT_CLUSTER": settings.cluster,
+            "ZRAFT_ROLE": "leader" if self._context.leader_run else "follower",
+            "ZRAFT_LEADER": self._context.leader,
+            "ZRAFT_LEADER_HOST": self._context.leader_host,
+        }
+        return {
             "kind": "run",
             "seq": self._seq,
             "event": CHECK,
             "argv": [*settings.argv],
             "env": env,
             "cwd": settings.cwd,
+            "user": settings.user,
+            "timeout_ms": settings.timeout_ms,
+            "grace_ms": 0,
+            "deadline_ms": None,
+            "office": None,
+            "follows": None,
+            "afterwards": None,
         }
-        return {**run, "user": settings.user, **limits, "office": None, "follows": None, "afterwards": None}
 
     def reported(self, report: Mapping[str, Any]) -> str:
         """Handle a report of the guard; return a log line if the fitness has changed, else an empty string."""
-        if report["kind"] not in ("ended", "failed") or report["seq"] != self._seq:
+        end = as_end_report(report)
+        if end is None or end["seq"] != self._seq:
             return ""
-        self._running = False
-        good = report["kind"] == "ended" and report["exit_code"] == 0 and report["reason"] == "exit"
-        if not good:
-            self._last_failure = _failure_text(report)
+        self._running, before = False, self.result
+        good = end["kind"] == "ended" and end["exit_code"] == 0 and end["reason"] == "exit"
+        if self._run_context.leader_run != self._context.leader_run or (before.is_starting and not good):
+            return ""
         self._streak = 0 if good is self.fit else self._streak + 1
-        if self._streak < (self._settings.fall if self.fit else self._settings.rise):
+        needed = self._settings.fall if self.fit else 1 if before.is_starting else self._settings.rise
+        changes = before.is_unchecked or self._streak >= needed
+        self._recoveries += good and (changes or self._confirmed_run < 0)
+        self._confirmed_run, self._start_period_until = self._run_context.role_run if good else -1, -inf
+        if not good:
+            self._last_failure = _failure_text(end)
+        if not changes:
             return ""
         self.fit, self._streak = good, 0
         if good:
             return "health check passed: this node is fit to lead"
         return f"health check failed: this node is not fit to lead: {self._last_failure}"
 
-    @property
-    def trouble(self) -> str:
-        """The reason why the node is not fit; empty if it is."""
-        return "" if self.fit else f"its health check fails: {self._last_failure}"
 
-
-def _failure_text(report: Mapping[str, Any]) -> str:
+def _failure_text(report: EndReport) -> str:
     if report["kind"] == "failed":
-        return str(report["reason"])
+        return report["reason"]
     if report["reason"] == "timeout":
         return "it exceeded its time limit"
     return f"signal {report['signal']}" if report["exit_code"] is None else f"exit code {report['exit_code']}"

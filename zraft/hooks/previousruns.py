@@ -40,6 +40,8 @@ class PreviousRuns(NamedTuple):
     """Proof that this node's last script lease has ended; None if its cleanup was cut short."""
     unbounded: Notice | None
     """Proof of release for the last lease without a deadline; valid once a cleanup has ended in this process."""
+    owes_cleanup: bool = False
+    """A `leader` script has run, and no cleanup script has succeeded after it."""
 
 
 def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanup: bool = True) -> PreviousRuns:
@@ -65,7 +67,8 @@ def read_previous_runs(recorded: Iterable[Event], directory: Path, *, has_cleanu
         unbounded = None  # It would replace the newer proof.
     elif unbounded is not None and not has_cleanup and _is_idle(directory):
         released, unbounded = unbounded, None
-    return PreviousRuns(_is_interrupted(runs), alone, released, unbounded)
+    effective = [(boot, run) for boot, run in runs if run.get("event") == "leader" or run.get("exit_code") == 0]
+    return PreviousRuns(_is_interrupted(runs), alone, released, unbounded, _is_interrupted(effective))
 
 
 def _is_idle(directory: Path) -> bool:

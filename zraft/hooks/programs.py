@@ -21,9 +21,11 @@ from typing import Any, NamedTuple
 import msgspec
 
 from zraft.config import Config, HookProgram
-from zraft.config.schema import HOOK_EVENTS, HookCheck
+from zraft.config.endpoints import host_of
+from zraft.config.schema import HOOK_EVENTS, RETRIED_EVENTS, HookCheck
 from zraft.errors import ConfigError
 from zraft.hooks import bundled
+from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.permissions import MAKE_EXECUTABLE, Flaw, describe, flaws_of
 from zraft.hooks.scriptenv import ScriptEnvironment
@@ -43,6 +45,7 @@ VARIABLES = (
     "ZRAFT_FENCING_TOKEN",
     "ZRAFT_LEADER",
     "ZRAFT_LEADER_ENDPOINT",
+    "ZRAFT_LEADER_HOST",
     "ZRAFT_PREV_LEADER",
     "ZRAFT_COMMIT_INDEX",
     "ZRAFT_HOOK_SEQ",
@@ -87,7 +90,7 @@ class Mode(StrEnum):
 
 
 class OnFailure(StrEnum):
-    """What happens when a `leader` script fails."""
+    """What happens when a `leader` script fails. The scripts of `RETRIED_EVENTS` are repeated unless ignored."""
 
     STEP_DOWN = "step_down"
     """Another node should lead."""
@@ -144,6 +147,18 @@ class HookSettings(msgspec.Struct, frozen=True):
     """Largest permitted deviation of a clock rate."""
     interrupted: bool = False
     """The previous process of this node died while its `leader` script may have been running."""
+    owes_cleanup: bool = False
+    """An earlier process of this node has run the `leader` script, and no cleanup has succeeded since."""
+
+    def retries(self, event: str) -> bool:
+        """Return whether a failure of this script makes the node unfit until a retry has succeeded."""
+        program = self.programs.get(event)
+        return event in RETRIED_EVENTS and program is not None and program.on_failure is not OnFailure.IGNORE
+
+    def host_of(self, node: NodeId | None) -> str:
+        """Return the name or IP address of a node's host, from its client endpoint; empty if that is unknown."""
+        endpoint = self.endpoints.get(node or "", "")
+        return "localhost" if endpoint.startswith("ipc://") else endpoint and host_of(endpoint)
 
     @property
     def lasting(self) -> bool | None:
@@ -239,9 +254,7 @@ class RunContext(msgspec.Struct, frozen=True):
     commit_index: int
 
 
-def run_order(
-    settings: HookSettings, event: str, seq: int, now: RunContext, *, follows: int | None = None
-) -> dict[str, Any]:
+def run_order(settings: HookSettings, event: str, seq: int, now: RunContext, *, follows: int | None = None) -> RunOrder:
     """Return the message that tells the guard to run the script of `event` as run number `seq`.
 
     `follows` is the number of the `leader` run that this run cleans up after.
@@ -262,6 +275,7 @@ def run_order(
         "office": None,
         "follows": follows,
         "afterwards": None,
+        "retries": settings.retries(event),
     }
 
 
@@ -279,6 +293,7 @@ def _environment(settings: HookSettings, event: str, seq: int, now: RunContext) 
         "ZRAFT_FENCING_TOKEN": now.term,
         "ZRAFT_LEADER": now.leader or "",
         "ZRAFT_LEADER_ENDPOINT": settings.endpoints.get(now.leader, "") if now.leader else "",
+        "ZRAFT_LEADER_HOST": settings.host_of(now.leader),
         "ZRAFT_PREV_LEADER": now.leader_before or "",
         "ZRAFT_COMMIT_INDEX": now.commit_index,
         "ZRAFT_HOOK_SEQ": seq,

@@ -3,7 +3,7 @@
 For scripts, a node leads or follows. A lost election, or a new leader elsewhere, changes nothing. `follower` is due
 when the node starts and whenever it stops leading. `leader` is due when the node leads and holds the script lease, once
 per term. A term has one leader, and a node that leads again does so in a newer term. So at most one `leader` script is
-started per term in the whole cluster.
+started per term in the whole cluster. A failed `follower` or `leader_changed` script is repeated on followers.
 
 The **script lease** of a term prevents two `leader` scripts from running at once. Elections alone cannot do this:
 leadership moves within milliseconds, but a script needs seconds to end. Why the lease is safe:
@@ -33,9 +33,14 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from zraft.config.schema import RETRIED_EVENTS
+from zraft.hooks.guard.protocol import EndReport, RunOrder, ScriptOrder, as_end_report
 from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.healthcheck import CheckContext, CheckResult
 from zraft.hooks.lastrun import LastRun, ending
 from zraft.hooks.programs import HookSettings, Mode, OnFailure, RunContext, run_order
+from zraft.hooks.retries import Retry
+from zraft.raft.fitness import Condition
 from zraft.raft.types import Index, NodeId, Role, Term
 from zraft.wire.scriptlease import HeldLease, ScriptRun
 
@@ -57,7 +62,7 @@ class NodeRole(NamedTuple):
     role: Role | None
     term: Term
     leader: NodeId | None
-    """The leader of `term`, if known."""
+    """The leader of `term`, if it is known and no interim leader."""
     established: bool
     """This node leads `term` and has applied its no-op of that term."""
     commit_index: Index
@@ -67,6 +72,8 @@ class NodeRole(NamedTuple):
     """This node holds the script lease of `term`: the entry is committed and applied here."""
     paused: bool = False
     """Scripts are paused: no script is started or ended for a change of role."""
+    may_start: bool = True
+    """As leader, this node may start the `leader` script, by the rule of `zraft.raft.fitness`."""
 
 
 class _OrderedRun(NamedTuple):
@@ -75,6 +82,7 @@ class _OrderedRun(NamedTuple):
     event: str
     hook: str
     term: Term
+    leader: NodeId | None
 
 
 class HookScheduler:
@@ -82,6 +90,13 @@ class HookScheduler:
 
     `observe` may be called at any time. It returns only orders that were not given before.
     """
+
+    check_context = CheckContext()
+    """What the health check must know of the other scripts."""
+    _recoveries = 0
+    """The last known `CheckResult.recoveries`."""
+    _role_retry_at = math.inf
+    """When the next retry of a `follower` or `leader_changed` script is due, if only time holds it back."""
 
     def __init__(self, settings: HookSettings) -> None:
         self.settings = settings
@@ -129,6 +144,41 @@ class HookScheduler:
         self.cleanup_failure = ""
         """How the newest `follower` script failed, such as ``exit code 1``; empty if it did not."""
         self._last_run = LastRun()
+        self._retries = {event: Retry() for event in RETRIED_EVENTS}
+        self._first_tries: dict[str, RunContext] = {}
+        """The context of the newest run of each script that is no retry. Retries keep its reason and previous role."""
+        self._failed_cleanup: dict[int, _OrderedRun] = {}
+        """The newest failed `follower` run. The guard of a stopping node repeats it under the same number."""
+        self._owes_cleanup = settings.owes_cleanup
+        """Whether the `leader` script has run here, and no `follower` script has succeeded since."""
+
+    def condition(self, check: CheckResult, priority: int, *, is_drained: bool) -> Condition:
+        """Return what decides whether this node may run the `leader` script."""
+        follower, is_holder = self._retries["follower"], self._role == "leader"
+        unfinished = {*self._notifications, *(run.event for run in self._active.values())}
+        awaits_leader = self._leader is None and "leader_changed" in self.settings.programs
+        is_unconfirmed = check.confirmed_run < self.check_context.role_run
+        return Condition(
+            priority=priority,
+            is_drained=is_drained,
+            is_unchecked=check.is_unchecked,
+            check_failure=check.failure,
+            is_check_required=check.is_required,
+            is_starting=check.is_starting,
+            follower_failure=follower.failure,
+            leader_changed_failure=self._retries["leader_changed"].failure,
+            is_cleanup_stuck=self._owes_cleanup and follower.count > 1 and not is_holder,
+            is_pending=awaits_leader or is_unconfirmed or not unfinished.isdisjoint(RETRIED_EVENTS),
+            is_holder=is_holder,
+            has_script=self.has_script,
+        )
+
+    def check_changed(self, check: CheckResult) -> None:
+        """Repeat failed role scripts at once if the health check has recovered: their service may be up now."""
+        if check.recoveries != self._recoveries:
+            self._recoveries = check.recoveries
+            for retry in self._retries.values():
+                retry.hurry()
 
     @property
     def is_cleaning(self) -> bool:
@@ -144,7 +194,7 @@ class HookScheduler:
         """Return whether this node should acquire the script lease as soon as it is free."""
         leads = now.role == Role.LEADER and now.established and not now.paused and not self._stopped
         able = "leader" in self.settings.programs and not self.is_cleaning and not self._is_delayed(now_ms)
-        return leads and able and now.term > self._leader_term
+        return leads and able and now.may_start and now.term > self._leader_term
 
     def is_reluctant(self, now_ms: float) -> bool:
         """Return whether another node should lead, because the `leader` script failed here recently.
@@ -187,15 +237,17 @@ class HookScheduler:
 
     @property
     def deadline(self) -> float:
-        """When the failed `leader` script's backoff ends, so that `observe` must be called; otherwise infinite."""
-        return float("inf") if self._retry_at is None or self._stopped else self._retry_at
+        """When the backoff of a failed script ends, so that `observe` must be called; otherwise infinite."""
+        leader_retry_at = math.inf if self._retry_at is None else self._retry_at
+        return math.inf if self._stopped else min(leader_retry_at, self._role_retry_at)
 
-    def observe(self, now: NodeRole, now_ms: float) -> list[dict[str, Any]]:
+    def observe(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
         """Return the guard's orders to run or end scripts for this role: none after `stop`, hardly any in a pause."""
         if self._stopped:
             return []
         self._observe_leader(now)
-        orders = []
+        orders: list[ScriptOrder] = []
+        self._role_retry_at = math.inf
         if self._role is None:
             reason = "recovery" if self.settings.interrupted else "startup"
             orders += self._change("follower", now._replace(reason=reason))
@@ -203,7 +255,6 @@ class HookScheduler:
             self._retry_at, self._retry_is_due = None, True
         if now.paused:
             return orders
-        retry_is_due, self._retry_is_due = self._retry_is_due, False
         leads = now.role == Role.LEADER
         if self._role == "leader" and not (leads and now.term == self._leader_term):
             if self.is_stopping:
@@ -211,15 +262,15 @@ class HookScheduler:
             failed = self._failed_term == self._leader_term
             orders += self._change("follower", now._replace(reason="hook_failed") if failed else now)
         serves = now.holds_lease if "leader" in self.settings.programs else now.established
-        if leads and serves and now.term > self._leader_term:
+        if leads and serves and now.may_start and now.term > self._leader_term:
             self._leader_term = now.term
             orders += self._change("leader", now)
-        elif retry_is_due and self._role == "leader":
-            self._failed_term = 0
+        elif self._retry_is_due and now.may_start and self._role == "leader":
+            self._failed_term, self._retry_is_due = 0, False
             orders += [self._run("leader", "leader", now)]
-        return orders or self._next_notification()
+        return orders or self._next_notification(now) or self._next_retry(now, now_ms)
 
-    def stop(self, now: NodeRole) -> list[dict[str, Any]]:
+    def stop(self, now: NodeRole) -> list[ScriptOrder]:
         """Return the orders of a clean stop: `leader` is ended, then `stop` runs, or `follower` if there is no `stop`.
 
         Only one of them runs, because the guard skips all waiting runs but the newest.
@@ -239,20 +290,21 @@ class HookScheduler:
         seq = report.get("seq", 0)
         if seq in self._automatic_cleanup:
             self._active[seq] = self._automatic_cleanup.pop(seq)
-        run = self._active.get(seq)
+        run = self._active.get(seq) or self._failed_cleanup.get(seq)
         if run is None:
             return None
         kind = report["kind"]
         if kind == "started" and run.event == "leader":
             self.cleanup_failure = ""  # What was not undone is in use again.
+            self._owes_cleanup = True
+            self._set_leader_run(seq if self._role == "leader" else 0)
         output = self._last_run.reported(seq, run.event, run.term, report, now_ms)
         if kind in ("ended", "skipped", "failed"):
-            del self._active[seq]
-            if run.event == "leader" and kind != "skipped":
-                self._handle_leader_end(run, report, now_ms)
-            if run.event == "follower" and kind != "skipped":
-                has_failed = report["reason"] not in _NOT_FAILURES and report["exit_code"] != 0
-                self.cleanup_failure = ending(report) if has_failed else ""
+            self._active.pop(seq, None)
+        if (end := as_end_report(report)) is not None and run.event == "leader":
+            self._handle_leader_end(run, end, now_ms)
+        elif end is not None and run.event in RETRIED_EVENTS:
+            self._handle_role_script_end(run, end, now_ms)
         data = {"hook": run.hook, "seq": seq, "event": run.event, "term": run.term, "state": _state(report)}
         for name in ("line", "stream", "exit_code", "signal", "reason", "duration_ms", "at_ms"):
             if report.get(name) is not None:
@@ -267,7 +319,34 @@ class HookScheduler:
 
     # Failures
 
-    def _handle_leader_end(self, run: _OrderedRun, report: Mapping[str, Any], now_ms: float) -> None:
+    def _handle_role_script_end(self, run: _OrderedRun, report: EndReport, now_ms: float) -> None:
+        if report["reason"] in _NOT_FAILURES:
+            return
+        failure = "" if (report["reason"], report["exit_code"]) == ("exit", 0) else ending(report)
+        if run.event == "follower":
+            self.cleanup_failure, self._owes_cleanup = failure, self._owes_cleanup and bool(failure)
+            self._failed_cleanup = {report["seq"]: run} if failure else {}
+        elif run.leader != self._leader or run.leader == self.settings.node:
+            return  # Such a run does not show whether this node follows the current leader.
+        if not failure:
+            self.check_context = self.check_context._replace(role_run=report["seq"])
+        if self.settings.retries(run.event):
+            self._retries[run.event].finished(failure, now_ms)
+
+    def _next_retry(self, now: NodeRole, now_ms: float) -> list[ScriptOrder]:
+        """Return the order that repeats a failed role script, if that is due and holds up no other script."""
+        if self._role == "leader" or self._active or (now.role == Role.LEADER and now.may_start):
+            return []
+        events = RETRIED_EVENTS if now.leader not in (None, self.settings.node) else ("follower",)
+        event = min(events, key=lambda each: self._retries[each].due_at)
+        if now_ms < self._retries[event].due_at:
+            self._role_retry_at = self._retries[event].due_at
+            return []
+        self._retries[event].ordered(is_retry=True)
+        first = self._first_tries[event]
+        return [self._order(event, self._context(first.previous, now._replace(reason=first.reason)), None)]
+
+    def _handle_leader_end(self, run: _OrderedRun, report: EndReport, now_ms: float) -> None:
         program = self.settings.programs["leader"]
         if (
             report["reason"] in _NOT_FAILURES
@@ -287,42 +366,55 @@ class HookScheduler:
         retries = code == RUN_AGAIN or (program.on_failure is OnFailure.RETRY and code not in CANNOT_RUN)
         if program.on_failure is OnFailure.IGNORE and not retries and code not in CANNOT_RUN:
             return
+        self._set_leader_run(0)
         self._retry_at = float("inf") if code in CANNOT_RUN else now_ms + self._retry_delay_ms
         self._retry_delay_ms = min(RETRY_DELAY_UPPER_MS, 2 * self._retry_delay_ms)
         self._retries_here, self._wants_transfer = retries, not retries
         if self._wants_transfer:
             self._failed_term = run.term
 
+    def _set_leader_run(self, seq: int) -> None:
+        self.check_context = self.check_context._replace(leader_run=seq)
+
     # Orders
 
-    def _change(self, role: str, now: NodeRole) -> list[dict[str, Any]]:
+    def _change(self, role: str, now: NodeRole) -> list[ScriptOrder]:
         previous, self._role = self._role, role
+        self._retry_is_due = False
+        self._set_leader_run(now.term if role == "leader" and role not in self.settings.programs else 0)
+        if role == "leader":
+            self._retries["leader_changed"] = Retry()
         if role in self.settings.programs:
             return [self._run(role, previous, now)]
         # No run replaces the leader script, so it is ended explicitly.
         return [{"kind": "end"}] if previous == "leader" and "leader" in self.settings.programs else []
 
-    def _run(self, event: str, previous: str | None, now: NodeRole) -> dict[str, Any]:
+    def _run(self, event: str, previous: str | None, now: NodeRole) -> RunOrder:
         follows, self._leader_run = self._leader_run, None
-        order = self._order(event, self._context(previous, now), follows)
+        order = self._first_try(event, self._context(previous, now), follows)
         if event == "leader":
             self._leader_run = self._seq
+            self._retries["follower"].ordered(is_retry=False)
             if "follower" in self.settings.programs:
                 order["afterwards"] = self._afterwards(now)
         return order
 
-    def _afterwards(self, now: NodeRole) -> dict[str, Any]:
+    def _afterwards(self, now: NodeRole) -> RunOrder:
         """Return the cleanup run that the guard starts by itself if this node dies or loses its quorum as leader."""
         order = self._order("follower", self._context("leader", now, role="follower"), self._leader_run)
         del order["env"]["ZRAFT_REASON"]  # The guard adds the reason.
         self._automatic_cleanup = {order["seq"]: self._active.pop(order["seq"])}
         return order
 
-    def _order(self, event: str, now: RunContext, follows: int | None) -> dict[str, Any]:
+    def _first_try(self, event: str, now: RunContext, follows: int | None) -> RunOrder:
+        self._first_tries[event] = now
+        return self._order(event, now, follows)
+
+    def _order(self, event: str, now: RunContext, follows: int | None) -> RunOrder:
         if event in CLEANERS and now.leader == self.settings.node:  # It leads no longer when this script runs.
             now = msgspec.structs.replace(now, leader=None, leader_before=now.leader)
         self._seq += 1
-        self._active[self._seq] = _OrderedRun(event, self.settings.programs[event].argv[0], now.term)
+        self._active[self._seq] = _OrderedRun(event, self.settings.programs[event].argv[0], now.term, now.leader)
         return run_order(self.settings, event, self._seq, now, follows=follows)
 
     def _context(self, previous: str | None, now: NodeRole, role: str | None = None) -> RunContext:
@@ -333,7 +425,11 @@ class HookScheduler:
     # Notifications: `candidate` and `leader_changed`
 
     def _observe_leader(self, now: NodeRole) -> None:
+        if (now.leader or "") != self.check_context.leader:
+            host = self.settings.host_of(now.leader)
+            self.check_context = self.check_context._replace(leader=now.leader or "", leader_host=host)
         if now.leader is not None and now.leader != self._leader:
+            self._retries["leader_changed"].ordered(is_retry=False)
             self._leader_before, self._leader = self._leader, now.leader
             self._add_notification("leader_changed", now)
         if now.role == Role.CANDIDATE and now.term > self._campaigned:
@@ -344,12 +440,12 @@ class HookScheduler:
         if event in self.settings.programs and self._role is not None:
             self._notifications[event] = self._context(self._role, now)
 
-    def _next_notification(self) -> list[dict[str, Any]]:
+    def _next_notification(self, now: NodeRole) -> list[ScriptOrder]:
         """Return the order for a `candidate` or `leader_changed` script, but only if it would replace no run."""
-        event = next(iter(self._notifications), None)
+        event = next((each for each in self._notifications if each == "candidate" or now.leader is not None), None)
         if event is None or self._active:
             return []
-        return [self._order(event, self._notifications.pop(event), None)]
+        return [self._first_try(event, self._notifications.pop(event), None)]
 
 
 def _state(report: Mapping[str, Any]) -> str:

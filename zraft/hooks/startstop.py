@@ -15,8 +15,8 @@ from zraft.hooks.scheduler import waits_ms
 
 _FIX = "set mode: oneshot in hooks.leader (--leader-mode oneshot)"
 _INTERRUPTED = (
-    "the leader script was ended before it could exit as in its last run,"
-    f" so the next leader has not waited for the cleanup; if it starts a job, {_FIX}"
+    "the leader script was ended before it could exit, so the next leader has not waited for the cleanup;"
+    f" if it starts a job, {_FIX}; if it is the job, set mode: service"
 )
 
 
@@ -40,10 +40,8 @@ class StartStopWatch:
         self.advice = ""
         """Advice on how long the next leader waits for a cleanup; set once the leader script has exited by itself."""
         self._is_logged = False
-        self._has_succeeded = False
-        """Whether the last leader run has exited with code 0, as a start script does."""
         self._was_interrupted = False
-        """Whether the guard has killed a leader script whose previous run had exited with code 0."""
+        """Whether the guard has killed a leader script before it could exit."""
         self._needs_cleanup = False
         self._cleanup = "", inf
         """The event name and the start time of the running cleanup script."""
@@ -63,11 +61,9 @@ class StartStopWatch:
         program = self._settings.programs.get(name)
         if not self._applies or program is None or event.get("hook") != program.argv[0]:
             return ""
-        if name == "leader" and state in OVER:
-            had_succeeded, self._has_succeeded = self._has_succeeded, (state, event.get("exit_code")) == ("ended", 0)
-            if had_succeeded and state == "killed" and not self._needs_cleanup:
-                self._was_interrupted = True
-                return _INTERRUPTED
+        if name == "leader" and state == "killed" and not self._needs_cleanup:
+            self._was_interrupted = True
+            return _INTERRUPTED
         has_left_processes = leads and state == "output" and "duration_ms" in event
         if name == "leader" and (state == "ended" or has_left_processes):
             self._needs_cleanup, self.advice = True, describe_bound(self._settings)

@@ -217,6 +217,7 @@ class Machines:
                 observer.leader_elected(ballot, self._at(entry, 0, name))
         elif entry.kind == EntryKind.MEMBERSHIP:
             self.membership = decode_membership(entry.data)
+            self.lease_state.keep_drains_of(self.membership.members)
             for name, observer in self._observers:
                 observer.membership_changed(self.membership, self._at(entry, 0, name))
         elif entry.kind == EntryKind.SCRIPT_LEASE and not self.lease_state.apply(entry.data, entry.term, entry.time_ms):

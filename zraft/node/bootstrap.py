@@ -1,6 +1,7 @@
 """Creates the parts of a node from the configuration: storage, state machines, health check, event file, publisher."""
 
 import itertools
+import math
 import os
 import secrets
 import sys
@@ -111,6 +112,8 @@ def health_check(config: Config, node_id: NodeId) -> HealthCheck | None:
         *limits,
         script_env.user,
         script_env.env | script_env.path_env,
+        is_required=check.required,
+        start_period_ms=check.start_period_ms,
     )
     return HealthCheck(settings, config.data_directory(node_id) / "check.lock")
 
@@ -140,7 +143,7 @@ def python_version() -> str:
 
 def core_settings(config: Config, node_id: NodeId, disk_id: str, clock: Clock) -> Settings:
     """Return the settings of the Raft core."""
-    own = config.node(node_id)
+    own, failback = config.node(node_id), config.election.failback_after_ms
     return Settings(
         id=node_id,
         disk_id=disk_id,
@@ -154,6 +157,7 @@ def core_settings(config: Config, node_id: NodeId, disk_id: str, clock: Clock) -
         wall_ms_at_zero=clock.wall_ms() - int(clock.now_ms()),
         endpoints=Endpoints(own.peer, own.client, own.events) if config.discovery.dns is None else None,
         is_joined_host=config.spans_hosts,
+        failback_after_ms=math.inf if failback is None else None if failback == "auto" else failback,
     )
 
 

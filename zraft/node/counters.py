@@ -24,6 +24,7 @@ from zraft.wire.requests import (
     QUERY_WATCHES,
     CloseSession,
     Commands,
+    DrainRequest,
     HooksPause,
     MembershipChange,
     OpenSession,
@@ -41,7 +42,9 @@ PEERS_MAX = 200
 """How many peers are counted by name; the others together have an empty name. Guests choose their names themselves."""
 OPEN_MAX = 65_536
 """The most unanswered requests that are tracked for latency; a node refuses more than a quarter of that."""
-PROPOSING = tuple(kind.__name__ for kind in (Commands, OpenSession, CloseSession, HooksPause, MembershipChange))
+PROPOSING = tuple(
+    kind.__name__ for kind in (Commands, OpenSession, CloseSession, HooksPause, DrainRequest, MembershipChange)
+)
 """Requests that become an entry of the log."""
 _WAITING = frozenset((CHANGES, QUERY_WATCHES))
 """The machine names that mark a query as a watch."""

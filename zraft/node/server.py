@@ -35,6 +35,7 @@ from zraft.files import LockWatch
 from zraft.hooks.foreignprocesses import ForeignProcessWatch
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.guardprocess import GuardProcess
+from zraft.hooks.healthcheck import CheckResult
 from zraft.hooks.previousruns import LOCK, read_previous_runs
 from zraft.hooks.programs import hook_settings, with_bundled
 from zraft.hooks.scheduler import HookScheduler
@@ -307,7 +308,9 @@ class Node:
         for seen in self._past.alone:
             self._publisher.publish("hook", **seen)
         settings = hook_settings(self._config, self._id, self._peer_membership.clients)
-        return HookScheduler(msgspec.structs.replace(settings, interrupted=self._past.interrupted))
+        return HookScheduler(
+            msgspec.structs.replace(settings, interrupted=self._past.interrupted, owes_cleanup=self._past.owes_cleanup)
+        )
 
     def _new_replica(self) -> Replica:
         config = self._config
@@ -423,7 +426,7 @@ class Node:
                 transport.reply(client, reply)
         for report in reports:
             replica.guard_reported(report)
-        if self._checkup is not None and self._checkup.turn(began):
+        if self._checkup is not None and self._checkup.turn(began, self._scheduler.check_context):
             replica.lease_holder.fitness_changed()
         replica.turn()
         self._peer_membership.connect_new(replica.raft)
@@ -580,13 +583,13 @@ class Node:
 
     def warnings(self) -> list[str]:
         """Return the problems that the replica does not know of."""
-        others = (*self._about_addresses(), self.unfit(), self._foreign_processes.warning)
+        others = (*self._about_addresses(), self._foreign_processes.warning)
         others += (*self._slow_calls.warnings(),)
         return self._faulty_links.warnings + self._addressee.warnings() + [warning for warning in others if warning]
 
-    def unfit(self) -> str:
-        """Return why this node should not lead; empty if it may."""
-        return "" if self._checkup is None else self._checkup.trouble
+    def check_result(self) -> CheckResult:
+        """Return what the health check has found so far."""
+        return CheckResult() if self._checkup is None else self._checkup.result
 
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that describe the process."""

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from random import Random
 
 from zraft.raft.candidate import REMOVED, Candidate, PreCandidate
+from zraft.raft.fitness import Condition, rank_of
 from zraft.raft.follower import Follower
 from zraft.raft.leader import Leader
 from zraft.raft.log import Log, Writes
@@ -144,7 +145,7 @@ class Raft(Voter):
         super().__init__(
             settings, recovered.hard_state, log, memberships, snapshots=Snapshots(recovered.snapshots), random=random
         )
-        self.now = now
+        self.now = self.started_at = now
         self._writes = Writes(recovered.hard_state)
         """The writes in progress."""
         if log.last < recovered.acknowledged:
@@ -350,9 +351,10 @@ class Raft(Voter):
             raise NotYet("this node is not the leader, or is transferring leadership")
         return role
 
-    def transfer(self, target: NodeId | None, now: float, why: str = "") -> NodeId | None:
-        """Begin to transfer leadership to `target`, or to the most up-to-date voter; return it, or None if impossible.
+    def transfer(self, target: NodeId | None, now: float, why: str = "", *, is_leaving: bool = False) -> NodeId | None:
+        """Begin to transfer leadership to `target`, or to the best successor; return it, or None if impossible.
 
+        Only a leader that `is_leaving` anyway transfers leadership to a node of lower rank.
         `why` is for people: it follows the name of this node in logs and in the history.
         `Ready.role_change` reports the success. After an election timeout the attempt ends, and proposals are accepted
         again.
@@ -363,9 +365,15 @@ class Raft(Voter):
         transfer = self.role.transfer
         if target is None and transfer.current is not None:
             return transfer.current.target
-        able = transfer.successors()
+        able = [peer for peer in transfer.successors() if is_leaving or not transfer.why_not(peer)]
         chosen = next(iter(able), None) if target is None else target
         return chosen if chosen in able and transfer.begin(chosen, why) else None
+
+    def set_health(self, health: Condition) -> None:
+        """Set what the caller knows of this node's condition. A new rank changes the running election timeout."""
+        before, self.health = self.health, health
+        if rank_of(health) is not rank_of(before) and not isinstance(self.role, Leader):
+            self.role.timeout_ms = self.draw_election_timeout()
 
     def step_down(self, reason: str, now: float) -> None:
         """Stop leading, for a reason outside the protocol; becoming a follower is always safe."""
@@ -384,7 +392,7 @@ class Raft(Voter):
 
         The list is empty if this node does not lead.
         """
-        return self.role.transfer.election_order() if isinstance(self.role, Leader) else []
+        return self.role.transfer.successors() if isinstance(self.role, Leader) else []
 
     # -- output --------------------------------------------------------------------------------------------------------
 
@@ -455,6 +463,12 @@ class Raft(Voter):
     def leader(self) -> NodeId | None:
         """The leader of the current term, as far as this node knows."""
         return self.role.leader
+
+    @property
+    def confirmed_leader(self) -> NodeId | None:
+        """The leader of the current term, once it is known to be no interim leader; see `State.is_interim`."""
+        is_confirmed = not self.is_interim if isinstance(self.role, Leader) else self.confirmed_term == self.term
+        return self.role.leader if is_confirmed else None
 
     @property
     def leader_hint(self) -> NodeId | None:

@@ -98,7 +98,7 @@ class Follower:
             case ReadIndexResponse() if source == self.leader:
                 confirmed = self.reads.answered(message.attempt)
                 self.state.reads.extend(ReadReady(context, message.index) for context in confirmed)
-            case TimeoutNow() if self.state.may_stand and self.state.priority:
+            case TimeoutNow() if self.state.may_stand and self.state.accepts_leadership:
                 # Thesis §3.10: at once, without a pre-vote.
                 self.state.note("told_to_stand", leader=source, why=message.why)
                 self.state.become_candidate(Cause.TRANSFER, self.state.now)
@@ -110,7 +110,7 @@ class Follower:
 
     def leader_ended(self, wait_ms: float) -> None:
         """Stand for election in `wait_ms`, because this term's leader has ended and waiting for it is useless."""
-        if self.state.priority:
+        if self.state.accepts_leadership:
             self._stand_at = min(self._stand_at, self.state.now + wait_ms)
 
     def _hears(self, source: NodeId) -> bool:
@@ -138,6 +138,7 @@ class Follower:
             # it match too (paper figure 3).
             state.commit(min(message.commit_index, state.log.last_index))
         state.heard_time_ms = max(state.heard_time_ms, message.time_ms)
+        state.confirmed_term, state.setbacks = 0 if message.is_interim else state.term, message.setbacks
         lost_from = state.log.last_index + 1 if state.lacks_entries else 0
         if (promised := message.promised) and message.promised_by == settings.disk_id and not state.log.holds(promised):
             state.rolled_back(promised)
@@ -145,9 +146,10 @@ class Follower:
         standing = (state.priority, lost_from, state.is_busy)
         software = (settings.version, settings.python, FEATURE_LEVEL)
         sender = (settings.disk_id, *standing, *software)
-        state.send(
-            source, HeartbeatResponse(state.term, message.round, *sender, compares=True, machines=state.machines)
+        answer = HeartbeatResponse(
+            state.term, message.round, *sender, compares=True, machines=state.machines, condition=state.condition
         )
+        state.send(source, answer)
 
     def _take_piece(self, source: NodeId, message: InstallSnapshot) -> None:
         """Accept a piece of a snapshot, or ask for the right one (paper figure 13)."""

@@ -3,6 +3,7 @@
 import msgspec
 
 from zraft.raft import quorum
+from zraft.raft.fitness import Condition
 from zraft.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -20,7 +21,7 @@ from zraft.raft.ready import ReadReady
 from zraft.raft.reconfiguration import Reconfiguration
 from zraft.raft.state import State
 from zraft.raft.transfer import LeadershipTransfer
-from zraft.raft.types import ENTRY_BYTES, Ballot, Entry, EntryId, EntryKind, Index, NodeId, Role
+from zraft.raft.types import ENTRY_BYTES, Ballot, Cause, Entry, EntryId, EntryKind, Index, NodeId, Role
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -42,7 +43,8 @@ class Leader:
         """Heartbeat rounds, and the reads that wait for them."""
         self.early_reads: list[Context] = []
         """Reads that arrived before an entry of this term was committed (thesis §6.4, step 1)."""
-        self.transfer = LeadershipTransfer(state, self.reconfiguration)
+        failed_leader = None if ballot.cause == Cause.TRANSFER else state.previous_leader
+        self.transfer = LeadershipTransfer(state, self.reconfiguration, failed_leader)
         """Leadership transfer."""
         self.next_heartbeat_at = state.now
         """When the next heartbeat round is due."""
@@ -118,7 +120,7 @@ class Leader:
                 if known and message.lost_from:
                     progress = self.reconfiguration.entries_lost(source, message.lost_from)
                 progress.heard(min(message.round, self.rounds.sent))
-                progress.priority, progress.is_busy = message.priority, message.busy
+                progress.condition, progress.is_busy = message.condition or _older_condition(message), message.busy
                 progress.python, progress.feature_level = message.python, message.feature_level
                 progress.compares, progress.machines = message.compares, message.machines
                 self._confirm_rounds()
@@ -243,7 +245,10 @@ class Leader:
                 state.required_machines if state.required_machines and state.is_unfit(progress.machines) else None
             )
             promise = (progress.promised, self.reconfiguration.disk_id_of(peer) or "")
-            state.send(peer, Heartbeat(state.term, known, number, required, state.heard_time_ms, *promise))
+            heartbeat = Heartbeat(
+                state.term, known, number, required, state.heard_time_ms, *promise, state.is_interim, state.setbacks
+            )
+            state.send(peer, heartbeat)
         self._confirm_rounds()
 
     def _confirm_rounds(self) -> None:
@@ -311,3 +316,8 @@ class Leader:
         prev_term = log.term_at(next_index - 1)
         assert prev_term is not None, f"entry {next_index - 1} is asked for, and the log begins at {log.first_index}"
         return EntryId(prev_term, next_index - 1), log.commit_index
+
+
+def _older_condition(answer: HeartbeatResponse) -> Condition:
+    """Return the condition of a node before version 0.13. It reports priority 0 whenever it accepts no transfer."""
+    return Condition(priority=answer.priority or 1, declines=not answer.priority, has_script=True)

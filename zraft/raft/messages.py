@@ -10,7 +10,8 @@ New fields are only appended, and have defaults, so that nodes of different vers
 
 import msgspec
 
-from zraft.raft.types import Ballot, Entry, EntryId, EntryKind, Index, Membership, Schemas, Snapshot, Term
+from zraft.raft.fitness import Condition
+from zraft.raft.types import Ballot, Entry, EntryId, EntryKind, Index, Membership, NodeId, Schemas, Snapshot, Term
 
 CHUNK_BYTES_MAX = 256 << 10
 """Maximum data in one `InstallSnapshot`."""
@@ -124,6 +125,10 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True):
     """
     promised_by: str = ""
     """The data directory that has done so. A blank one has promised nothing."""
+    is_interim: bool = False
+    """See `State.is_interim`."""
+    setbacks: dict[NodeId, Index] | None = None
+    """See `State.setbacks`."""
 
 
 class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):
@@ -133,7 +138,7 @@ class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):
     round: Index
     disk_id: str
     priority: int = 1
-    """The sender's priority for leadership; with 0 it leads only if no other node can."""
+    """The sender's priority for leadership; 0 unless it is fit."""
     lost_from: Index = 0
     """First entry that the sender's disk has lost although it may have acknowledged it, and that it needs again; 0 for
     none."""
@@ -149,6 +154,8 @@ class HeartbeatResponse(msgspec.Struct, frozen=True, array_like=True):
     """Whether it understands the messages by which nodes compare their states; from version 0.4.0 on."""
     machines: Schemas | None = None
     """The users' machines that it has; None before version 0.9.0."""
+    condition: Condition | None = None
+    """What decides whether the sender may run the leader script; None before version 0.13.0."""
 
 
 class TimeoutNow(msgspec.Struct, frozen=True, array_like=True):

@@ -10,6 +10,7 @@ from collections import deque
 from enum import StrEnum
 from math import inf
 
+from zraft.raft.fitness import Condition
 from zraft.raft.messages import CHUNK_BYTES_MAX
 from zraft.raft.types import EntryId, Index, Schemas, Snapshot
 
@@ -65,8 +66,8 @@ class Progress:
         """Highest heartbeat round that it has answered."""
         self.heard_at = -inf
         """When it last answered anything."""
-        self.priority = 1
-        """Its priority for leadership, from its heartbeat answers."""
+        self.condition = Condition()
+        """Its priority and fitness, from its heartbeat answers."""
         self.is_busy = False
         """Whether it asks not to get leadership now, from its heartbeat answers."""
         self.python = ""

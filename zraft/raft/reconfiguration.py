@@ -13,6 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from zraft.raft import moves, quorum
+from zraft.raft.fitness import can_take_over
 from zraft.raft.membership import Change, NotYet, Refused, enter_joint, leave_joint, target_membership
 from zraft.raft.progress import Progress
 from zraft.raft.state import State
@@ -293,7 +294,7 @@ class Reconfiguration:
         if any(map(self._may_lead, known)) and not any(map(self._may_lead, (*goal.voters, *renewed))):
             return (
                 f"none of the remaining voters may lead: {', '.join(goal.voters)} have priority 0, "
-                "as a node has after its leader script has failed"
+                "are drained, or cannot run the leader script now"
             )
         if len(alive) >= needed:
             return ""
@@ -304,7 +305,9 @@ class Reconfiguration:
 
     def _may_lead(self, node: NodeId) -> bool:
         progress = self.progress.get(node)
-        return bool(self._state.settings.priority if node == self._state.id else progress is None or progress.priority)
+        if node == self._state.id:
+            return bool(self._state.settings.priority)
+        return progress is None or can_take_over(progress.condition)
 
     def _has_met(self, node: NodeId) -> bool:
         return node == self._state.id or node in self.lost or self.progress[node].heard_at > -inf

@@ -11,6 +11,7 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
+from zraft.raft.fitness import Condition, Rank, can_take_over, rank_of
 from zraft.raft.log import Log
 from zraft.raft.membership import Memberships
 from zraft.raft.messages import InstallSnapshot, Message
@@ -33,7 +34,7 @@ from zraft.raft.types import (
 )
 
 RELUCTANCE_TIMEOUTS = 4
-"""How many additional election timeouts a node of priority 0 waits before it stands for election."""
+"""How many additional election timeouts a node that should not lead waits before it stands for election."""
 
 
 class Settings(msgspec.Struct, frozen=True):
@@ -75,6 +76,11 @@ class Settings(msgspec.Struct, frozen=True):
     """Where this process is, by its configuration. None where addresses are only hints."""
     is_joined_host: bool = False
     """Its configuration lists no other node, so the others know its address only from the log."""
+    failback_after_ms: float | None = None
+    """How long a node of higher priority must be fit and connected before it leads; None for the default.
+
+    Infinite for no failback.
+    """
 
 
 class EndedLeader(NamedTuple):
@@ -134,6 +140,21 @@ class State(ABC):
 
     Set by the caller.
     """
+    drained: tuple[NodeId, ...] = ()
+    """Set by the caller: the members that must not run the leader script."""
+    is_interim = False
+    """Set by the caller: as leader, this node may not start the leader script now. No script is told it leads."""
+    confirmed_term: Term = 0
+    """The term of the newest heartbeat that this node has received; 0 if its sender was an interim leader."""
+    setbacks: dict[NodeId, int] | None = None
+    """How often each preferred node has failed lately, by the leader's count; see `failback`."""
+    previous_leader: NodeId | None = None
+    _newest_leader: NodeId | None = None
+    """The last two leaders that this node has known."""
+    started_at = 0.0
+    """When this process started."""
+    is_busy = False
+    """Set by the caller: leadership must not be transferred to this node now. It may still win elections."""
 
     lacks_any: Callable[[Schemas, Schemas], bool] = staticmethod(lambda offered, required: False)
     """Set by the caller: judges whether a node's machines lack something of `required_machines`."""
@@ -168,8 +189,8 @@ class State(ABC):
         """When the oldest unreported write was created; infinity if there is none."""
         self.reluctant = False
         """Set by the caller: other nodes should lead, as if this node's priority were 0."""
-        self.is_busy = False
-        """Set by the caller: leadership must not be transferred to this node now. It may still win elections."""
+        self.health = Condition(priority=settings.priority)
+        """What the caller knows of this node's `condition`; see `Raft.set_health`."""
         self.required_level = 0
         """Set by the caller: nodes that know only older feature levels get no entries."""
         self.heard_time_ms = 0
@@ -217,9 +238,19 @@ class State(ABC):
         return [node for node in self.memberships.current.members if node != self.id]
 
     @property
+    def condition(self) -> Condition:
+        """What decides whether this node may run the leader script; see `fitness`."""
+        return msgspec.structs.replace(self.health, declines=True) if self.reluctant or self.differs else self.health
+
+    @property
     def priority(self) -> int:
-        """The current priority for leadership; see `Settings.priority`."""
-        return 0 if self.reluctant or self.differs else self.settings.priority
+        """The current priority for leadership: 0 unless this node is fit. See `Settings.priority`."""
+        return self.settings.priority if rank_of(self.condition) is Rank.FIT else 0
+
+    @property
+    def accepts_leadership(self) -> bool:
+        """Whether this node stands for election when a leader asks it to. The leader has the newer list of drains."""
+        return can_take_over(msgspec.structs.replace(self.condition, is_drained=False))
 
     @property
     def is_voter(self) -> bool:
@@ -300,12 +331,17 @@ class State(ABC):
         """Return a new random timeout; different timeouts make split votes rare and short (paper §5.2)."""
         lower, upper = self.settings.election_timeout_lower_ms, self.settings.election_timeout_upper_ms
         sooner = self.settings.first_sooner if self.term == 0 and self.log.last_index == 0 else 1
-        reluctance = 0 if self.priority else RELUCTANCE_TIMEOUTS * upper
-        return self.random.uniform(lower, upper) / sooner + reluctance
+        timeout_ms, condition = self.random.uniform(lower, upper) / sooner, self.condition
+        rank = rank_of(condition)
+        if rank is Rank.FIT:
+            return timeout_ms
+        # An unfit node only lets the fit nodes go first: all may be unfit, and the store must not wait for that.
+        return timeout_ms + (RELUCTANCE_TIMEOUTS * upper if rank is Rank.NEVER or condition.declines else upper - lower)
 
     def found_leader(self, leader: NodeId) -> None:
         """Record that `leader` is the first known leader of this term."""
         self.failed_transfers.pop(leader, None)  # It can be elected after all.
+        self.previous_leader, self._newest_leader = self._newest_leader, leader
         if self.gone.term < self.term:
             self.gone = EndedLeader(0, b"")  # There is a new leader, so this information is no longer needed.
 

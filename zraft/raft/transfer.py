@@ -1,13 +1,13 @@
-"""Leadership transfer (thesis §3.10): on request, by priority, or because the disk has stalled.
+"""Leadership transfer (thesis §3.10): on request, to a fitter node, by priority, or because the disk has stalled.
 
 During a transfer the leader accepts no proposals. It waits until its successor has the whole log, and then tells it to
 start an election at once. A transfer ends after an election timeout at the latest, whether it has succeeded or not.
 """
 
-from operator import attrgetter
-
 import msgspec
 
+from zraft.raft.failback import PREFERENCE_DOUBLINGS, PREFERENCE_TIMEOUTS, Failback
+from zraft.raft.fitness import Condition, Rank, can_take_over, goes_before, is_downgrade, rank_of, why_not_fit
 from zraft.raft.messages import TimeoutNow
 from zraft.raft.reconfiguration import Reconfiguration
 from zraft.raft.state import State
@@ -15,10 +15,10 @@ from zraft.raft.types import RELUCTANT, Cause, NodeId
 
 DIFFERS = "its state differs"
 """Why a leader gives way to any other node although their priorities are equal; see `State.differs`."""
-PREFERENCE_TIMEOUTS = 2
-"""For how many election timeouts a node of higher priority must be up-to-date before it gets leadership."""
-PREFERENCE_DOUBLINGS = 6
-"""How often that time is doubled at most; it doubles with each failed attempt."""
+COLD_START_TIMEOUTS = 5
+"""For how many election timeouts after its own start an unfit leader waits for silent voters, which may be fit."""
+LAST_RESORT_TIMEOUTS = 60
+"""For how many election timeouts an unfit leader waits for a better node that answers, but does not take over."""
 
 
 class Transfer(msgspec.Struct):
@@ -36,15 +36,16 @@ class Transfer(msgspec.Struct):
 class LeadershipTransfer:
     """Decides when the leader transfers leadership, and to which node."""
 
-    def __init__(self, state: State, reconfiguration: Reconfiguration) -> None:
+    def __init__(self, state: State, reconfiguration: Reconfiguration, failed_leader: NodeId | None) -> None:
         self._state = state
         self._reconfiguration = reconfiguration
         self.current: Transfer | None = None
         """The transfer in progress; proposals are refused meanwhile."""
         self._for_disk = False
         """Whether a transfer has begun because the disk has stalled."""
-        self._preferred_since = state.now
-        """Since when a node of higher priority has been able to lead."""
+        self._failback = Failback(state, failed_leader)
+        self._elected_at = self._tried_at = state.now
+        """When this leader was elected, and when it last had a transfer in progress."""
 
     @property
     def deadline(self) -> float:
@@ -84,21 +85,38 @@ class LeadershipTransfer:
         self._state.note("transfer", target=peer, done=True, why=transfer.why)
         self._state.send(peer, TimeoutNow(self._state.term, transfer.why))
 
-    def successors(self) -> list[NodeId]:
-        """Return the other voters that answer and may lead, the most up-to-date first."""
-        progress = self._reconfiguration.progress
-        able = [peer for peer in progress if not self.why_not(peer)]
-        return sorted(able, key=lambda peer: progress[peer].match_index, reverse=True)
+    def condition_of(self, node: NodeId) -> Condition:
+        """Return the condition that a member has last reported, with the drain as this leader's log has it."""
+        state = self._state
+        told = state.condition if node == state.id else self._reconfiguration.progress[node].condition
+        is_drained = node in state.drained
+        return told if told.is_drained is is_drained else msgspec.structs.replace(told, is_drained=is_drained)
 
-    def election_order(self) -> list[NodeId]:
-        """Return the successors by match index, then priority: the order in which to stand if this leader ends."""
-        progress = self._reconfiguration.progress
-        return sorted(
-            self.successors(), key=lambda peer: (progress[peer].match_index, progress[peer].priority), reverse=True
-        )
+    def connected(self) -> dict[NodeId, Condition]:
+        """Return the condition of this leader, and of each voter that answers its heartbeats."""
+        return {node: self.condition_of(node) for node in (self._state.id, *self._answering())}
+
+    def _answering(self) -> list[NodeId]:
+        known = self._reconfiguration
+        voters = known.current.voters
+        return [peer for peer, each in known.progress.items() if peer in voters and each.round and known.answers(peer)]
+
+    def successors(self) -> list[NodeId]:
+        """Return the other voters that answer and may lead, the best first: by rank, then log, then priority."""
+        progress, merits = self._reconfiguration.progress, {}
+        for peer in self._answering():
+            condition = self.condition_of(peer)
+            if can_take_over(condition) and not progress[peer].is_busy:
+                merits[peer] = rank_of(condition), progress[peer].match_index, condition.priority
+        return sorted(merits, key=merits.__getitem__, reverse=True)
+
+    def better_successors(self) -> list[NodeId]:
+        """Return the successors that go before this leader by their rank."""
+        own = self.condition_of(self._state.id)
+        return [peer for peer in self.successors() if goes_before(self.condition_of(peer), own)]
 
     def why_not(self, target: NodeId) -> str:
-        """Return why `target` can't become leader; empty if it can."""
+        """Return why `target` can't become leader on request; empty if it can."""
         reconfiguration = self._reconfiguration
         if target == self._state.id:
             return f"{target} is already the leader"
@@ -106,14 +124,28 @@ class LeadershipTransfer:
             return f"{target} is not a voter; the voters are {', '.join(reconfiguration.current.voters)}"
         if not reconfiguration.counts(target):
             return f"{target} has lost its data, or is not registered yet"
-        if not reconfiguration.progress[target].priority:
-            return (
-                f"{target} may not lead: it has priority 0, as a node has after its leader script has failed,"
-                " or if its state differs; see zraft status"
-            )
+        condition = self.condition_of(target)
+        if not can_take_over(condition) or is_downgrade(condition, self.condition_of(self._state.id)):
+            return f"{target} may not lead: {why_not_fit(condition)}"
         if reconfiguration.progress[target].is_busy:
             return f"{target} is still cleaning up; wait until its script has ended"
-        return "" if reconfiguration.answers(target) else f"{target} does not answer"
+        return "" if target in self._answering() else f"{target} does not answer"
+
+    @property
+    def awaits_first_answers(self) -> bool:
+        """Whether this leader is so new that a voter may be well although it has not answered yet."""
+        return self._state.now < self._elected_at + self._state.settings.election_timeout_lower_ms
+
+    def is_last_resort(self) -> bool:
+        """Return whether this leader, if it is unfit, knows of no better node and has waited long enough for one."""
+        state, connected = self._state, self.connected()
+        timeout_ms, own = state.settings.election_timeout_upper_ms, connected[state.id]
+        if state.now >= self._elected_at + LAST_RESORT_TIMEOUTS * timeout_ms:
+            return True
+        if any(goes_before(each, own) or (each.is_unchecked and each.priority) for each in connected.values()):
+            return False
+        is_early = self.awaits_first_answers or state.now < state.started_at + COLD_START_TIMEOUTS * timeout_ms
+        return not is_early or connected.keys() >= {*self._reconfiguration.current.voters}
 
     def tick(self) -> bool:
         """Do what is due; False if this node no longer leads."""
@@ -124,7 +156,7 @@ class LeadershipTransfer:
             self._for_disk = False
         elif self.current is None and not self._leave_stalled_disk():
             return False
-        self._transfer_by_priority()
+        self._transfer_to_preferred()
         return True
 
     def step_down_removed(self) -> None:
@@ -158,33 +190,52 @@ class LeadershipTransfer:
         self.begin(able[0], "disk has stalled")
         return True
 
-    def _transfer_by_priority(self) -> None:
-        """Transfer leadership to a node of higher priority.
-
-        The node must have been up-to-date for a while, so that leadership does not move back and forth.
-        """
-        state, best = self._state, self._preferred()
-        if best is None or self.current is not None:
-            self._preferred_since = state.now
+    def _transfer_to_preferred(self) -> None:
+        """Transfer leadership to a node of higher rank at once, or to a fit node of higher priority after a while."""
+        state, own = self._state, self._state.condition
+        is_fit = rank_of(own) is Rank.FIT
+        priorities = {0, own.priority, *[each.condition.priority for each in self._reconfiguration.progress.values()]}
+        if is_fit and not state.setbacks and priorities == {0, own.priority}:
             return
-        failed = state.failed_transfers.get(best, 0)
-        patience = PREFERENCE_TIMEOUTS << failed if state.priority or failed else 0
-        if state.now - self._preferred_since >= patience * state.settings.election_timeout_upper_ms:
-            # The node may be connected to us but to too few others to win. Each failed attempt leaves the cluster
-            # without a leader for a moment. So the waiting time doubles until that node has led.
-            state.failed_transfers[best] = min(failed + 1, PREFERENCE_DOUBLINGS)
-            self._preferred_since = state.now
-            why = RELUCTANT if state.reluctant else f"{best} has a higher priority"
-            self.begin(best, DIFFERS if state.differs else why)
+        connected = self.connected()
+        self._failback.observe(connected)
+        if self.current is not None:
+            self._tried_at = state.now
+            return
+        able = [
+            peer for peer in (self._due_for_failback() if is_fit else self.better_successors()) if self._may_try(peer)
+        ]
+        if able:
+            best = max(able, key=lambda peer: (rank_of(connected[peer]), connected[peer].priority))
+            state.failed_transfers[best] = min(state.failed_transfers.get(best, 0) + 1, PREFERENCE_DOUBLINGS)
+            self.begin(best, self._why_preferred(best))
 
-    def _preferred(self) -> NodeId | None:
-        progress, committed = self._reconfiguration.progress, self._state.log.commit_index
-        if max(map(attrgetter("priority"), progress.values()), default=0) <= self._state.priority:
-            return None
-        able = [peer for peer in self.successors() if progress[peer].match_index >= committed]
-        best = max(able, key=lambda peer: progress[peer].priority, default=None)
-        above = best is not None and progress[best].priority > self._state.priority
-        return best if above else None
+    def _due_for_failback(self) -> list[NodeId]:
+        """Return the fit nodes of the highest priority above this leader's, once they have waited long enough."""
+        fit = {peer: each for peer in self.successors() if rank_of(each := self.condition_of(peer)) is Rank.FIT}
+        highest = max((each.priority for each in fit.values()), default=0)
+        best = [peer for peer, each in fit.items() if each.priority == highest > self._state.settings.priority]
+        return [peer for peer in best if not fit[peer].is_pending and self._state.now >= self._failback.due_at(peer)]
+
+    def _may_try(self, peer: NodeId) -> bool:
+        """Return whether a transfer to a preferred node is likely enough to succeed."""
+        state = self._state
+        # The node may be connected to us but to too few others to win. Each failed attempt leaves the cluster without a
+        # leader for a moment. So the waiting time doubles until that node has led.
+        failed = state.failed_transfers.get(peer, 0)
+        wait_ms = (PREFERENCE_TIMEOUTS << failed) * state.settings.election_timeout_upper_ms if failed else 0
+        # Under load a slow node is always a little behind. A service that must move is worth a pause of the writes.
+        is_urgent = state.health.is_holder and not state.priority
+        is_up_to_date = self._reconfiguration.progress[peer].match_index >= state.log.commit_index
+        return state.now >= self._tried_at + wait_ms and (is_urgent or is_up_to_date)
+
+    def _why_preferred(self, peer: NodeId) -> str:
+        state, own = self._state, self._state.condition
+        if own.declines:
+            return DIFFERS if state.differs else RELUCTANT
+        if state.priority or not own.priority:
+            return f"{peer} has a higher priority"
+        return "drained" if own.is_drained else "health check fails" if own.check_failure else why_not_fit(own)
 
     def _has_all(self, peer: NodeId) -> bool:
         return self._reconfiguration.progress[peer].match_index == self._state.log.last_index

@@ -15,7 +15,7 @@ NodeId = str
 """A node's name: 1 to 64 of ``A-Z a-z 0-9 . _ -``."""
 
 
-FEATURE_LEVEL = 7
+FEATURE_LEVEL = 8
 """Rises with each change of the replicated state that older versions do not understand; see `machines.featurelevel`."""
 
 
@@ -70,7 +70,7 @@ class EntryKind(IntEnum):
     OFFICE = 4
     """The released name of `SCRIPT_LEASE`, which ``zraft log show`` prints."""
     SCRIPT_LEASE = OFFICE
-    """A change of the script lease: the leader acquires it for its term, or scripts are paused or resumed."""
+    """A change of the script lease: the leader acquires it, scripts are paused or resumed, or a node is drained."""
     TICK = 5
     """Changes only the cluster time: appended when data is due to expire and nothing else is written. With `data`, a
     `wire.comparison.DigestOrder`, it marks the place at which nodes compare their states."""

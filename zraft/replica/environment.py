@@ -6,13 +6,14 @@ tests and the simulator supply virtual ones and run the same code.
 
 import random
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Protocol
 
 import msgspec
 
 from zraft.discovery.lookup import Lookup
 from zraft.errors import StorageError
+from zraft.hooks.healthcheck import CheckResult
 from zraft.machines.failures import describe_error
 from zraft.raft.types import Index, NodeId
 from zraft.replica.budget import Budget
@@ -56,7 +57,7 @@ class Network(Protocol):
 class Guard(Protocol):
     """The guard: the process beside the node that runs its scripts."""
 
-    def tell(self, order: dict[str, object]) -> None:
+    def tell(self, order: Mapping[str, object]) -> None:
         """Send an order of `zraft.hooks.guard.protocol` without blocking."""
 
     def renew(self, seq: int, deadline_ms: int | None, order: Iterable[NodeId], now_ms: float) -> None:
@@ -188,5 +189,5 @@ class Host(Protocol):
     def warnings(self) -> list[str]:
         """Return the problems of the process other than `conflicts`, one sentence each."""
 
-    def unfit(self) -> str:
-        """Return the reason why this node should not lead; empty if it may."""
+    def check_result(self) -> CheckResult:
+        """Return what the health check has found so far."""

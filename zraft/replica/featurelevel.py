@@ -129,7 +129,9 @@ class LevelRaiser:
             return Result(Outcome.REFUSED, message=AGREEING)
         if machine in self._ahead or not self._machines.has(machine):
             return self._own_refusal(machine, now)
-        return None if self._machines.has_begun(machine) else self._too_early(machine, now)
+        if self._machines.has_begun(machine):
+            return None
+        return self.too_early(featurelevel.MACHINES_FROM[machine], "0.8", now)
 
     def _own_refusal(self, machine: str, now: float) -> Result | None:
         rollout = self._rollout()
@@ -211,14 +213,14 @@ class LevelRaiser:
         texts = {each: _INVALID + self._schema_not_enabled(machine, name).encode() for each, name in names.items()}
         return Result(result.outcome, [texts.get(each, each) for each in answers], result.message)
 
-    def _too_early(self, machine: str, now: float) -> Result:
+    def too_early(self, level: int, version: str, now: float) -> Result:
         """Return the refusal of commands that need a higher feature level: an older node would stop at their entry."""
-        level, role = featurelevel.MACHINES_FROM[machine], self._raft.role
+        role = self._raft.role
         if not isinstance(role, Leader):
             return Result(Outcome.REFUSED, message="this node does not lead")
         if not self._raft.is_established or not self._lagging(level) or self._awaits_answers(role, level, now):
             return Result(Outcome.REFUSED, message=AGREEING)
-        return Result(Outcome.INVALID, message=self._reason(level, "this needs zraft 0.8"))
+        return Result(Outcome.INVALID, message=self._reason(level, f"this needs zraft {version}"))
 
     def _reason(self, level: int, words: str) -> str:
         lagging = self._lagging(level) if isinstance(self._raft.role, Leader) else []

@@ -9,7 +9,7 @@ from zraft.raft.log import Log
 from zraft.raft.ready import Note
 from zraft.raft.types import Ballot, Entry, EntryKind, Index, Membership, decode_membership
 from zraft.wire.requests import Batch, EntryView, OwnedSessionChange, Status
-from zraft.wire.scriptlease import Pause, ScriptLease
+from zraft.wire.scriptlease import Drain, LeaseChange, ScriptLease
 from zraft.wire.scriptlease import read_entry as read_lease_entry
 
 COMMANDS_SHOWN_MAX = 3
@@ -187,9 +187,11 @@ def _entry_text(entry: Entry, describers: Mapping[str, Describer]) -> str:
     return text
 
 
-def _lease_text(change: ScriptLease | Pause) -> str:
+def _lease_text(change: LeaseChange) -> str:
     if isinstance(change, ScriptLease):
         return f"{change.node} acquires the script lease of term {change.term}, handover {change.handover_ms} ms"
+    if isinstance(change, Drain):
+        return f"{change.node} {'drained' if change.is_drained else 'undrained'}"
     return "scripts paused" if change.paused else "scripts resumed"
 
 

@@ -227,6 +227,8 @@ class MembershipRequests:
             too_old=progress is not None and progress.is_too_old(raft.required_level),
             http=self._addresses.http_of(node, current),
             host=self._hosts().get(node),
+            priority=leader.transfer.condition_of(node).priority if own or (progress and progress.round) else None,
+            drained=node in raft.drained,
         )
 
     def _refuse(self, caller: _Caller, outcome: Outcome, message: str) -> None:

@@ -35,6 +35,7 @@ from zraft.replica.access import CONTEXTS, Access
 from zraft.replica.addresses import Addresses
 from zraft.replica.backup import Backups
 from zraft.replica.budget import Budget, IsLate
+from zraft.replica.drain import drain_refusal
 from zraft.replica.environment import Exporter, InstantExport, Network
 from zraft.replica.expiry import Expiry
 from zraft.replica.featurelevel import LevelRaiser
@@ -50,6 +51,7 @@ from zraft.wire.requests import (
     Batch,
     CloseSession,
     Commands,
+    DrainRequest,
     From,
     HooksPause,
     MembershipChange,
@@ -60,7 +62,7 @@ from zraft.wire.requests import (
     Reply,
     TransferRequest,
 )
-from zraft.wire.scriptlease import Pause, entry_data
+from zraft.wire.scriptlease import Drain, Pause, entry_data
 
 REQUESTS_MAX = 16_384
 """Limit of requests that wait at one node."""
@@ -198,6 +200,8 @@ class PendingRequests:
                     self._refuse(client, request.id, Outcome.INVALID, "invalid session number 0")
             case HooksPause():
                 self._propose(client, request.id, EntryKind.SCRIPT_LEASE, entry_data(Pause(request.paused)), now)
+            case DrainRequest():
+                self._drain(client, request, now)
             case TransferRequest():
                 self._transfer(client, request, now)
             case MembersRequest() | MembershipChange():
@@ -511,6 +515,13 @@ class PendingRequests:
     def _count_queries(self, request: Queries, one: int) -> None:
         self._queries_waiting += one * len(request.queries)
         self._query_bytes_waiting += one * sum(map(len, request.queries))
+
+    def _drain(self, client: bytes, request: DrainRequest, now: float) -> None:
+        if (refusal := drain_refusal(request, self._raft, self._machines, self.levels, now)) is not None:
+            self._refuse(client, request.id, Outcome(refusal.outcome), refusal.message)
+            return
+        data = entry_data(Drain(request.node, request.is_drained))
+        self._propose(client, request.id, EntryKind.SCRIPT_LEASE, data, now)
 
     def _transfer(self, client: bytes, request: TransferRequest, now: float) -> None:
         role = self._raft.role

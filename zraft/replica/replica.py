@@ -196,7 +196,7 @@ class Replica:
             network=environment.network,
             guard=environment.guard,
             secrets=environment.secrets,
-            unfit=host.unfit,
+            check=host.check_result,
             log=log,
         )
         self.comparison = Comparison(
@@ -285,6 +285,8 @@ class Replica:
             self.lease_holder.notices.handle_attached(source, message.notice)
         if isinstance(message, Heartbeat):
             self._heartbeat("received", source, message.round)
+            if self.raft.confirmed_term != (0 if message.is_interim else message.term):
+                self.lease_holder.is_stale = True
             if message.required:
                 self._machines.own.require(message.required)
         if isinstance(message, AppendEntries) and self._compaction.is_overrun and _has_commands(message):
@@ -376,7 +378,7 @@ class Replica:
     def transfer_leadership(self) -> bool:
         """Start a leadership transfer before a clean stop; return False if that is not needed or not possible."""
         self.lease_holder.expect_stop()
-        return self.raft.transfer(None, self._environment.clock.now_ms(), STOPPING) is not None
+        return self.raft.transfer(None, self._environment.clock.now_ms(), STOPPING, is_leaving=True) is not None
 
     # -- one turn ------------------------------------------------------------------------------------------------------
 
@@ -510,6 +512,7 @@ class Replica:
         if ready.lost_reads:
             self.pending.reads_lost([context for context in ready.lost_reads if context != ROUND])
         for note in ready.notes:
+            self.lease_holder.noted(note)
             self._report(note)
         if ready.role_change is not None:
             self._change_role(ready.role_change)
@@ -693,6 +696,10 @@ class Replica:
             side=self.generations.side(),
             rivals=self.generations.rivals(),
             stays_out=self.generations.stays_out(),
+            condition=raft.condition,
+            drained=raft.drained,
+            is_cleaning=self.lease_holder.is_cleaning,
+            fails_back=raft.settings.failback_after_ms != inf,
             **self._host.health(),
         )
 

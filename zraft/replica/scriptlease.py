@@ -12,13 +12,17 @@ from typing import Any
 
 import msgspec
 
+from zraft.hooks.guard.protocol import RunOrder, ScriptOrder
 from zraft.hooks.guard.scriptlease import CLEANERS
+from zraft.hooks.healthcheck import CheckResult
 from zraft.hooks.previousruns import OVER, PreviousRuns
 from zraft.hooks.scheduler import HookScheduler, NodeRole, free_from
 from zraft.hooks.startstop import StartStopWatch
 from zraft.machines.state import Machines
 from zraft.raft.core import Raft
+from zraft.raft.fitness import Rank, rank_of, why_not_fit
 from zraft.raft.leader import Leader
+from zraft.raft.ready import Note
 from zraft.raft.state import EndedLeader
 from zraft.raft.types import EntryKind, NodeId, Term
 from zraft.replica.environment import Clock, Guard, Network
@@ -46,8 +50,8 @@ CAMPAIGN_EVERY_MS = 50.0
 class LeaseHolder:
     """Acquires, renews and releases the script lease, which lets one node run the `leader` script.
 
-    `secrets` generates the secrets of a lease, and must be unpredictable. `unfit` returns why this node should not
-    lead; empty if it may.
+    `secrets` generates the secrets of a lease, and must be unpredictable. `check` returns what the health check has
+    found.
     """
 
     _lease_seen = 0, 0.0
@@ -63,7 +67,7 @@ class LeaseHolder:
         network: Network,
         guard: Guard,
         secrets: Random,
-        unfit: Callable[[], str],
+        check: Callable[[], CheckResult],
         log: Callable[[str, str], None],
     ) -> None:
         self._raft = raft
@@ -73,13 +77,15 @@ class LeaseHolder:
         self._network = network
         self._guard = guard
         self._secrets = secrets
-        self._unfit = unfit
+        self._check = check
         self._log = log
         self.start_stop = StartStopWatch(scheduler.settings)
         self._reason = "startup"
         """Reason for the current role and term."""
-        self._transfer_reason = ""
-        """``check_failed`` while this node transfers leadership because its health check fails."""
+        self._handover: tuple[Term, str] = (0, "")
+        """The term that the newest transfer from this node begins, and the reason that its scripts get for that."""
+        self._may_start = False
+        """Whether this node leads, and may start the `leader` script by its fitness."""
         self._elected: tuple[Term, float] = (0, inf)
         """The newest term that this node won, and a time by its clock that is not before the election."""
         self._claim: Claim | None = None
@@ -104,7 +110,7 @@ class LeaseHolder:
         """`LeaseState.changes` when this node proposed an entry that gives the lease a deadline again."""
         self.is_stale = True
         """Whether the next `turn` must re-evaluate the lease, after a role change, a report or a health change."""
-        self._last_seen = (False, 0, 0, False)
+        self._last_seen: tuple[object, ...] = ()
         """State of core and log at the last update."""
         self._removed_holder: tuple[Term, float] = (0, inf)
         """Term of a lease whose holder is no longer a member, and when this node noticed it."""
@@ -112,6 +118,8 @@ class LeaseHolder:
         """Whether the core was called in this turn, so that it may have a new `Ready`."""
         self.deadline = inf
         """When to call `turn` next, if nothing happens before."""
+        raft.is_interim = True
+        self._report_health()
 
     # -- input ---------------------------------------------------------------------------------------------------------
 
@@ -119,8 +127,9 @@ class LeaseHolder:
         """Handle a new role or term."""
         raft = self._raft
         self._reason, self.is_stale = reason, True
-        if self._transfer_reason and not isinstance(raft.role, Leader):
-            self._reason, self._transfer_reason = self._transfer_reason, ""
+        if reason == "higher_term" and raft.term == self._handover[0]:
+            self._reason = self._handover[1]
+        raft.is_interim = True  # Until `turn` has judged the new role.
         if raft.leader is not None and raft.leader != raft.id:
             self.notices.pass_on(raft.leader)
         if isinstance(raft.role, Leader) and self._elected[0] != raft.term:
@@ -128,8 +137,20 @@ class LeaseHolder:
             # since.
             self._elected = (raft.term, self._clock.now_ms())
 
+    def noted(self, note: Note) -> None:
+        """Handle a note of the core: a transfer explains the higher term that follows."""
+        next_term = self._elected[0] + 1
+        if note.kind == "disk_stalled":
+            self._handover = next_term, note.kind
+        elif note.kind == "transfer" and not note.data["done"]:
+            self._handover = 0, ""
+        elif note.kind == "transfer" and self._handover[0] != next_term:
+            health = self._raft.health
+            self._handover = next_term, "check_failed" if health.check_failure and not health.is_drained else "transfer"
+
     def fitness_changed(self) -> None:
         """Handle a change in the health check, which no report or message announces."""
+        self._scheduler.check_changed(self._check())
         self.is_stale = True
 
     def reported(self, report: dict[str, Any]) -> dict[str, Any] | None:
@@ -166,7 +187,7 @@ class LeaseHolder:
 
     def expect_stop(self) -> None:
         """Note that the node stops once it no longer leads."""
-        self._scheduler.is_stopping = True
+        self._scheduler.is_stopping = self.is_stale = True
 
     def stop(self) -> None:
         """Order the scripts of a clean stop."""
@@ -180,7 +201,7 @@ class LeaseHolder:
         """Acquire, renew or release the lease as needed, late in a turn; return whether the core was called."""
         raft = self._raft
         changes = (self._machines.lease_state.changes, raft.memberships.changed_at)
-        seen = (raft.is_established, *changes, raft.is_removed)
+        seen = (raft.is_established, *changes, raft.is_removed, self._machines.lease_state.drained)
         if self.is_stale or self.notices.has_news or seen != self._last_seen or now >= self.deadline:
             self.is_stale, self._last_seen, self._core_called = False, seen, False
             self._update(now)
@@ -198,26 +219,44 @@ class LeaseHolder:
         since = max(self._cleanup_since, self._elected[1]) if isinstance(raft.role, Leader) else self._cleanup_since
         self._cleanup_slow_from = since + raft.settings.election_timeout_upper_ms
         raft.is_busy = now >= self._cleanup_slow_from
-        raft.reluctant = self._scheduler.is_reluctant(now) or bool(self._unfit())
+        raft.reluctant = self._scheduler.is_reluctant(now) or self._scheduler.is_stopping
         self.deadline = inf if now >= self._cleanup_slow_from else self._cleanup_slow_from
+        self._report_health()
+        self._judge_fitness(now)
         if isinstance(raft.role, Leader):
             self._lead(raft.role, now)
         for order in self._scheduler.observe(self._node_role(), now):
             self._send_order(order)
+        self._report_health()
         self._follow_pause()
         self._restore_deadline(now)
         self.deadline = min(self.deadline, self._scheduler.deadline)
         if isinstance(raft.role, Leader) and self._guard_has_lease:
             self.deadline = min(self.deadline, self._guard_deadline)
 
+    def _report_health(self) -> None:
+        """Tell the core the drains, and the results of this node's check and scripts."""
+        raft = self._raft
+        raft.drained = self._machines.lease_state.drained or ()
+        is_drained = raft.id in raft.drained
+        raft.set_health(self._scheduler.condition(self._check(), raft.settings.priority, is_drained=is_drained))
+
+    def _judge_fitness(self, now: float) -> None:
+        """Decide whether this node may start the `leader` script, and whether scripts may name it as the leader."""
+        raft, role = self._raft, self._raft.role
+        self._may_start, raft.is_interim = False, True
+        if not isinstance(role, Leader) or not raft.is_established:  # Until then it may not know of its own drain.
+            return
+        rank = rank_of(raft.condition)
+        if rank > Rank.BARRED and not self._scheduler.is_cleaning:  # The cleanup may still fail.
+            self._may_start = rank is Rank.FIT or role.transfer.is_last_resort()
+        if Rank.BARRED < rank < Rank.FIT:  # The answers to each heartbeat may change the decision.
+            self.deadline = min(self.deadline, now + raft.settings.heartbeat_interval_ms)
+        raft.is_interim = not self._may_start and self._scheduler.lease_term != raft.term
+
     def _lead(self, role: Leader, now: float) -> None:
-        if self._scheduler.take_transfer_request():
-            self._transfer_leadership(now, f"leader script failed ({self._scheduler.failure})")
-        transfers = bool(self._unfit()) and self._raft.transfer(None, now, "health check fails") is not None
-        self._transfer_reason = "check_failed" if transfers else ""
-        self._core_called = transfers or self._core_called
-        if self._unfit():
-            self.deadline = min(self.deadline, now + ASK_AGAIN_MS)
+        if self._scheduler.take_transfer_request() and (better := role.transfer.better_successors()):
+            self._transfer_leadership(now, f"leader script failed ({self._scheduler.failure})", better[0])
         if self._scheduler.wants_lease(self._node_role(), now):
             self._request_lease(now)
         elif self._raft.is_established and now >= self._cleanup_slow_from:
@@ -231,8 +270,8 @@ class LeaseHolder:
         elif self._script_deadline(role) > self._guard_deadline:
             self._renew(self._script_deadline(role))
 
-    def _transfer_leadership(self, now: float, why: str) -> None:
-        self._core_called = self._raft.transfer(None, now, why) is not None or self._core_called
+    def _transfer_leadership(self, now: float, why: str, target: NodeId | None = None) -> None:
+        self._core_called = self._raft.transfer(target, now, why) is not None or self._core_called
 
     def _node_role(self) -> NodeRole:
         raft, lease_state, term = self._raft, self._machines.lease_state, self._scheduler.lease_term
@@ -242,12 +281,13 @@ class LeaseHolder:
         return NodeRole(
             role=raft.role.name,
             term=raft.term,
-            leader=raft.leader,
+            leader=raft.confirmed_leader,
             established=raft.is_established,
             commit_index=raft.log.commit_index,
             reason="removed" if is_ousted else REASONS.get(self._reason, self._reason),
             holds_lease=raft.is_established and self.holds_lease,
             paused=lease_state.paused and not (is_ousted or is_over),
+            may_start=self._may_start,
         )
 
     @property
@@ -304,12 +344,12 @@ class LeaseHolder:
     def _script_deadline(self, role: Leader) -> float:
         return role.rounds.confirmed_sent_at + self._scheduler.settings.yield_after_ms
 
-    def _send_order(self, order: dict[str, Any]) -> None:
+    def _send_order(self, order: ScriptOrder) -> None:
         if order["kind"] == "run" and order["event"] == "leader":
             self._add_lease(order)
         self._guard.tell(order)
 
-    def _add_lease(self, order: dict[str, Any]) -> None:
+    def _add_lease(self, order: RunOrder) -> None:
         """Add the secrets of the lease and its deadline to the order of a `leader` run.
 
         From now on only the guard has the secrets.
@@ -323,7 +363,12 @@ class LeaseHolder:
         self._leader_run = order["seq"]
         self._guard_deadline = self._script_deadline(role)
         order["deadline_ms"] = int(self._guard_deadline)
-        order["office"] = current.for_guard(lasting=self._scheduler.settings.lasting)
+        order["office"] = {
+            "term": current.term,
+            "released": current.released.hex(),
+            "died": current.died.hex(),
+            "lasting": self._scheduler.settings.lasting,
+        }
 
     def _renew_if_due(self, role: Leader) -> None:
         until = self._script_deadline(role)
@@ -367,7 +412,8 @@ class LeaseHolder:
         """Return the lease holder, and what this node waits for if it leads without the lease; None without either."""
         now = self._clock.now_ms()
         left_ms = self._lease_free_from() - now
-        view = lease_view(self._raft, self._machines, self._scheduler, now, left_ms=left_ms, unfit=self._unfit())
+        unfit = "" if self._may_start else why_not_fit(self._raft.health)
+        view = lease_view(self._raft, self._machines, self._scheduler, now, left_ms=left_ms, unfit=unfit)
         if view is None or isinstance(self._raft.role, Leader):
             return view
         # Cluster time stands still while nothing is committed, as without a leader.
@@ -381,15 +427,24 @@ class LeaseHolder:
         """Whether this node has a `leader` script other than the bundled one."""
         return self._scheduler.has_script
 
+    @property
+    def is_cleaning(self) -> bool:
+        """Whether a cleanup script runs here, or waits to run."""
+        return self._scheduler.is_cleaning
+
     def last_run(self) -> ScriptRun | None:
         """Return the newest run of the `leader` script at this node; None if there was none."""
         return self._scheduler.last_run(self._clock.now_ms())
 
     def warnings(self) -> list[str]:
         """Return the warnings about this node's scripts, such as a failed cleanup."""
-        failure = self._scheduler.cleanup_failure
-        failed = failure and f"the follower script has failed ({failure}): zraft hooks history"
-        return [each for each in (failed, self.start_stop.warning(self._clock.now_ms())) if each]
+        health = self._raft.health
+        failures = {"follower": self._scheduler.cleanup_failure, "leader_changed": health.leader_changed_failure}
+        found = [
+            f"the {event} script has failed ({how}): zraft hooks history" for event, how in failures.items() if how
+        ]
+        found += [f"its health check fails: {health.check_failure}"] if health.check_failure else []
+        return [each for each in (*found, self.start_stop.warning(self._clock.now_ms())) if each]
 
 
 class LeaseNotices:

@@ -8,7 +8,7 @@ notice to all other nodes. It may miss a deadline by as much as the configuratio
 Scripts run for a while and end by themselves, fail, or ignore SIGTERM until they are killed.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from random import Random
 from typing import Any
 
@@ -85,9 +85,9 @@ class SimulatedGuard:
 
     # -- the interface Guard -------------------------------------------------------------------------------------------
 
-    def tell(self, order: dict[str, object]) -> None:
+    def tell(self, order: Mapping[str, object]) -> None:
         """Send an order to the guard."""
-        self._after(PIPE_MS, lambda: self._take(order))
+        self._after(PIPE_MS, lambda: self._take(dict(order)))
 
     def renew(self, seq: int, deadline_ms: int | None, order: Iterable[NodeId], now_ms: float) -> None:
         """Send a renewal of the script lease."""

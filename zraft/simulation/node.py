@@ -13,6 +13,7 @@ from random import Random
 from typing import Any
 
 from zraft.errors import ProtocolError, StorageError
+from zraft.hooks.healthcheck import CheckResult
 from zraft.hooks.scheduler import HookScheduler
 from zraft.machines.machine import Applied
 from zraft.machines.registry import DESCRIBERS
@@ -492,9 +493,9 @@ class Process:
     def lookup(self) -> None:
         """Return None: the nodes are listed, so there is no DNS lookup."""
 
-    def unfit(self) -> str:
+    def check_result(self) -> CheckResult:
         """Return no reason against leadership: every simulated node is fit to lead."""
-        return ""
+        return CheckResult()
 
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that concern the process."""

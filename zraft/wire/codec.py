@@ -77,6 +77,7 @@ REQUEST_KINDS: dict[int, type[msgspec.Struct]] = {
     46: requests.CountersRequest,
     47: requests.VerifyRequest,
     53: requests.JoinRequest,
+    54: requests.DrainRequest,
 }
 REPLY_KINDS: dict[int, type[msgspec.Struct]] = {64: requests.Reply}
 

@@ -11,6 +11,7 @@ from typing import Annotated, Any
 import msgspec
 
 from zraft import errors
+from zraft.raft.fitness import Condition
 from zraft.raft.types import Endpoints, EntryId, Index, Membership, NodeId, Term
 from zraft.wire.comparison import Difference
 from zraft.wire.generations import ORIGINAL, Generation, Side
@@ -220,6 +221,14 @@ class HooksPause(msgspec.Struct, frozen=True, array_like=True):
 
     id: int
     paused: bool
+
+
+class DrainRequest(msgspec.Struct, frozen=True, array_like=True):
+    """Asks the leader to drain a member, or to end that; answered once this is committed and applied."""
+
+    id: int
+    node: MemberName
+    is_drained: bool
 
 
 class RecentEvents(msgspec.Struct, frozen=True, array_like=True):
@@ -534,6 +543,14 @@ class Status(msgspec.Struct, frozen=True):
     """Why it takes no part, with the fix; empty if it does. This is among the `warnings` too."""
     settings: dict[str, Any] | None = None
     """A `config.effective.Report` as a map, if that was requested and permitted; None from a version up to 0.11."""
+    condition: Condition | None = None
+    """What decides whether it may run the leader script; None from a version up to 0.12."""
+    drained: tuple[NodeId, ...] = ()
+    """The drained members, according to its log."""
+    is_cleaning: bool = False
+    """Whether its follower or stop script runs, or waits to run."""
+    fails_back: bool = True
+    """Whether it gives leadership to a node of higher priority: `election.failback_after_ms` is not null."""
 
     @property
     def generation(self) -> Generation:
@@ -567,6 +584,10 @@ class Member(msgspec.Struct, frozen=True):
     """Where its gateway can be reached; None if it has none."""
     host: str | None = None
     """The name of the container or pod of a replica, if the leader has heard of it; None for a listed node."""
+    priority: int | None = None
+    """Its configured priority; None if the leader has not heard it."""
+    drained: bool = False
+    """Whether it must not run the leader script until ``zraft member undrain``."""
 
 
 class Members(msgspec.Struct, frozen=True):
@@ -646,6 +667,7 @@ Request = (
     | LinkFaults
     | BackupRequest
     | HooksPause
+    | DrainRequest
     | CountersRequest
     | VerifyRequest
 )

@@ -44,6 +44,16 @@ class Pause(msgspec.Struct, frozen=True, array_like=True, tag="pause"):
     paused: bool
 
 
+class Drain(msgspec.Struct, frozen=True, array_like=True, tag="drain"):
+    """Data of a SCRIPT_LEASE entry, from feature level 8 on: `node` must not start the leader script, or may again."""
+
+    node: NodeId
+    is_drained: bool
+
+
+LeaseChange = ScriptLease | Pause | Drain
+
+
 class Notice(msgspec.Struct, frozen=True, array_like=True):
     """Proves that the script lease of `term` has ended; sent by the guard, and by the node if it is running."""
 
@@ -108,18 +118,18 @@ class ScriptRun(msgspec.Struct, frozen=True):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_entry = msgspec.msgpack.Decoder(ScriptLease | Pause).decode
+_decode_entry = msgspec.msgpack.Decoder(LeaseChange).decode
 _decode_notice = msgspec.msgpack.Decoder(Notice).decode
 
 
-def entry_data(change: ScriptLease | Pause) -> bytes:
+def entry_data(change: LeaseChange) -> bytes:
     """Return `change` as the data of a SCRIPT_LEASE entry."""
     return _encode(change)
 
 
-def read_entry(data: bytes) -> ScriptLease | Pause:
+def read_entry(data: bytes) -> LeaseChange:
     """Decode the data of a SCRIPT_LEASE entry; raises msgspec.MsgspecError or ValueError if it is invalid."""
-    change: ScriptLease | Pause = _decode_entry(data)
+    change: LeaseChange = _decode_entry(data)
     return change
 
 
@@ -135,13 +145,6 @@ class Claim(NamedTuple):
     def entry(self, node: NodeId, handover_ms: int) -> bytes:
         """Return the data of the log entry by which `node` acquires the lease."""
         return entry_data(ScriptLease(self.term, node, handover_ms, hash_secret(self.released), hash_secret(self.died)))
-
-    def for_guard(self, *, lasting: bool | None) -> dict[str, object]:
-        """Return the lease as part of the guard's order to run a script.
-
-        `lasting` means that the script's effects outlast its processes; None, that they do if it exits by itself.
-        """
-        return {"term": self.term, "released": self.released.hex(), "died": self.died.hex(), "lasting": lasting}
 
 
 def hash_secret(secret: bytes) -> bytes:
@@ -182,11 +185,18 @@ class LeaseState(msgspec.Struct):
         Whether role changes start and stop no scripts.
     changes
         Number of changes to this state.
+    drained
+        The drained members, sorted. Left out if there are none, since older versions do not know the field.
     """
 
     held: HeldLease | None = None
     paused: bool = False
     changes: int = 0
+    drained: tuple[NodeId, ...] | msgspec.UnsetType = msgspec.UNSET
+
+    def keep_drains_of(self, members: tuple[NodeId, ...]) -> None:
+        """Forget the drains of removed nodes, so that a new node of the same name is not drained."""
+        self.drained = tuple(node for node in self.drained or () if node in members) or msgspec.UNSET
 
     def is_held_by(self, node: NodeId, term: Term) -> bool:
         """Return whether the last lease is that of `node` in `term`."""
@@ -210,6 +220,9 @@ class LeaseState(msgspec.Struct):
             since_ms = self.held.since_ms if self.held is not None and again else time_ms
             # A lease acquired during a pause runs no script until scripts are resumed, and then has a time limit.
             self.held = HeldLease(change, since_ms, self.paused and again)
+        elif isinstance(change, Drain):
+            others = {*(self.drained or ())} - {change.node}
+            self.drained = tuple(sorted(others | {change.node} if change.is_drained else others)) or msgspec.UNSET
         else:
             if change.paused and not self.paused and self.held is not None and self.held.lease.term == term:
                 # An older lease ends as usual: its node may have failed, and with it the only proof of the end.

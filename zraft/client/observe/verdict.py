@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
+from zraft.client.observe.service import service_failure, unfit_nodes
 from zraft.client.observe.votercount import ARRIVING, CUT_OFF, VoterCount, voter_count
 from zraft.client.transport.sides import split_brain
 from zraft.client.transport.status import differences, elected, is_removed
@@ -34,11 +35,11 @@ class Level(StrEnum):
     DEGRADED = "DEGRADED"
     """The cluster serves, but needs attention.
 
-    A voter is not up or not healthy, nodes differ, addresses conflict, scripts are paused, a node stays out, two
+    A voter is not up, not healthy or unfit, nodes differ, addresses conflict, scripts are paused, a node stays out, two
     clusters share an id, or only other nodes than the leader have a leader script.
     """
     FAILING = "FAILING"
-    """The cluster serves, but its leader script fails."""
+    """The cluster serves, but the user's service does not: see `service_failure`, or the leader script fails."""
     NO_LEADER = "NO LEADER"
     """The cluster has no leader with a quorum, so nothing can be written."""
     SPLIT_BRAIN = splitbrain.SPLIT_BRAIN
@@ -108,6 +109,8 @@ def judge(
 def _with_leader(nodes: VoterCount, processes: Processes, told: Status, before: NodeId | None) -> Verdict:
     who = f"{told.node} leads{_for(told.role_s)}{f' ({before} before)' if before else ''}."
     verdict = _paused(told, who) or _failing(nodes, processes, told)
+    if (verdict is None or verdict.level is not Level.FAILING) and (failure := service_failure(nodes, told)):
+        verdict = Verdict(Level.FAILING, *failure)
     verdict = verdict or _with_addresses(_serving(nodes, processes, told, who), nodes)
     return _with_differences(_with_conflicts(verdict, nodes), nodes)
 
@@ -120,7 +123,8 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
         about = f"{_are(cut)} cut off from {leader.node}: {_may_fail(nodes.spare)}{undo}"
         return Verdict(Level.DEGRADED, f"{who}  Network cut: {' '.join(cut)} | {' '.join(rest)}", about)
     text = f"{who}  {_how_many(nodes)}: {_may_fail(nodes.spare)}."
-    if missing := _joined(_about_down(nodes, processes) if nodes.down else "", _about_stalled(nodes, nodes.answering)):
+    down = _about_down(nodes, processes) if nodes.down else ""
+    if missing := _joined(down, _about_stalled(nodes, nodes.answering), unfit_nodes(nodes, leader)):
         return Verdict(Level.DEGRADED, text, missing)
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
         return Verdict(Level.DEGRADED, text, f"{_are(ill)} not healthy: zraft status {ill[0]}")
@@ -129,7 +133,8 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
         return Verdict(Level.DEGRADED, text, f"{lacks}: see zraft help leader-scripts")
     waits = leader.office.waits_for if leader.office is not None else ""
     about = f"the leader script waits for {waits}" if waits else _about_learners(nodes) or _script(leader)
-    return Verdict(Level.OK, text, _failed_before(nodes, leader) or about)
+    drained = f"{_are([*leader.drained])} drained: zraft member undrain {leader.drained[0]}" if leader.drained else ""
+    return Verdict(Level.OK, text, _joined(_failed_before(nodes, leader) or about, drained))
 
 
 def _about_stalled(nodes: VoterCount, names: Iterable[NodeId]) -> str:
@@ -229,7 +234,7 @@ def _paused(leader: Status, who: str) -> Verdict | None:
         return None
     return Verdict(
         Level.DEGRADED,
-        f"{who}  Scripts are paused: none starts or ends.",
+        f"{who}  Scripts are paused: there is no failover.",
         "to let them follow the leader: zraft hooks resume",
     )
 

@@ -35,7 +35,7 @@ import sys
 import time
 import types
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 if __name__ == "__main__":
     # Registers `zraft` and its packages as empty modules. The imports below then load only a few files, not the
@@ -50,7 +50,7 @@ if __name__ == "__main__":
 
 from zraft.hooks.guard import children
 from zraft.hooks.guard.lock import HookLock
-from zraft.hooks.guard.protocol import ORDERS, Decoder, Writer
+from zraft.hooks.guard.protocol import ORDERS, Decoder, RunOrder, Writer
 from zraft.hooks.guard.reports import Reporter
 from zraft.hooks.guard.runqueue import RunQueue
 from zraft.system import family, resources
@@ -124,7 +124,7 @@ class Guard:
         if self._notices is not None:
             self._notices.close()
 
-    def inherit(self, order: dict[str, Any], boot_id: str) -> None:
+    def inherit(self, order: RunOrder, boot_id: str) -> None:
         """Set this guard up to run only the cleanup script that a dead guard has left. The node is about to exit."""
         self._reporter.life = boot_id
         self._orphan()
@@ -242,7 +242,7 @@ class Guard:
         elif kind == "renew":
             self._renew(order)
         elif kind == "run":
-            self._queue.take(order)
+            self._queue.take(cast("RunOrder", order))  # The decoder has checked its fields.
         elif kind == "end":
             self._queue.end_leader("end")
         elif kind == "secret":

@@ -6,7 +6,7 @@ import signal
 from typing import Any
 
 from zraft.hooks.guard.children import KillRounds
-from zraft.hooks.guard.protocol import KEEPER_REPORTS, KEEPER_WAIT_MS, Decoder, Writer
+from zraft.hooks.guard.protocol import KEEPER_REPORTS, KEEPER_WAIT_MS, Decoder, RunOrder, Writer
 from zraft.hooks.guard.reports import Reporter
 from zraft.hooks.guard.spawn import spawn_keeper
 from zraft.system import family
@@ -48,7 +48,7 @@ class ActiveRun:
     """
 
     def __init__(
-        self, order: dict[str, Any], keeper: KeeperProcess, nice: int, reporter: Reporter, poll: select.poll
+        self, order: RunOrder, keeper: KeeperProcess, nice: int, reporter: Reporter, poll: select.poll
     ) -> None:
         self.order = order
         self.seq: int = order["seq"]
@@ -92,7 +92,9 @@ class ActiveRun:
         self._rounds = KillRounds()
         """The rounds of SIGKILL that the guard sends itself if the keeper is late or dead."""
         poll.register(keeper.reports, select.POLLIN)
-        self._writer.put({"kind": "run", **{name: order[name] for name in _FIELDS}, "nice": nice})
+        self._writer.put(
+            {"kind": "run", **{name: value for name, value in order.items() if name in _FIELDS}, "nice": nice}
+        )
 
     def due_ms(self) -> float | None:
         """Return when to call `act` next, if nothing else happens before."""
@@ -173,6 +175,11 @@ class ActiveRun:
     def is_done(self) -> bool:
         """Whether the script exited without being ended."""
         return self._final is not None and self._final.get("reason") == "exit" and not self.was_interrupted
+
+    @property
+    def exit_code(self) -> int | None:
+        """The exit code of the script; None if it has none, or not yet."""
+        return None if self._final is None else self._final["exit_code"]
 
     @property
     def lacked_process(self) -> str | None:

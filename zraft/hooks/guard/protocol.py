@@ -14,7 +14,8 @@ run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, of
          lease, with its term, two secrets of 32 bytes in hex (released, died), and lasting: whether the effects of the
          script outlast it, or null if they do once it has exited by itself.
          `afterwards`: a whole run order without ZRAFT_REASON, for the cleanup that the guard starts
-         by itself when the deadline passes or the node dies
+         by itself when the deadline passes or the node dies. `retries` may be left out: whether this run is repeated
+         if it fails, so that a lease waits for the retries of its cleanup
 renew    seq, n, deadline_ms, order: extend the lease of that ``leader`` run to the deadline, or remove the deadline
          if it is null. `order` lists the nodes that should campaign if this node dies, the preferred one first
 end      no fields: end the ``leader`` script and its lease, and drop a waiting ``leader`` run
@@ -55,10 +56,60 @@ keeper use the same format, with the messages in `KEEPER_ORDERS` and `KEEPER_REP
 import json
 import os
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Literal, NotRequired, TypedDict, cast
 
 Message = dict[str, Any]
 """An order or report: `kind` and its fields."""
+
+
+class LeaseClaim(TypedDict):
+    """The script lease in the order of a ``leader`` run."""
+
+    term: int
+    released: str
+    died: str
+    lasting: bool | None
+
+
+class RunOrder(TypedDict):
+    """The order ``run``."""
+
+    kind: Literal["run"]
+    seq: int
+    event: str
+    argv: list[str]
+    env: dict[str, str]
+    cwd: str
+    user: Mapping[str, Any] | None
+    timeout_ms: int | None
+    grace_ms: int
+    deadline_ms: int | None
+    office: LeaseClaim | None
+    follows: int | None
+    afterwards: "RunOrder | None"
+    retries: NotRequired[bool]
+
+
+class EndOrder(TypedDict):
+    """The order ``end``."""
+
+    kind: Literal["end"]
+
+
+ScriptOrder = RunOrder | EndOrder
+
+
+class EndReport(TypedDict):
+    """The reports ``ended`` and ``failed``, which give the result of a run. Only ``ended`` has the optional fields."""
+
+    kind: Literal["ended", "failed"]
+    seq: int
+    exit_code: int | None
+    reason: str
+    signal: NotRequired[int | None]
+    duration_ms: NotRequired[int]
+    late_ms: NotRequired[int]
+
 
 MESSAGE_BYTES_MAX = 1 << 20
 """Longest accepted line. The environment of a script is much smaller."""
@@ -68,6 +119,8 @@ _SECRET_DIGITS = 64
 _NICE = range(-20, 20)
 _LEADERS_ALONE = ("deadline_ms", "office", "afterwards")
 """Fields that only ``leader`` runs have."""
+_OPTIONAL = {"retries"}
+"""Fields that a node of an older version leaves out. It may start a guard after the package was upgraded."""
 
 Check = Callable[[object], bool]
 
@@ -197,6 +250,7 @@ ORDERS: Kinds = {
         "office": _is_lease_or_null,
         "follows": _is_integer_or_null,
         "afterwards": _is_afterwards_or_null,
+        "retries": _is_flag,
     },
     "renew": {"seq": _is_integer, "n": _is_integer, "deadline_ms": _is_integer_or_null, "order": _is_texts},
     "end": {},
@@ -263,14 +317,19 @@ def flaw(message: object, kinds: Kinds) -> str | None:
     if not isinstance(kind, str) or kind not in kinds:
         return f"unknown kind {str(kind)[:40]!r}"
     fields = kinds[kind]
-    if missing := fields.keys() - message.keys():
+    if missing := fields.keys() - message.keys() - _OPTIONAL:
         return f"{kind} without {', '.join(sorted(missing))}"
     if unknown := message.keys() - fields.keys() - {"kind"}:
         return f"{kind} with {', '.join(sorted(unknown))[:80]}"
-    wrong = [name for name, check in fields.items() if not check(message[name])]
+    wrong = [name for name, check in fields.items() if name in message and not check(message[name])]
     if not wrong and "office" in fields and message["event"] != "leader":
         wrong = [name for name in _LEADERS_ALONE if message[name] is not None]
     return f"{kind} with a wrong {', '.join(wrong)}" if wrong else None
+
+
+def as_end_report(report: Mapping[str, Any]) -> EndReport | None:
+    """Return a valid report if it gives the result of a run; else None."""
+    return cast("EndReport", report) if report["kind"] in ("ended", "failed") else None
 
 
 _as_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode

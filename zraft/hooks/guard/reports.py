@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 from typing import Any
 
-from zraft.hooks.guard.protocol import TIMED, Writer
+from zraft.hooks.guard.protocol import TIMED, RunOrder, Writer
 from zraft.system.disk import sync
 from zraft.system.journal import is_journal, with_level
 
@@ -39,7 +39,7 @@ class Reporter:
         self._secrets: dict[str, bytes] = {}
         """Contents of the files for secrets that are not written yet, by file name."""
 
-    def begin(self, order: dict[str, Any]) -> None:
+    def begin(self, order: RunOrder) -> None:
         """Remember the run that the next reports are about."""
         run = {"event": order["event"], "term": int(order["env"].get("ZRAFT_TERM", 0)), "hook": order["argv"][0]}
         self._run = {"life": self.life, "seq": order["seq"], **run}

@@ -5,12 +5,12 @@ Orders, script leases (`scriptlease`) and time decide which run is next. The eve
 
 import os
 import select
-from typing import Any
 
 from zraft.hooks.guard.keeperprocess import ActiveRun, KeeperProcess
 from zraft.hooks.guard.lock import HookLock
+from zraft.hooks.guard.protocol import RunOrder
 from zraft.hooks.guard.reports import Reporter
-from zraft.hooks.guard.scriptlease import CLEANERS, GuardLease, GuardLeases
+from zraft.hooks.guard.scriptlease import CLEANERS, FailedCleanup, GuardLease, GuardLeases
 from zraft.system import family
 from zraft.system.clock import boot_ms
 
@@ -55,13 +55,13 @@ class RunQueue:
         """The run whose script runs, or has left processes."""
         self._notification_until: float | None = None
         """When to end the active notification script, because another run waits."""
-        self._waiting: dict[str, Any] | None = None
+        self._waiting: RunOrder | None = None
         """The newest `run` order that is not started yet."""
-        self._owed: dict[str, Any] | None = None
+        self._owed: RunOrder | None = None
         """The order of a cleanup script to retry until it starts, after a transient error such as lack of memory."""
         self._owed_at = 0.0
         """When to retry the cleanup script that could not start."""
-        self._unfinished: dict[str, Any] | None = None
+        self._unfinished: RunOrder | None = None
         """The cleanup that is being started, or runs."""
         self._interruptions = 0
         """How many attempts at the present cleanup were interrupted."""
@@ -73,7 +73,12 @@ class RunQueue:
     @property
     def idle(self) -> bool:
         """Whether no run is active, waiting or due."""
-        return self._run is None and self._waiting is None and self._owed is None and not self.leases.cleanup_is_due
+        return not (self._run or self._waiting or self._owed or self.leases.cleanup_is_due or self._own_retry)
+
+    @property
+    def _own_retry(self) -> FailedCleanup | None:
+        """The failed cleanup that the guard repeats next, because its node orders no more runs."""
+        return self.leases.failed_cleanup if self.closed and not (self._run or self._owed) else None
 
     def over(self, now_ms: float) -> list[GuardLease]:
         """Return the leases that have ended since the last call.
@@ -93,6 +98,8 @@ class RunQueue:
         )
         moments = [
             self.leases.due_ms(),
+            None if self.leases.failed_cleanup is None else self.leases.failed_cleanup.until_ms,
+            None if self._own_retry is None else self._own_retry.retry_at,
             self._retry_at,
             None if self._owed is None or self._run is not None or self._retry_at else self._owed_at,
             next_keeper_at,
@@ -114,6 +121,7 @@ class RunQueue:
     def act(self, now_ms: float) -> None:
         """Continue the active run, and report its end."""
         self._retry_at = None
+        self.leases.give_up_retries(now_ms)
         if self._notification_until is not None and now_ms >= self._notification_until:
             self._notification_until = None
             self._end_run("replaced")
@@ -125,7 +133,7 @@ class RunQueue:
 
     # Orders
 
-    def take(self, order: dict[str, Any]) -> None:
+    def take(self, order: RunOrder) -> None:
         """Handle a `run` order. It starts at once if no run is active or waiting."""
         if self.leases.has_cleaned_up(order["follows"]):
             self._skip(order, "done")
@@ -215,12 +223,12 @@ class RunQueue:
         self.leases.orphan()
         self._end_run("node_died", ORPHAN_GRACE_MS_MAX)
 
-    def abandon(self) -> dict[str, Any] | None:
+    def abandon(self) -> RunOrder | None:
         """Return the order of the cleanup still due after all scripts were killed, if any. Invalidates the queue."""
         self.leases.orphan()
         return self.leases.take_afterwards() if self.leases.cleanup_is_due else self._owed or self._unfinished
 
-    def inherit(self, order: dict[str, Any]) -> None:
+    def inherit(self, order: RunOrder) -> None:
         """Queue the cleanup script that a dead guard did not finish."""
         self._owed = order
 
@@ -255,6 +263,8 @@ class RunQueue:
                 # The previous guard has cleaned up since the node read the journal, so nothing is left to recover.
                 order["env"]["ZRAFT_REASON"] = "startup"
             self._start(order)
+        elif self._own_retry is not None and now_ms >= self._own_retry.retry_at:
+            self._start(self._own_retry.order)
 
     def _has_lock(self, now_ms: float) -> bool:
         """Take the lock if it is free. Otherwise report this once, and try again soon."""
@@ -280,7 +290,7 @@ class RunQueue:
                 # The next run starts its own keeper, and reports the error if that fails.
                 self._next_keeper_at = now_ms + KEEPER_RETRY_MS
 
-    def _start(self, order: dict[str, Any]) -> None:
+    def _start(self, order: RunOrder) -> None:
         self._unfinished = order if order["event"] in CLEANERS else None
         self._reporter.begin(order)
         self._reap()  # Finds out whether the prepared keeper has been killed; the run would be lost with it.
@@ -301,7 +311,7 @@ class RunQueue:
         if self.leases.current is not None:
             self._pass_deadline_on(self.leases.current)
 
-    def _put_off(self, order: dict[str, Any], why: str) -> None:
+    def _put_off(self, order: RunOrder, why: str) -> None:
         """Try a cleanup again in a moment: what a ``leader`` script has done must be undone."""
         self._owed, self._owed_at = order, boot_ms() + CLEANUP_RETRY_MS * max(1, self._interruptions)
         self.leases.failed(order["seq"])  # So the node may order it again meanwhile.
@@ -329,7 +339,7 @@ class RunQueue:
             self.leases.exited(run.seq)
         if run.failed:
             self.leases.failed(run.seq)
-        self.leases.ended(run.event, by_itself=run.is_done)
+        self.leases.finished(run.order, run.exit_code, boot_ms(), by_itself=run.is_done)
 
     def _reap(self) -> None:
         for pid, status in family.ended_children():
@@ -339,7 +349,7 @@ class RunQueue:
             elif pid is not None and self._run is not None:
                 self._run.child_ended(pid, status)
 
-    def _skip(self, order: dict[str, Any], reason: str) -> None:
+    def _skip(self, order: RunOrder, reason: str) -> None:
         self._reporter.put({"kind": "skipped", "seq": order["seq"], "reason": reason})
 
     def _spared(self) -> list[int]:

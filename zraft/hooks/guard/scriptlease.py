@@ -10,24 +10,46 @@ that knows only process groups, the secret is never published, and the next lead
 `afterwards`, the order for a cleanup, is pending from the start of the `leader` script until any cleanup script has
 been started. It also stays pending while the `leader` script is tried again, and if that fails. The guard runs it by
 itself when the deadline has passed or the node has died.
+
+A cleanup that exits with an error has undone nothing for certain. If it is to be repeated, the lease waits for a retry
+that succeeds, for the grace period at most. The node orders the retries, with current variables. Once the node has died
+or stops, the guard repeats the failed order by itself.
 """
 
-from typing import Any
+from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
 
 CLEANERS = ("follower", "stop")
 """The events whose script cleans up after `leader`."""
+RETRY_FIRST_MS, RETRY_DOUBLINGS_MAX = 250, 7
+
+
+def retry_delay_ms(failures: int) -> int:
+    """Return the backoff after so many failures in a row of a `follower` or `leader_changed` script: up to 32 s."""
+    return RETRY_FIRST_MS << min(failures - 1, RETRY_DOUBLINGS_MAX)
+
+
+class FailedCleanup:
+    """A cleanup script that has failed, while a lease waits for its retries."""
+
+    def __init__(self, order: RunOrder, now_ms: float) -> None:
+        self.order = order
+        self.until_ms = now_ms + order["grace_ms"]
+        """When the lease stops waiting."""
+        self.failures = 0
+        self.retry_at = now_ms
+        """When a guard without its node repeats the script."""
 
 
 class GuardLease:
     """The lease of one `leader` run."""
 
-    def __init__(self, order: dict[str, Any]) -> None:
+    def __init__(self, order: RunOrder) -> None:
         self.seq: int = order["seq"]
         self.deadline_ms: int | None = order["deadline_ms"]
         """When the lease ends unless it is renewed; None if it has no deadline."""
-        self.claim: dict[str, Any] | None = order["office"]
+        self.claim: LeaseClaim | None = order["office"]
         """Term and secrets of the lease; None if the run has none."""
-        self.afterwards: dict[str, Any] | None = order["afterwards"]
+        self.afterwards: RunOrder | None = order["afterwards"]
         """The order for the cleanup that the guard starts by itself."""
         self.open = True
         """The node may still hold the lease. Once False, it stays False."""
@@ -43,6 +65,7 @@ class GuardLeases:
         """The newest lease."""
         self.published: GuardLease | None = None
         """The newest lease whose end was announced, by publishing its secret."""
+        self.failed_cleanup: FailedCleanup | None = None
         self._held: list[GuardLease] = []
         """The leases whose end is not announced yet, oldest first."""
         self._uncleaned: set[int] = set()
@@ -64,10 +87,10 @@ class GuardLeases:
 
     # Orders of the node
 
-    def begin(self, order: dict[str, Any]) -> None:
+    def begin(self, order: RunOrder) -> None:
         """Open the lease of a `leader` run. The lease before it must be closed."""
         assert self.current is None or not self.current.open, "the previous lease is still open"
-        self.current = GuardLease(order)
+        self.current, self.failed_cleanup = GuardLease(order), None
         if self.current.claim is not None:
             self._held.append(self.current)
         if self._pending is not None and self._reason is None:
@@ -99,7 +122,7 @@ class GuardLeases:
         self.close("node_died")
         self._reason = self._reason or "node_died"
 
-    def is_closed(self, order: dict[str, Any]) -> bool:
+    def is_closed(self, order: RunOrder) -> bool:
         """Return whether a run is ordered under a lease that the guard has closed, and whose secret may be public."""
         return order["office"] is not None and order["office"]["term"] <= self._newest_closed_term
 
@@ -113,12 +136,13 @@ class GuardLeases:
             self._reason = None
 
     def cancel_cleanup(self) -> None:
-        """Cancel the pending cleanup."""
+        """Cancel the pending cleanup, and the retries of a failed one."""
+        self.failed_cleanup = None
         self._set_pending(None)
 
     # Events of the scripts
 
-    def started(self, order: dict[str, Any]) -> None:
+    def started(self, order: RunOrder) -> None:
         """Record that a script is being started: a `leader` run makes a cleanup pending, and a cleanup clears that."""
         if self.current is not None and order["seq"] == self.current.seq:
             if self.current.afterwards is not None:
@@ -154,7 +178,7 @@ class GuardLeases:
         if lease.claim["lasting"] is None and lease.afterwards is None:
             self._uncleaned.clear()
 
-    def escaped(self, order: dict[str, Any]) -> None:
+    def escaped(self, order: RunOrder) -> None:
         """Record that a `leader` script may have left a process that cannot be ended."""
         if order["office"] is not None:
             self._escaped_term = order["office"]["term"]
@@ -171,6 +195,23 @@ class GuardLeases:
             self._was_cut_short = not by_itself
         if event in CLEANERS and (by_itself or not has_end):
             self._uncleaned.clear()
+            self.failed_cleanup = None
+
+    def finished(self, order: RunOrder, exit_code: int | None, now_ms: float, *, by_itself: bool) -> None:
+        """Record the end of a run as `ended` does, unless it is a failed cleanup whose retries a lease waits for."""
+        has_failed = exit_code != 0 if by_itself else self.failed_cleanup is not None
+        is_awaited = self._uncleaned and self.current is not None and not self.current.open
+        if not (has_failed and is_awaited and order["event"] in CLEANERS and order.get("retries")):
+            self.ended(order["event"], by_itself=by_itself)
+            return
+        failed = self.failed_cleanup = self.failed_cleanup or FailedCleanup(order, now_ms)
+        failed.order, failed.failures = order, failed.failures + 1
+        failed.retry_at = now_ms + retry_delay_ms(failed.failures)
+
+    def give_up_retries(self, now_ms: float) -> None:
+        """Let the leases end without a successful cleanup, once they have waited for the grace period."""
+        if self.failed_cleanup is not None and now_ms >= self.failed_cleanup.until_ms:
+            self.ended(self.failed_cleanup.order["event"])
 
     # What is due
 
@@ -188,7 +229,7 @@ class GuardLeases:
         """Whether the guard must run the cleanup script by itself now."""
         return self._pending is not None and self._reason is not None
 
-    def take_afterwards(self) -> dict[str, Any]:
+    def take_afterwards(self) -> RunOrder:
         """Return the cleanup order that is due, with its reason. From now on it counts as started."""
         assert self._pending is not None and self._pending.afterwards is not None, "no cleanup is pending"
         assert self._reason is not None, "the cleanup is not due"

@@ -72,6 +72,7 @@ REQUESTS: dict[type, Rule] = {
     requests.TransferRequest: Rule(ADMIN, "transfer leadership"),
     requests.MembershipChange: Rule(ADMIN, "change the membership"),
     requests.JoinRequest: Rule(ADMIN, "join", for_tokens=True),  # An admin could make a token anyway.
+    requests.DrainRequest: Rule(ADMIN, "drain members"),
     requests.HooksPause: Rule(ADMIN, "pause or resume scripts"),
     requests.BackupRequest: Rule(ADMIN, "save a backup"),
     requests.VerifyRequest: Rule(ADMIN, "compare the nodes"),

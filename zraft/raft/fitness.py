@@ -1,0 +1,126 @@
+"""The one rule for which node may run the leader script. Elections, transfers, script lease and verdict share it.
+
+Each node reports its `Condition`, and `rank_of` ranks it. The first row that applies counts:
+
+=====================================================  ===========  ==================================
+condition                                              rank         starts the leader script
+=====================================================  ===========  ==================================
+priority 0, or drained                                 ``NEVER``    no
+check or role script fails, and the check is required  ``BARRED``   no
+check fails, and the node declines to lead             ``BARRED``   no
+check or `leader_changed` fails, or the node declines  ``UNFIT``    if no node has a higher rank
+`follower` script fails                                ``UNCLEAN``  if no node has a higher rank
+otherwise                                              ``FIT``      yes
+=====================================================  ===========  ==================================
+
+A check that has not passed since the node's start counts as failing. Failed role scripts do not count while the node
+has the leader script. ``UNCLEAN`` is above ``UNFIT`` because some follower scripts fail whenever there is nothing to
+stop, as ``pkill`` does. Such a standby must still take over from a leader whose check fails.
+
+The rank never decides a vote, so the safety of Raft does not depend on it. A node of any rank can win an election, and
+must if it alone has the whole log. That leader then transfers leadership to a node of a higher rank.
+"""
+
+from enum import IntEnum
+
+import msgspec
+
+
+class Rank(IntEnum):
+    """How well a node is suited to run the leader script; the module's table has the cases."""
+
+    NEVER = 0
+    BARRED = 1
+    UNFIT = 2
+    UNCLEAN = 3
+    FIT = 4
+
+    @property
+    def word(self) -> str:
+        """The rank as users see it: ``fit``, ``unfit`` or ``never``."""
+        return self.name.lower() if self in (Rank.NEVER, Rank.FIT) else "unfit"
+
+
+class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
+    """The facts about one node that decide whether it may run the leader script."""
+
+    priority: int = 1
+    """The configured priority."""
+    is_drained: bool = False
+    declines: bool = False
+    """Whether the node accepts no transfer: its leader script has just failed, its state differs, or it stops."""
+    is_unchecked: bool = False
+    """Whether the first run of the health check has not ended yet."""
+    check_failure: str = ""
+    """How the health check fails, such as ``exit code 1``; empty if it passes, or if there is no check."""
+    is_check_required: bool = False
+    is_starting: bool = False
+    """Whether the leader script is within the start period of the health check."""
+    follower_failure: str = ""
+    leader_changed_failure: str = ""
+    """How the newest finished run of each of these scripts has failed; empty if it has not."""
+    is_cleanup_stuck: bool = False
+    """Whether the follower script has failed repeatedly to undo a run of the leader script."""
+    is_pending: bool = False
+    """Whether a role script has not finished, or the check has not passed since. A failback waits for that."""
+    is_holder: bool = False
+    """Whether the node has started the leader script, and not given it up."""
+    has_script: bool = False
+    """Whether the node has a leader script other than the bundled one."""
+
+
+def rank_of(node: Condition) -> Rank:
+    """Return the rank of a node, by the module's table."""
+    if not node.priority or node.is_drained:
+        return Rank.NEVER
+    if node.is_unchecked or node.check_failure:
+        return Rank.BARRED if node.is_check_required or node.declines else Rank.UNFIT
+    if (node.follower_failure or node.leader_changed_failure) and not node.is_holder:
+        if node.is_check_required:
+            return Rank.BARRED
+        return Rank.UNFIT if node.leader_changed_failure or node.declines else Rank.UNCLEAN
+    return Rank.UNFIT if node.declines else Rank.FIT
+
+
+def can_take_over(node: Condition) -> bool:
+    """Return whether a node may get leadership to run the leader script, at least as the last resort."""
+    return not node.declines and rank_of(node) > Rank.BARRED
+
+
+def can_replace(node: Condition, other: Condition) -> bool:
+    """Return whether the service of `other` could run on `node`. A node without a leader script runs no service."""
+    return can_take_over(node) and node.has_script >= other.has_script
+
+
+def goes_before(node: Condition, leader: Condition) -> bool:
+    """Return whether `leader` must transfer leadership to `node`, whatever their priorities are."""
+    own = rank_of(leader)
+    must_leave = own is Rank.NEVER or leader.declines
+    return rank_of(node) > own and (can_take_over(node) if must_leave else can_replace(node, leader))
+
+
+def is_downgrade(node: Condition, leader: Condition) -> bool:
+    """Return whether a transfer from `leader` to `node` would move the leader script to a worse node.
+
+    The failed follower script of the leader counts here, so that transfers work where that script fails on all nodes.
+    """
+    return rank_of(node) < min(rank_of(leader), Rank.UNCLEAN if leader.follower_failure else Rank.FIT)
+
+
+def fault_of(node: Condition) -> str:
+    """Return which check and role scripts fail on a node, as text; empty if none does."""
+    faults = ["its health check has not passed yet"] if node.is_unchecked else []
+    faults += [f"its health check fails: {node.check_failure}"] if node.check_failure else []
+    if not node.is_holder:
+        scripts = {"follower": node.follower_failure, "leader_changed": node.leader_changed_failure}
+        faults += [f"its {event} script has failed ({how})" for event, how in scripts.items() if how]
+    return ", and ".join(faults)
+
+
+def why_not_fit(node: Condition) -> str:
+    """Return why the rank of a node is not ``FIT``, as text; empty if it is."""
+    if not node.priority:
+        return "it has priority 0"
+    if node.is_drained:
+        return "it is drained"
+    return fault_of(node) or ("its leader script has failed, its state differs, or it stops" if node.declines else "")
