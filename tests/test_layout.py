@@ -53,12 +53,12 @@ Rule = Callable[[list[Module]], Iterator[str]]
 # -- who may import whom -----------------------------------------------------------------------------------------------
 
 RAFT_ORDER = [
-    {"types"},
+    {"types", "fitness"},
     {"messages"},
     {"ready", "moves"},
     {"quorum", "membership", "log", "progress", "reads", "snapshots"},
     {"state"},
-    {"reconfiguration"},
+    {"reconfiguration", "failback"},
     {"transfer"},
     {"follower", "candidate", "leader"},
     {"core"},
@@ -84,24 +84,24 @@ LAYERS = [
 MAY_IMPORT = {
     "raft": "",
     "config": "raft.types",
-    "wire": "raft.types raft.messages",
+    "wire": "raft.types raft.fitness raft.messages",
     "storage": "raft.types raft.messages raft.ready",
     "machines": "raft.types config wire",
-    "hooks": "raft.types config wire",
+    "hooks": "raft.types raft.fitness config wire",
     "discovery": "raft.types config wire",
     "replica": "raft config.endpoints wire storage.writequeue machines hooks discovery.lookup",
     "node": "raft config wire storage machines hooks discovery replica",
     "simulation": "raft config.machinelist wire storage machines hooks discovery replica"
     " client.calls.operations client.calls.call client.transport.session client.transport.retries"
     " client.transactions client.leases client.locks client.watches",
-    "client": "raft.types config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex"
+    "client": "raft.types raft.fitness config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex"
     " machines.replicated",
     "cluster": "raft.types config wire storage machines hooks client",
     "contrib": "machines.*.commands client",
     "testing": "raft.types config machines client cluster.embedded",
-    "monitor": "raft.types config wire discovery client cluster",
-    "gateway": "raft.types config wire machines.*.commands machines.*.records client cluster monitor",
-    "cli": "raft.types config wire storage machines hooks discovery replica node simulation client cluster monitor gateway",
+    "monitor": "raft.types raft.fitness config wire discovery client cluster",
+    "gateway": "raft.types raft.fitness config wire machines.*.commands machines.*.records client cluster monitor",
+    "cli": "raft.types raft.fitness config wire storage machines hooks discovery replica node simulation client cluster monitor gateway",
 }
 """What a package may import besides itself and the modules at the root."""
 NO_SOCKETS = {"raft", "config", "storage", "machines", "replica", "simulation"}

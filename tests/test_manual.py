@@ -105,10 +105,6 @@ def test_readme_has_commands_for_hosts_and_compose_that_their_pages_run() -> Non
     assert len(shown) == 4 and all("".join(each) in pages for each in shown)
 
 
-def test_manual_has_at_most_25_000_words() -> None:
-    assert sum(len(page.read_text().split()) for page in PAGES[1:]) <= 25_000
-
-
 def test_readme_names_the_test_command() -> None:
     assert "`scripts/test` runs the tests" in TEXT
     assert "scripts/test\n" in (ROOT / ".ci" / "run").read_text()

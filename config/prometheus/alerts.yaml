@@ -115,3 +115,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The leader script fails at the node of {{ $labels.instance }}. zraft status shows what it has printed."
+
+      # The reason is looked up, and is no label of the alert: a changing reason would restart the wait.
+      - alert: ZraftServiceFails
+        expr: max by (job) (zraft_service_failing) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'FAILING: {{ with printf "zraft_service_failing{job=%q} == 1" $labels.job | query }}{{ . | first | label "reason" }}{{ end }} zraft status says what to do.'
+
+      - alert: ZraftNodeUnfit
+        expr: max by (job, voter) (zraft_voter_unfit) == 1 unless max by (job, voter) (zraft_voter_drained) == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.voter }} is unfit: {{ with printf "zraft_voter_unfit{job=%q,voter=%q} == 1" $labels.job $labels.voter | query }}{{ . | first | label "reason" }}{{ end }}.'

@@ -189,7 +189,7 @@ def test_no_supervisor_starts_a_node_again() -> None:
 def test_paused_scripts_are_no_success() -> None:
     paused = LeaseView("n1", 3, 90, False, "scripts are paused: zraft hooks resume", True)
     level, text, advice = verdict(n2=status("n2", office=paused))
-    assert (level, text.partition("  ")[2]) == (Level.DEGRADED, "Scripts are paused: none starts or ends.")
+    assert (level, text.partition("  ")[2]) == (Level.DEGRADED, "Scripts are paused: there is no failover.")
     assert advice.endswith("zraft hooks resume")
 
 

@@ -23,8 +23,10 @@ FIFTH = "8664eba"
 """Version 0.8.0; its data format is number 5."""
 SIXTH = "333c29ca"
 """Version 0.10.0; its data format is number 6."""
-SEVENTH = LATEST = "ac530597"
+SEVENTH = "ac530597"
 """Version 0.11.0; its data format is number 7."""
+EIGHTH = LATEST = "2cbaa31a"
+"""Version 0.12.0; its data format is number 8."""
 NEW = {"PYTHONPATH": str(ROOT)}
 """For commands of this checkout."""
 

@@ -11,6 +11,7 @@ import pytest
 
 from tests.awaiting import eventually
 from tests.compatibility.released_versions import (
+    EIGHTH,
     FIFTH,
     FIRST,
     FOURTH,
@@ -38,7 +39,8 @@ def replayed(code: Path, level: int) -> list[str]:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("commit", "level"), [(FIRST, 0), (THIRD, 1), (THIRD, 2), (FOURTH, 3), (FIFTH, 4), (SIXTH, 5), (SEVENTH, 6)]
+    ("commit", "level"),
+    [(FIRST, 0), (THIRD, 1), (THIRD, 2), (FOURTH, 3), (FIFTH, 4), (SIXTH, 5), (SEVENTH, 6), (EIGHTH, 7)],
 )
 def test_log_gives_the_same_answers_and_snapshots(commit: str, level: int, tmp_path: Path) -> None:
     wanted = replayed(unpack(commit, tmp_path), level)

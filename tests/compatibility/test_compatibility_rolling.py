@@ -62,11 +62,14 @@ def test_encrypted_cluster_of_joined_hosts_is_upgraded() -> None:
         writer = Writer(hosts.place / "app.yaml")
         for host in "abc":
             writer.goes_on()
+            hosts.environment |= NEW
+            assert "needs zraft 0.13" in hosts.run("member", "drain", "b", code=2).stderr
             on(host, NEW, "cluster", "down")
             writer.goes_on()
             on(host, NEW, "cluster", "up", "--detach")
             hosts.remember()
             assert await_three_voters(hosts.place / host / "cluster.yaml") == {*"abc"}
+        assert "zraft member undrain b" in on("a", NEW, "member", "drain", "b")
         writer.goes_on()
         writer.finish()
         assert on("a", NEW, "verify").startswith("all 3 nodes agree")

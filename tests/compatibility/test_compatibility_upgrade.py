@@ -101,9 +101,9 @@ def await_healthy(cluster: Clusters, node: str) -> None:
     ("commit", "last_words"),
     [
         (FIRST, "requires-zraft-0.2"),
-        pytest.param(SECOND, "has feature level 7", marks=pytest.mark.thorough),
-        (THIRD, "has feature level 7"),
-        (FIFTH, "has feature level 7"),
+        pytest.param(SECOND, "has feature level 8", marks=pytest.mark.thorough),
+        (THIRD, "has feature level 8"),
+        (FIFTH, "has feature level 8"),
     ],
 )
 def test_upgrade_node_by_node(commit: str, last_words: str) -> None:

@@ -34,6 +34,7 @@ WELL = {
 GONE = dict.fromkeys(WELL, "_") | {"up": "0x20"}
 NO_LEADER = {"etcd_server_has_leader": "0x20"}
 SLOW = {f'{DISK} le="0.4096"': "0+90x20"}
+UNFIT = {'zraft_voter_unfit voter="n2",reason="its health check fails"': "1x20"}
 FAILED = {"zraft_leader_script_failed": "1x20"}
 
 
@@ -95,6 +96,12 @@ SITUATIONS = {
     ),
     "a certificate has 13 days left": ({"n2": certificate(13)}, {"ZraftCertificateExpires": ['instance="n2"']}),
     "a certificate has 15 days left": ({"all": certificate(15)}, {}),
+    "the service fails for changing reasons": (
+        {"all": {'zraft_service_failing reason="a"': "1x19 stale", 'zraft_service_failing reason="b"': "_x20 1"}},
+        {"ZraftServiceFails": [""]},
+    ),
+    "an unfit standby": ({"all": UNFIT}, {"ZraftNodeUnfit": ['voter="n2"']}),
+    "maintenance": ({"all": UNFIT | {'zraft_voter_drained voter="n2"': "1x20"}}, {}),
     "the script fails": (
         {"all": FAILED, "n1": {"etcd_server_is_leader": "1x20"}},
         {"ZraftLeaderScriptFails": ['instance="n1"']},
@@ -127,6 +134,10 @@ def test_alerts_fire_in_their_situation_alone(situation: str, tmp_path: Path) ->
     ]
     query = 'sum without (alertstate, severity) (ALERTS{alertstate="firing"})'
     test = {"input_series": given, "promql_expr_test": [{"expr": query, "eval_time": "20m", "exp_samples": samples}]}
+    if "ZraftNodeUnfit" in firing:
+        labels, summary = {"job": "zraft", "voter": "n2", "severity": "warning"}, "n2 is unfit: its health check fails."
+        alert = {"exp_labels": labels, "exp_annotations": {"summary": summary}}
+        test["alert_rule_test"] = [{"eval_time": "20m", "alertname": "ZraftNodeUnfit", "exp_alerts": [alert]}]
     (tmp_path / "test.json").write_text(json.dumps({"rule_files": [str(FILE)], "tests": [{"interval": "1m"} | test]}))
     done = subprocess.run(
         ["promtool", "test", "rules", tmp_path / "test.json"], capture_output=True, text=True, check=False

@@ -2,10 +2,11 @@
 
 from typing import Any
 
+import msgspec
 import pytest
 
 from zraft.hooks.guard.protocol import ORDERS, flaw
-from zraft.hooks.healthcheck import CheckSettings, CheckState
+from zraft.hooks.healthcheck import CheckContext, CheckSettings, CheckState
 
 SETTINGS = CheckSettings(
     ("/check", "-q"), "n1", "demo", {"PATH": "/bin", "SECRET": "x"}, "/srv", 2_000, 1_000, rise=2, fall=3
@@ -15,14 +16,15 @@ SETTINGS = CheckSettings(
 class Checked(CheckState):
     """A check with a clock."""
 
-    def __init__(self) -> None:
-        super().__init__(SETTINGS)
-        self.now = 0.0
+    def __init__(self, **settings: Any) -> None:
+        super().__init__(msgspec.structs.replace(SETTINGS, **settings))
+        self.now, self.context = 0.0, CheckContext()
 
     def run(self, code: int | None, reason: str = "exit", **changed: Any) -> str:
         """Let the next run come and end; return what people are told."""
         self.now = max(self.now, self.deadline)
-        order = self.tick(self.now)
+        self.observe(self.context, self.now)
+        order = self.order = self.tick(self.now)
         assert order is not None
         signal = 9 if code is None else None
         ended = {"kind": "ended", "exit_code": code, "signal": signal, "duration_ms": 1, "reason": reason, "late_ms": 0}
@@ -34,7 +36,14 @@ def test_check_runs_at_each_interval_and_never_twice() -> None:
     first = health.tick(50)
     assert first is not None
     assert flaw(first, ORDERS) is None
-    assert first["env"] == {"PATH": "/bin", "ZRAFT_NODE": "n1", "ZRAFT_CLUSTER": "demo"}
+    assert first["env"] == {
+        "PATH": "/bin",
+        "ZRAFT_NODE": "n1",
+        "ZRAFT_CLUSTER": "demo",
+        "ZRAFT_ROLE": "follower",
+        "ZRAFT_LEADER": "",
+        "ZRAFT_LEADER_HOST": "",
+    }
     assert (first["argv"], first["timeout_ms"]) == (["/check", "-q"], 1_000)
     assert health.deadline == 2_050
     assert health.tick(60) is None
@@ -45,10 +54,12 @@ def test_check_runs_at_each_interval_and_never_twice() -> None:
 
 def test_fitness_changes_after_results_in_a_row() -> None:
     health = Checked()
+    assert health.result.is_unchecked and not health.fit
+    assert "passed" in health.run(0)
     assert [health.run(1), health.run(1), health.run(0), health.run(1), health.run(1)] == [""] * 5
-    assert health.fit and health.trouble == ""
+    assert health.fit and health.result.failure == ""
     assert health.run(7) == "health check failed: this node is not fit to lead: exit code 7"
-    assert not health.fit and health.trouble == "its health check fails: exit code 7"
+    assert not health.fit and health.result.failure == "exit code 7"
     assert [health.run(0), health.run(1), health.run(0)] == [""] * 3
     assert not health.fit
     assert health.run(0) == "health check passed: this node is fit to lead"
@@ -66,6 +77,7 @@ def test_fitness_changes_after_results_in_a_row() -> None:
 )
 def test_other_endings_are_failures_with_reason(end: dict[str, Any], says: str) -> None:
     health = Checked()
+    health.run(0)
     told = [health.run(**end) for _ in range(3)]
     assert told == ["", "", f"health check failed: this node is not fit to lead: {says}"]
 
@@ -77,3 +89,35 @@ def test_other_reports_are_ignored() -> None:
     assert health.reported({"kind": "output", "seq": order["seq"], "line": "x"}) == ""
     assert health.reported({"kind": "ended", "seq": 99, "exit_code": 1, "reason": "exit"}) == ""
     assert health.tick(2_000) is None
+
+
+def test_node_is_unfit_from_a_failed_first_run() -> None:
+    health = Checked()
+    health.run(1)
+    assert (health.result.failure, health.result.is_unchecked) == ("exit code 1", False)
+    assert [health.run(0), health.fit, bool(health.run(0)), health.fit] == ["", False, True, True]
+
+
+@pytest.mark.parametrize(("codes", "is_fit"), [([1] * 7, True), ([1] * 8, False), ([0, 1, 1, 1], False)])
+def test_start_period_lasts_until_its_end_or_the_first_success(codes: list[int], is_fit: bool) -> None:
+    health = Checked(start_period_ms=9_000)
+    health.run(0)
+    health.context = CheckContext(leader_run=2)
+    for code in codes:
+        health.run(code)
+    assert (health.fit, health.order["env"]["ZRAFT_ROLE"]) == (is_fit, "leader")
+
+
+def test_run_that_began_in_another_role_does_not_count() -> None:
+    health = Checked(fall=1)
+    health.run(0)
+    order = health.tick(2_000)
+    health.observe(CheckContext(leader_run=2), 2_010)
+    health.reported({"kind": "ended", "seq": order["seq"], "exit_code": 1, "reason": "exit"})
+    assert health.fit
+
+
+def test_pass_after_a_single_failure_is_a_recovery() -> None:
+    health = Checked()
+    counts = [(health.run(code), health.result.recoveries)[1] for code in (0, 0, 1, 0)]
+    assert counts == [1, 1, 1, 2]

@@ -50,7 +50,7 @@ def alone(directory: Path, *reports: Any) -> None:
     ],
 )
 def test_leader_run_is_complete_after_cleanup(tmp_path: Path, recorded: list[Event], interrupted: bool) -> None:
-    assert read_previous_runs(recorded, tmp_path) == (interrupted, [], None, None)
+    assert read_previous_runs(recorded, tmp_path)[:4] == (interrupted, [], None, None)
 
 
 def test_runs_of_guard_alone_count_and_are_reported_once(tmp_path: Path) -> None:
@@ -69,7 +69,7 @@ def test_runs_of_guard_alone_count_and_are_reported_once(tmp_path: Path) -> None
         ("follower", 3, 3, "started", "a"),
         ("follower", 3, 3, "ended", "a"),
     ]
-    assert read_previous_runs([STARTED], tmp_path) == (True, [], None, None), "the file is gone"
+    assert read_previous_runs([STARTED], tmp_path)[:4] == (True, [], None, None), "the file is gone"
 
 
 def test_follower_run_ended_after_node_death_counts(tmp_path: Path) -> None:
@@ -118,13 +118,13 @@ def test_proof_of_ended_lease_is_kept(tmp_path: Path) -> None:
         assert read_previous_runs([], tmp_path).released == Notice(7, bytes.fromhex(secret))
     (tmp_path / RELEASED).write_text('{"term": 7, "sec')
     (tmp_path / UNBOUNDED).write_text(json.dumps({"term": 8, "secret": secret}))
-    assert read_previous_runs([], tmp_path)[2:] == (None, Notice(8, bytes.fromhex(secret)))
+    assert read_previous_runs([], tmp_path)[2:4] == (None, Notice(8, bytes.fromhex(secret)))
 
 
 def test_older_proof_does_not_replace_newer_one(tmp_path: Path) -> None:
     for name, term in ((UNBOUNDED, 8), (RELEASED, 9)):
         (tmp_path / name).write_text(json.dumps({"term": term, "secret": "ab" * 32}))
-    assert read_previous_runs([], tmp_path)[2:] == (Notice(9, bytes.fromhex("ab" * 32)), None)
+    assert read_previous_runs([], tmp_path)[2:4] == (Notice(9, bytes.fromhex("ab" * 32)), None)
 
 
 def test_proof_is_valid_when_idle_without_cleanup_script(tmp_path: Path) -> None:
@@ -132,9 +132,9 @@ def test_proof_is_valid_when_idle_without_cleanup_script(tmp_path: Path) -> None
     (tmp_path / UNBOUNDED).write_text(json.dumps({"term": 8, "secret": proof.secret.hex()}))
     lock = HookLock(str(tmp_path / LOCK))
     assert lock.take()
-    assert read_previous_runs([], tmp_path, has_cleanup=False)[2:] == (None, proof)
+    assert read_previous_runs([], tmp_path, has_cleanup=False)[2:4] == (None, proof)
     lock.release()
-    assert read_previous_runs([], tmp_path, has_cleanup=False)[2:] == (proof, None)
+    assert read_previous_runs([], tmp_path, has_cleanup=False)[2:4] == (proof, None)
     (tmp_path / RELEASED).write_text(json.dumps({"term": 9, "secret": proof.secret.hex()}))
-    assert read_previous_runs([], tmp_path, has_cleanup=False)[2:] == (Notice(9, bytes(32)), None)
+    assert read_previous_runs([], tmp_path, has_cleanup=False)[2:4] == (Notice(9, bytes(32)), None)
     os.close(lock.fd)

@@ -41,7 +41,7 @@ class FakeRun:
         self.lacked_process: str | None = None
         self.was_interrupted = False
         self.started = self.is_over = self.failed = self.has_escaped = False
-        self.is_done = True
+        self.is_done, self.exit_code = True, 0
 
     def due_ms(self) -> None:
         return None
@@ -351,3 +351,57 @@ def test_escaped_process_leaves_a_lease_without_proof(turns: Any, paused: bool, 
     finish(turns)
     assert [lease.seq for lease in turns.over(linux.boot_ms())] == published
     assert not turns.leases.has_unpublished
+
+
+def fail_cleanup(turns: Any, *, retries: bool = True) -> None:
+    lead(turns, 2)
+    finish(turns)
+    turns.take(run_order(5, "follower", "/f") | {"retries": retries, "grace_ms": 60_000})
+    turns._run.exit_code = 1
+    finish(turns)
+
+
+def test_lease_waits_for_the_retry_of_a_failed_cleanup(turns: Any) -> None:
+    fail_cleanup(turns)
+    assert turns.over(linux.boot_ms()) == []
+    turns.take(run_order(6, "follower", "/f") | {"retries": True})
+    finish(turns)
+    assert [lease.seq for lease in turns.over(linux.boot_ms())] == [2]
+
+
+def test_lease_waits_for_retries_no_longer_than_the_grace_period(turns: Any) -> None:
+    fail_cleanup(turns)
+    until_ms = linux.boot_ms() + 60_000
+    turns.take(run_order(6, "follower", "/f") | {"retries": True, "grace_ms": 60_000})
+    turns._run.exit_code = 1
+    finish(turns)
+    assert turns.over(linux.boot_ms()) == [] and turns.due_ms() <= until_ms
+    turns.act(until_ms)
+    assert [lease.seq for lease in turns.over(until_ms)] == [2]
+
+
+def test_ignored_failure_of_a_cleanup_releases_the_lease(turns: Any) -> None:
+    fail_cleanup(turns, retries=False)
+    assert [lease.seq for lease in turns.over(linux.boot_ms())] == [2]
+
+
+@pytest.mark.parametrize("end", ["orphan", "stop"])
+def test_guard_without_its_node_repeats_a_failed_cleanup(turns: Any, end: str) -> None:
+    fail_cleanup(turns)
+    turns.next(linux.boot_ms() + 1_000)
+    assert HAPPENED.count("run 5") == 1, "a running node orders the retries"
+    getattr(turns, end)()
+    assert not turns.idle
+    turns.next(turns.due_ms())
+    assert HAPPENED.count("run 5") == 2
+    finish(turns)
+    assert turns.idle and [lease.seq for lease in turns.over(linux.boot_ms())] == [2]
+
+
+def test_end_of_retries_does_not_release_a_later_lease(turns: Any) -> None:
+    fail_cleanup(turns)
+    lead(turns, 8)
+    finish(turns)
+    turns.take(run_order(12, "follower", "/f"))
+    turns.act(linux.boot_ms() + 60_000)
+    assert turns.over(linux.boot_ms()) == []

@@ -236,6 +236,7 @@ def test_script_gets_exact_environment() -> None:
         "ZRAFT_FENCING_TOKEN": "3",
         "ZRAFT_LEADER": "n1",
         "ZRAFT_LEADER_ENDPOINT": "tcp://h1:1",
+        "ZRAFT_LEADER_HOST": "h1",
         "ZRAFT_PREV_LEADER": "n2",
         "ZRAFT_COMMIT_INDEX": "8",
         "ZRAFT_HOOK_SEQ": "2",

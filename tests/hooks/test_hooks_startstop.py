@@ -133,10 +133,15 @@ def test_list_in_place_of_a_script_gets_an_example(tmp_path: Path) -> None:
         load(tmp_path, "leader: [docker, start, x]")
 
 
-@pytest.mark.parametrize(("state", "code", "warns"), [("ended", 0, True), ("ended", 1, False), ("killed", 0, False)])
-def test_interrupted_start_script_is_reported_and_an_ended_daemon_is_not(tmp_path: Path, state, code, warns) -> None:
-    watch = StartStopWatch(hook_settings(load(tmp_path, "leader: /a, follower: /b"), "n1", {}))
-    start, stop = {"hook": "/a", "event": "leader"}, {"hook": "/b", "event": "follower", "state": "ended"}
-    watch.take_over([start | {"state": state, "exit_code": code}, stop])
-    logged = watch.observe(start | {"state": "killed"}, 0, leads=False)
+@pytest.mark.parametrize(
+    ("hooks", "warns"),
+    [
+        ("leader: /a, follower: /b", True),
+        ("leader: {run: /a, mode: service}, follower: /b", False),
+        ("leader: /a", False),
+    ],
+)
+def test_interrupted_start_script_is_reported_from_its_first_run(tmp_path: Path, hooks, warns) -> None:
+    watch = StartStopWatch(hook_settings(load(tmp_path, hooks), "n1", {}))
+    logged = watch.observe({"hook": "/a", "event": "leader", "state": "killed"}, 0, leads=False)
     assert logged == watch.warning(0) and ("mode: oneshot" in logged) == warns

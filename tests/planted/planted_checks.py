@@ -85,6 +85,14 @@ _HISTORIES = "tests/raft/test_raft_schedules.py"
 _LOCK_GUARD = "tests/coordination/test_coordination_guard.py"
 CHECKS = {
     "scenarios": Check(_pytest("tests/raft", "tests/test_paper.py", f"--ignore={_HISTORIES}"), _failed_test),
+    "service": Check(
+        _pytest(
+            "tests/hooks/test_hooks_runqueue.py",
+            "tests/hooks/test_hooks_scheduler.py",
+            "tests/replica/test_replica_service.py",
+        ),
+        _failed_test,
+    ),
     "histories": Check(_pytest(_HISTORIES), _failed_test, {"ZRAFT_SEEDS": str(HISTORIES)}),
     "machines": Check(_pytest("tests/machines/test_machines_sessions.py", "tests/machines"), _failed_test),
     "store": Check(

@@ -64,7 +64,7 @@ def test_change_without_possible_leader_is_refused() -> None:
     rig.say = said.append
     assert rig.change("n1", Change(remove=("n1",))) is None
     assert said[-1].endswith(
-        "none of the remaining voters may lead: n2, n3 have priority 0, as a node has after its leader script has failed"
+        "none of the remaining voters may lead: n2, n3 have priority 0, are drained, or cannot run the leader script now"
     )
 
 
@@ -89,7 +89,7 @@ def test_only_possible_leader_is_not_removable_after_data_loss() -> None:
     said: list[str] = []
     rig.say = said.append
     assert rig.change(leader, Change(remove=("n1",))) is None
-    assert said[-1].endswith("have priority 0, as a node has after its leader script has failed")
+    assert said[-1].endswith("have priority 0, are drained, or cannot run the leader script now")
     assert rig.change(leader, Change(renew=("n1",))) is not None
 
 

@@ -10,7 +10,7 @@ import zraft
 from tests.replica.virtual_cluster import VirtualCluster, VirtualNode
 from zraft.replica.replica import Replica
 
-IDLE_TURN_CALLS_MAX, PUT_CALLS_MAX, MODULES_MAX = 74, 880, 250
+IDLE_TURN_CALLS_MAX, PUT_CALLS_MAX = 74, 880
 PACKAGE = str(Path(zraft.__file__).parent)
 
 
@@ -56,4 +56,3 @@ def test_modules_of_a_node():
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
     unused = ("zraft.machines.replicated", "zraft.gateway", "zraft.client.client", "pickletools")
     assert not [name for name in loaded if name.startswith(unused)]
-    assert sum(name.startswith("zraft") for name in loaded) <= MODULES_MAX

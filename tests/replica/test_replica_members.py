@@ -58,7 +58,8 @@ def test_leader_lists_members(cluster: VirtualCluster, leader: VirtualNode) -> N
     assert known.last_index == leader.replica.raft.log.last_index
     assert [each.node for each in known.members] == ["n1", "n2", "n3"]
     for each in known.members:
-        assert each == Member(
+        assert each.priority == 1
+        assert msgspec.structs.replace(each, priority=None) == Member(
             each.node, "voter", each.node == leader.id, None, None, known.last_index, True, False, None
         )
 

@@ -278,7 +278,7 @@ def test_doubt_starts_the_time_again(doubt):
         case "hangs":
             cluster.hangs = True
     if doubt == "new leader":
-        leader.replica.transfer_leadership()
+        leader.replica.raft.transfer(None, cluster.now)
         cluster.led(other_than=leader.id).replica.raft.transfer(leader.id, cluster.now)
         cluster.until(lambda: leader.replica.raft.is_established)
     else:
@@ -335,7 +335,7 @@ def test_member_that_a_request_removed_stays_out_and_says_why_until_it_is_added(
         cluster.launch(id)
     cluster.launch("n6")
     cluster.until_members(FIVE - {id} | {"n6"})
-    cluster.led().replica.transfer_leadership()
+    cluster.led().replica.raft.transfer(None, cluster.now)
     for _ in range(5):
         cluster.run(1_000)
         cluster[id].turn()  # As a node process does each second.

@@ -154,7 +154,7 @@ def test_leader_steps_down_when_guard_ends_script(cluster: VirtualCluster, holde
 
 def test_leader_with_slow_cleanup_transfers_leadership(cluster: VirtualCluster, holder: VirtualNode) -> None:
     holder.guard.cleaning = True
-    assert holder.replica.transfer_leadership()
+    assert holder.replica.raft.transfer(None, cluster.now)
     holder.replica.turn()
     other = cluster.led(other_than=holder.id)
     cluster.settled()

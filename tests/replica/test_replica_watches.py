@@ -124,7 +124,7 @@ def test_watcher_sees_each_change_once(cluster: VirtualCluster, seed: int) -> No
         if leader.machines.store.revision > before:
             wanted.append((before + 1, key, command.value if isinstance(command, Put) else None))
         if number % 20 == 19:
-            leader.replica.transfer_leadership()
+            leader.replica.raft.transfer(None, cluster.now)
             leader = cluster.led(other_than=leader.id)
         if random.random() < 0.5 and wanted and wanted[-1][0] >= first:
             found = news(cluster, watch(cluster, random.choice(cluster.running), Watch(first, ALL)))

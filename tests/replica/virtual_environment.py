@@ -213,6 +213,9 @@ class ListGuard:
 
     cleaning = False
     """Whether cleanup scripts never end."""
+    failing: tuple[str, ...] = ()
+    """The events whose scripts exit with 1."""
+    reports_starts = False
 
     def __init__(self) -> None:
         self.orders: list[dict[str, Any]] = []
@@ -237,8 +240,9 @@ class ListGuard:
             self.reports.append({"kind": "released", "term": office["term"], "secret": office["released"]})
         if order.get("event") == "leader":
             self._leads, self._runs = dict(order), True
+            self.reports += [{"kind": "started", "seq": order["seq"], "pid": 1}] * self.reports_starts
         elif order["kind"] == "run" and not self.cleaning:
-            self.reports.append(ended(order["seq"], "exit"))
+            self.reports.append(ended(order["seq"], "exit") | {"exit_code": int(order["event"] in self.failing)})
 
     def leader_ends(self, code: int) -> None:
         """Let the `leader` script exit by itself."""

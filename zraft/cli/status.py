@@ -14,6 +14,7 @@ from zraft.cli.supervised import processes as ask_supervisor
 from zraft.cli.target import chosen, find_config, unanswered
 from zraft.cli.terminal import Line, duration, grid, text_or_dash
 from zraft.client.observe import drift
+from zraft.client.observe.service import conditions_of, priorities_differ
 from zraft.client.observe.verdict import Level, ProcessState, Verdict, judge
 from zraft.client.observe.votercount import STAYS_OUT
 from zraft.client.transport.sides import main_side, split_brain
@@ -21,6 +22,7 @@ from zraft.client.transport.status import StoreUse, ask_all, ask_statuses, diffe
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.errors import ConfigError, Unavailable
+from zraft.raft.fitness import Condition, Rank, rank_of, why_not_fit
 from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire.generations import ORIGINAL
 from zraft.wire.names import present
@@ -155,7 +157,7 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
 
     A node that does not answer is listed as not healthy, with null for unknown values.
     """
-    nodes, hosts = [], hosts_of(answers.values())
+    nodes, hosts, conditions = [], hosts_of(answers.values()), conditions_of(answers.values())
     for name, answer in answers.items():
         known: dict[str, Any] = msgspec.to_builtins(answer) if answer is not None else {}
         shown = {key: known.get(key) for key in _KEYS}
@@ -164,6 +166,10 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
         shown["generation"] = None if answer is None or answer.generation == ORIGINAL else answer.generation._asdict()
         shown["stays_out"] = answer and bool(answer.stays_out)
         shown["warnings"] = answer and _warnings(answer, answers)
+        condition = conditions.get(name)
+        shown["priority"], shown["drained"] = condition and condition.priority, condition and condition.is_drained
+        shown["fitness"] = condition and rank_of(condition).word
+        shown["fitness_reason"] = condition and why_not_fit(condition)
         if with_log:
             shown["log"] = known.get("log", [])
         nodes.append(shown)
@@ -186,7 +192,7 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     warned = {name: _warnings(answer, answers) for name, answer in answers.items() if answer is not None}
     warnings = [f"{names}: {one_line(text)}" for text, names in drift.by_text(warned).items()]
     lease = _lease(answers)
-    scripts = [] if lease is None else lease_lines(lease)
+    scripts = _fitness_lines(conditions_of(answers.values())) + ([] if lease is None else lease_lines(lease))
     left_out = (*(() if wide else _WIDE), *(("HOST",) if not hosts else () if wide else ("APPLIED",)))
     places = [place for place, header in enumerate(_HEADERS) if header not in left_out]
     shown = [Line(tuple(row.cells[place] for place in places), row.style) for row in rows]
@@ -198,6 +204,14 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
         *_secret_lines(answers),
         *(with_hosts(line, hosts) for line in (*scripts, *(f"warning: {warning}" for warning in warnings))),
     ]
+
+
+def _fitness_lines(conditions: Mapping[str, Condition]) -> list[str]:
+    """Return the priorities if they differ, and the drained nodes. The verdict and the warnings name unfit nodes."""
+    priorities = ", ".join(f"{name} {each.priority}" for name, each in conditions.items())
+    drained = " ".join(name for name, each in conditions.items() if each.is_drained)
+    lines = [f"priority: {priorities}"] if priorities_differ(conditions) else []
+    return lines + ([f"drained: {drained}"] if drained else [])
 
 
 def _warnings(status: Status, answers: Answers) -> list[str]:
@@ -280,6 +294,10 @@ def block(status: Status) -> list[str]:
         facts["secret"] = _secrets_text(status)
     if status.script is not None:
         facts["leader script"] = _run_text(status.script)
+    if status.condition is not None and status.condition.priority != 1:
+        facts["priority"] = str(status.condition.priority)
+    if status.condition is not None and (rank := rank_of(status.condition)) is not Rank.FIT:
+        facts["fitness"] = f"{rank.word}: {why_not_fit(status.condition)}"
     width = max(map(len, facts))
     lines = [f"{status.node} {status.endpoint}", *(f"  {name:<{width}}  {value}" for name, value in facts.items())]
     lines += [f"  warning: {warning}" for warning in status.warnings]

@@ -76,6 +76,7 @@ GATEWAY_VARIABLES = (
 HOOK_VARIABLES = (
     *("ZRAFT_HOOK_API", "ZRAFT_EVENT", "ZRAFT_ROLE", "ZRAFT_PREV_ROLE", "ZRAFT_REASON", "ZRAFT_CLUSTER", "ZRAFT_NODE"),
     *("ZRAFT_TERM", "ZRAFT_FENCING_TOKEN", "ZRAFT_LEADER", "ZRAFT_LEADER_ENDPOINT", "ZRAFT_PREV_LEADER"),
+    "ZRAFT_LEADER_HOST",
     *("ZRAFT_COMMIT_INDEX", "ZRAFT_HOOK_SEQ", "ZRAFT_TIMEOUT_MS", "ZRAFT_GRACE_MS"),
 )
 """Variables that zraft sets for hook scripts. zraft commands in a script must not read them as configuration."""

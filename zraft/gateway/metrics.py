@@ -19,14 +19,16 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from zraft.client.observe.service import conditions_of, service_failure
 from zraft.client.observe.votercount import VoterCount, voter_count
 from zraft.client.transport.sides import split_brain
-from zraft.client.transport.status import TIMEOUT_S, StoreUse, ask_nodes
+from zraft.client.transport.status import TIMEOUT_S, StoreUse, ask_nodes, leading
 from zraft.client.transport.status import differences as known_differences
 from zraft.errors import AccessDenied, Unavailable
 from zraft.gateway.backend import FRESH_S, Backend, Statuses
 from zraft.gateway.shared import Shared
 from zraft.gateway.tls import Tls
+from zraft.raft.fitness import fault_of
 from zraft.raft.types import Role
 from zraft.wire.comparison import Difference
 from zraft.wire.counters import WATCH, Counters, Histogram
@@ -156,6 +158,7 @@ class _Collected(Collector):
             yield from _from_differences(differences)
         if voters is not None:
             yield from _from_voters(voters)
+            yield from _from_service(voters)
         if certificates is not None:
             text = "When the certificate in an option of the gateway expires, in seconds since 1970."
             ends = GaugeMetricFamily("zraft_certificate_expiry_timestamp_seconds", text, labels=["option"])
@@ -175,6 +178,24 @@ def _from_voters(count: VoterCount) -> Iterator[Metric]:
     yield GaugeMetricFamily(
         "zraft_voters_spare", "How many more voters may fail; below 0 without a majority.", count.spare
     )
+
+
+def _from_service(count: VoterCount) -> Iterator[Metric]:
+    leader = leading(count.known)
+    failure = leader and service_failure(count, leader)
+    text = "FAILING: whether the leader's check fails, no node may run the leader script, or a cleanup keeps failing."
+    failing = GaugeMetricFamily("zraft_service_failing", text, labels=["reason"])
+    failing.add_metric([failure.text if failure else ""], bool(failure))
+    text = "Whether the health check or a role script fails on each voter. Priority 0 is never unfit."
+    unfit = GaugeMetricFamily("zraft_voter_unfit", text, labels=["voter", "reason"])
+    drained = GaugeMetricFamily("zraft_voter_drained", "Whether each voter is drained.", labels=["voter"])
+    priority = GaugeMetricFamily("zraft_voter_priority", "The configured priority of each voter.", labels=["voter"])
+    for name, each in conditions_of(count.known[name] for name in count.answering).items():
+        fault = fault_of(each) if each.priority else ""
+        unfit.add_metric([name, fault], bool(fault))
+        drained.add_metric([name], each.is_drained)
+        priority.add_metric([name], each.priority)
+    yield from (failing, unfit, drained, priority)
 
 
 def _from_differences(differences: Sequence[Difference]) -> Iterator[Metric]:

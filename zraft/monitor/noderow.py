@@ -3,10 +3,12 @@
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from zraft.client.observe.service import conditions_of, priorities_differ
 from zraft.client.observe.verdict import ProcessState, brief
 from zraft.client.observe.votercount import OTHER_GENERATION, STAYS_OUT, VoterCount
 from zraft.client.transport.sides import main_side, split_brain
 from zraft.discovery.hostnames import hosts_of, with_hosts
+from zraft.raft.fitness import fault_of
 from zraft.raft.types import NodeId, Role
 from zraft.text import spoken
 from zraft.wire.requests import Status
@@ -69,10 +71,22 @@ def node_row(name: NodeId, seen: Seen, cluster: Cluster) -> NodeRow:
         mark = "!" if state in ("DOWN", "FAILED") else " "
     else:
         mark, state, about = _among_sides(status, cluster) or _up(status, cluster)
+        mark, about = _with_fitness(name, mark, about, cluster)
     behind = None if state == "LEADER" else seen.behind
     hosts = hosts_of([seen.status, *cluster.statuses.values()])
     about = with_hosts(about, hosts)
     return NodeRow(name, mark, state, behind, seen.age_s, status or seen.status, about, hosts.get(name, ""))
+
+
+def _with_fitness(name: NodeId, mark: str, about: str, cluster: Cluster) -> tuple[str, str]:
+    """Return mark and explanation with the node's drain, its priority, and its fault unless it has a worse one."""
+    conditions = conditions_of(cluster.statuses.values())
+    if (own := conditions.get(name)) is None:
+        return mark, about
+    if own.priority and mark != "!" and (fault := fault_of(own)):
+        mark, about = "!", f"unfit: {fault.removeprefix('its ')}"
+    priority = f"priority {own.priority}" if priorities_differ(conditions) else ""
+    return mark, "; ".join(filter(None, ("drained" if own.is_drained else priority, about)))
 
 
 def _down(seen: Seen, process: ProcessState | None) -> tuple[str, str]:

@@ -18,7 +18,7 @@ Reading order
 3. Small modules with one idea each: `quorum` (majorities), `membership` (which nodes belong to the cluster), `log`,
    `snapshots`, `moves` (a member at a new address), `progress` (what a leader knows about one follower) and `reads`.
 4. `state` holds what all roles share. `follower`, `candidate` and `leader` are the roles. A leader has two helpers:
-   `reconfiguration` (changes of membership) and `transfer` (leadership transfer).
+   `reconfiguration` (changes of membership) and `transfer` (leadership transfer, with `fitness` and `failback`).
 5. `core` again: it checks the term of every message, answers requests for votes, and changes the role of the node.
 6. `invariants` states what must be true of one node, and `describe` turns entries, messages and state into text.
 
@@ -221,9 +221,10 @@ stand.
 Leadership transfer and priority
 ================================
 
-A leader transfers leadership on request (thesis §3.10), and in two cases by itself (`transfer`):
+A leader transfers leadership on request (thesis §3.10), and in three cases by itself (`transfer`):
 
-- To a node of higher *priority* that has held all entries for a while.
+- To a node that is fitter to run the leader script (`fitness`).
+- To a node of higher *priority* that has been fit and connected for a while (`failback`).
 - To any able node when its own disk stalls. Its heartbeats would continue forever, while nothing that needs its disk
   would finish.
 

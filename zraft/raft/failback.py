@@ -48,7 +48,9 @@ class Failback:
             if condition is not None and rank_of(condition) is Rank.FIT:
                 setbacks[node] = setbacks[node] + (node in self._lost) if node in setbacks else 0
                 self._lost.discard(node)
-                if state.now >= self._ready_since.setdefault(node, state.now) + self._first_wait_ms + FORGET_AFTER_MS:
+                # The node has reported its condition in the answer to the last heartbeat.
+                since = self._ready_since.setdefault(node, state.now - state.settings.heartbeat_interval_ms)
+                if state.now >= since + self._first_wait_ms + FORGET_AFTER_MS:
                     setbacks[node] = 0
                 continue
             self._ready_since.pop(node, None)

@@ -34,12 +34,17 @@ def priorities_differ(conditions: Mapping[NodeId, Condition]) -> bool:
     return len({each.priority for each in conditions.values()}) > 1
 
 
+def is_service_down(node: Condition) -> bool:
+    """Return whether a node has the leader script, and its health check fails after the start period."""
+    return node.is_holder and bool(node.check_failure) and not node.is_starting
+
+
 def service_failure(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
     """Return what makes the verdict FAILING, other than a failed leader script; None if nothing does."""
     voters = conditions_of(nodes.known[name] for name in nodes.answering)
     is_paused = leader.office is not None and leader.office.paused
     for name, each in voters.items():
-        if each.is_holder and each.check_failure and not each.is_starting:
+        if is_service_down(each):
             text = f"the health check fails on the leader {name}: {each.check_failure}."
             others = _reasons(nodes, voters, but=name)
             advice = "scripts are paused: zraft hooks resume" if is_paused else f"repair the service on {name}"
@@ -49,11 +54,9 @@ def service_failure(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
     for name, each in conditions_of(nodes.known.values()).items():
         if each.is_cleanup_stuck:
             text = f"the follower script keeps failing on the former leader {name}: {each.follower_failure}."
-            return ServiceFailure(text, f"the service may still run there: zraft hooks history; {_IGNORE}")
+            advice = "the service may still run there; if the exit code is harmless, set on_failure: ignore"
+            return ServiceFailure(text, advice)
     return None
-
-
-_IGNORE = "if that exit code is harmless, set on_failure: ignore"
 
 
 def _nobody_may_run(nodes: VoterCount, voters: Mapping[NodeId, Condition]) -> ServiceFailure | None:

@@ -13,6 +13,7 @@ import msgspec
 
 from zraft.client.observe.elections import WON, Candidacy, ElectionRecord
 from zraft.client.observe.leaderperiods import LeaderPeriod, leader_periods
+from zraft.client.observe.service import is_service_down
 from zraft.client.transport.status import StoreUse, machine_texts
 from zraft.config import Config
 from zraft.monitor.feed import Arrival
@@ -249,18 +250,23 @@ def script_state(nodes: Iterable[NodeRow]) -> tuple[NodeId, str, bool, str]:
     runs = {name: status.script for name, status in known.items() if status.script is not None}
     newest = max(runs, key=lambda name: (runs[name].term, -runs[name].ago_ms), default=None)
     if leader is not None and leader.office is not None and leader.office.paused:
-        return leader.node, "Scripts are paused: none starts or ends.", False, ""
+        return leader.node, "Scripts are paused: there is no failover.", False, ""
     if newest in silent and runs[newest].state == "runs":
         waits = " It ends there before another one begins." if leader is not None else ""
         return newest, f"Ran on {newest}, which does not answer.{waits}", False, ""
     if newest is not None and runs[newest].state == "failed":
         return newest, run_text(newest, runs[newest]), True, runs[newest].output
+    if leader is not None and leader.condition is not None and is_service_down(leader.condition):
+        return leader.node, f"The health check fails on {leader.node}: {leader.condition.check_failure}.", True, ""
     if leader is not None and leader.office is not None and leader.office.waits_for:
         return leader.node, f"{leader.node} waits for {leader.office.waits_for}", False, ""
-    if newest is None or runs[newest].is_bundled:
-        has_none = newest is not None or {each.has_script for each in up} == {False}
-        return "", NO_SCRIPT if has_none else "None has run since the nodes started.", False, ""
-    return newest, run_text(newest, runs[newest]), False, ""
+    has_none = newest is not None or {each.has_script for each in up} == {False}
+    without_run = "", NO_SCRIPT if has_none else "None has run since the nodes started.", False, ""
+    return (
+        without_run
+        if newest is None or runs[newest].is_bundled
+        else (newest, run_text(newest, runs[newest]), False, "")
+    )
 
 
 def run_text(node: NodeId, run: ScriptRun) -> str:

@@ -7,7 +7,7 @@ those of the tables; any other message is rejected as a whole.
 Orders, from the node to the guard. Times are in milliseconds of `zraft.system.clock`:
 
 =======  =====================================================================================================
-run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, office, follows, afterwards:
+run      seq, event, argv, env, cwd, user, timeout_ms, grace_ms, deadline_ms, office, follows, afterwards, retries:
          run `argv` as soon as no process of an earlier script is left. These may be null: `user` (the user of the
          node), `timeout_ms`, and `follows`, the ``leader`` run that this run cleans up after. The following belong to
          ``leader`` runs, and are null for all others. `deadline_ms`: when the script lease ends. `office`: the script
