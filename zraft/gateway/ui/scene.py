@@ -260,13 +260,12 @@ def script_state(nodes: Iterable[NodeRow]) -> tuple[NodeId, str, bool, str]:
         return leader.node, f"The health check fails on {leader.node}: {leader.condition.check_failure}.", True, ""
     if leader is not None and leader.office is not None and leader.office.waits_for:
         return leader.node, f"{leader.node} waits for {leader.office.waits_for}", False, ""
-    has_none = newest is not None or {each.has_script for each in up} == {False}
-    without_run = "", NO_SCRIPT if has_none else "None has run since the nodes started.", False, ""
-    return (
-        without_run
-        if newest is None or runs[newest].is_bundled
-        else (newest, run_text(newest, runs[newest]), False, "")
-    )
+    if newest is None or runs[newest].is_bundled:
+        has_none = newest is not None or {each.has_script for each in up} == {False}
+        node, text = "", NO_SCRIPT if has_none else "None has run since the nodes started."
+    else:
+        node, text = newest, run_text(newest, runs[newest])
+    return node, text, False, ""
 
 
 def run_text(node: NodeId, run: ScriptRun) -> str:
