@@ -23,7 +23,6 @@ def lease(clusters: Clusters) -> dict:
     return found
 
 
-@pytest.mark.thorough
 def test_failed_check_transfers_leadership(clusters: Clusters) -> None:
     check = script(clusters.place / "check.sh", f'test ! -e "{clusters.place}/unfit-$ZRAFT_NODE"')
     told = script(

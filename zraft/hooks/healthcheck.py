@@ -142,7 +142,7 @@ class CheckState:
         self._settings = settings
         self.fit = False
         """Whether the check passes. The first run decides alone; later it takes `rise` or `fall` runs in a row."""
-        self.deadline = -inf
+        self.deadline = 0.0
         """When the next health check is due, so that `tick` must be called."""
         self._seq = 0
         """Number of the newest run."""
