@@ -176,13 +176,16 @@ def test_init_and_a_repeated_join_keep_what_they_were_given(clusters: Clusters) 
     said = clusters.run("init", *host("a"), "--no-start", *scripts, ZRAFT_LIMITS_VALUE_BYTES_MAX="2000").stdout
     clusters.run("cluster", "up", "--detach", "--dir", "a")
     join = ["join", re.search(r"zraft1\w+", said)[0], *host("b")]
-    assert "ZRAFT_HOOKS_GRACE_MS: not saved" in clusters.run(*join, ZRAFT_HOOKS_GRACE_MS="4000").stderr
+    assert (
+        "ZRAFT_HOOKS_GRACE_MS: not saved" in clusters.run(*join, "--priority", "0", ZRAFT_HOOKS_GRACE_MS="4000").stderr
+    )
     assert "--bind" in clusters.run(*join, "--bind", "127.0.0.1", code=2).stderr
     assert "cluster restart" in clusters.run(*join, "--leader-script", "/usr/bin/true", "--leader-mode", "any").stderr
     edit(clusters, {"limits.value_bytes_max": 3000}, "b")
     assert "runs with" not in clusters.run("status", "--dir", "a").stdout, "that is the file of another host"
     clusters.run("cluster", "restart", "--dir", "b")
-    assert running(clusters, "b", "--dir", "a")["hooks.leader.mode"]["value"] == "any"
+    settings = running(clusters, "b", "--dir", "a")
+    assert (settings["hooks.leader.mode"]["value"], settings["nodes.b.priority"]["value"]) == ("any", 0)
     assert (
         "limits.value_bytes_max differs between nodes: 2000 on a, 3000 on b"
         in clusters.run("status", "--dir", "a").stdout

@@ -11,6 +11,7 @@ from zraft.cli.events import print_note
 from zraft.config import Config
 from zraft.config.effective import differences, settings_of
 from zraft.config.loading import load_file_alone
+from zraft.config.schema import PRIORITY_MAX
 from zraft.hooks.programs import Mode
 
 Listen = Annotated[
@@ -28,6 +29,15 @@ Bind = Annotated[
 Id = Annotated[str | None, typer.Option("--id", metavar="NODE", help="Name of the node; default: that of this host.")]
 Directory = Annotated[
     Path | None, typer.Option("--dir", metavar="DIR", help="Where everything is kept; default: ZRAFT_DIR, else .zraft.")
+]
+Priority = Annotated[
+    int | None,
+    typer.Option(
+        metavar="N",
+        min=0,
+        max=PRIORITY_MAX,
+        help="The highest is preferred as leader; default: 1. 0: a tie-breaker, which never runs the leader script.",
+    ),
 ]
 NoStart = Annotated[bool, typer.Option("--no-start", help="Only write the files.")]
 LeaderScript = Annotated[Path | None, typer.Option(metavar="PROGRAM", help="Run it when this node becomes leader.")]

@@ -30,6 +30,7 @@ def init(
     node: options.Id = None,
     directory: options.Directory = None,
     bind: options.Bind = None,
+    priority: options.Priority = None,
     leader_script: options.LeaderScript = None,
     follower_script: options.FollowerScript = None,
     leader_mode: options.LeaderMode = None,
@@ -49,7 +50,9 @@ def init(
     check_system()
     check_file_limit()
     scripts = Scripts(leader_script, follower_script, leader_mode)
-    machine = Machine.of(directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines))
+    machine = Machine.of(
+        directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines), priority=priority
+    )
     settings, token = firstnode.create(machine, name)
     where = options.where(settings, directory)
     try:

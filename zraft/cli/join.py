@@ -44,6 +44,7 @@ def join(
     node: options.Id = None,
     directory: options.Directory = None,
     bind: options.Bind = None,
+    priority: options.Priority = None,
     leader_script: options.LeaderScript = None,
     follower_script: options.FollowerScript = None,
     leader_mode: options.LeaderMode = None,
@@ -62,7 +63,9 @@ def join(
     check_system()
     check_file_limit()
     scripts = Scripts(leader_script, follower_script, leader_mode)
-    machine = Machine.of(directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines))
+    machine = Machine.of(
+        directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines), priority=priority
+    )
     settings = joining.enter(machine, _token(words or ["-"]), timeout, print_note)
     known = None if no_start else _take_part(machine, settings, timeout)
     if known is None:

@@ -21,6 +21,8 @@ from zraft.cluster.ownmachines import check_machines
 from zraft.cluster.rundirectory import MEMBERS, SECRET, RunDirectory, places_and_scripts
 from zraft.cluster.scriptflags import Scripts
 from zraft.config import Config, endpoints
+from zraft.config.environment import PRIORITY
+from zraft.config.environment import priority as priority_of
 from zraft.config.machinelist import Choice, found_in
 from zraft.config.members import write_members
 from zraft.config.nodelist import bind_error
@@ -64,16 +66,28 @@ class Machine(NamedTuple):
     environment: dict[str, str]
     choice: Choice = Choice()
     """The state machines of ``--machine``."""
+    priority: int | None = None
+    """None if ``--priority`` was not given."""
 
     @classmethod
     def of(
-        cls, directory: Path, node: NodeId | None, listen: str, bind: str | None, scripts: Scripts, *, choice: Choice
+        cls,
+        directory: Path,
+        node: NodeId | None,
+        listen: str,
+        bind: str | None,
+        scripts: Scripts,
+        *,
+        choice: Choice,
+        priority: int | None,
     ) -> "Machine":
         """Return the host that the options of a command describe; raise `ConfigError` if they are invalid."""
         try:
             bind = None if bind is None else endpoints.listener(bind)
         except ValueError as error:
             raise ConfigError(f"--bind: {error}") from None
+        if priority is not None and priority_of(os.environ) not in (None, priority):
+            raise ConfigError(f"{PRIORITY}: would take the place of --priority {priority}; unset it")
         return cls(
             RunDirectory(directory.absolute()),
             _names(node),
@@ -82,12 +96,15 @@ class Machine(NamedTuple):
             scripts.absolute(),
             {**os.environ},
             choice,
+            priority,
         )
 
     def text(self, node: NodeId, cluster: str, cluster_id: int, shared: Mapping[str, Mapping[str, Any]]) -> str:
         """Return its configuration; `shared` has the options that it takes over from the cluster, by section."""
         at = self.endpoints
         own = {"id": node, "peer": at.peer, "client": at.client, "events": at.events, "join": True}
+        if self.priority is not None:
+            own["priority"] = self.priority
         sections = {
             **shared,
             "membership": {**shared.get("membership", {}), "file": MEMBERS},

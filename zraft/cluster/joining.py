@@ -15,7 +15,7 @@ from zraft.cluster import launch, ownmachines, resize
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import RUNNING, SECRET
-from zraft.config import Config
+from zraft.config import Config, nodelist
 from zraft.config.environment import read_text
 from zraft.config.schema import SHARED_SECTIONS
 from zraft.config.secret import read_secret
@@ -43,7 +43,7 @@ def enter(machine: Machine, token: Token, timeout_s: float, note: Callable[[str]
         text = machine.text(welcome.node, token.cluster, token.cluster_id, shared)
         settings = machine.checked(text)
         machine.write(text, [pair_of(key) for key in welcome.secret], welcome.members)
-    if welcome.has_script and settings.hooks.leader is None:
+    if welcome.has_script and settings.hooks.leader is None and machine.priority != 0:
         note(
             f"the leader has a leader script, and {welcome.node} has none; scripts are not copied:"
             " see zraft help leader-scripts"
@@ -75,11 +75,14 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
         raise ConfigError(
             f'--bind: {own.id} has joined without it; set listen: "{machine.bind}" for it in {file}, and restart it'
         )
-    if not (any(machine.scripts) or choice.machines):
+    priority = own.priority if machine.priority is None else machine.priority
+    if not (any(machine.scripts) or choice.machines or priority != own.priority):
         return settings
     before = read_text(file, "the configuration")
     checked = launch.check_text(file, machine.environment, machine.scripts, before)
     ownmachines.check_machines(checked, choice, machine.environment)
+    if priority != own.priority:
+        nodelist.set_priority(settings, own.id, priority, machine.environment)
     for line in machine.scripts.save(file):
         note(line.removeprefix("note: "))
     ownmachines.keep(file, choice)

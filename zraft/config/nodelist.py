@@ -105,6 +105,15 @@ def set_endpoints(config: Config, moves: Mapping[NodeId, Endpoints], env: Mappin
     return _write(msgspec.structs.replace(config, nodes=tuple(nodes)), text, env, {node.id for node in nodes})
 
 
+def set_priority(config: Config, name: NodeId, priority: int, env: Mapping[str, str]) -> Config:
+    """Write the priority of a node into the file; return the new configuration, or raise as `add_node` does."""
+    text, items = _read_items(config, env)
+    for number, item in enumerate(items):
+        if item["id"] == name:
+            text = with_value(text, ("nodes", number, "priority"), priority)
+    return _write(config, text, env, {node.id for node in config.nodes})
+
+
 def read_node_names(file: Path) -> list[NodeId]:
     """Return the names of the nodes in a file; skips what it cannot read, and ignores other mistakes."""
     try:
