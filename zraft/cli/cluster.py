@@ -17,7 +17,7 @@ from zraft.cli.events import print_note
 from zraft.cli.hostoptions import LeaderMode
 from zraft.cli.options import TWO_CLUSTERS, AsJson, Machines, Yes, confirm_removal
 from zraft.cli.requirements import check_file_limit, check_system
-from zraft.cli.target import find_path
+from zraft.cli.target import find_path, load_file
 from zraft.cluster import faults, launch, output
 from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.rundirectory import FILE, with_recorded_control
@@ -222,7 +222,7 @@ def start(node: OwnNode = None, directory: Directory = None, config_file: Config
 
     A node that waits for its next automatic start is started at once.
     """
-    _request("start", node, directory, config_file)
+    _request("start", node, directory, config_file, strict=True)
 
 
 @app.command()
@@ -246,8 +246,10 @@ def restart(
 
     Without a name, all nodes here are restarted one by one, up to the first that does not come back.
     The file is read again: the command prints what has changed, and what needs zraft cluster down and up.
+
+    During zraft hooks pause, it refuses to restart the holder of the script lease.
     """
-    settings = _load_running(directory, config_file)
+    settings = _load_running(directory, config_file, strict=True)
     from zraft.cluster.restart import restart as restart_nodes  # noqa: PLC0415 - as in `add`
 
     for line in restart_nodes(settings, node, launch.patience_s(settings)):
@@ -257,7 +259,7 @@ def restart(
 @app.command()
 def kill(node: NodeName, directory: Directory = None, config_file: ConfigFile = None) -> None:
     """Kill a node with SIGKILL; it is restarted after 0.2 s."""
-    _request("kill", node, directory, config_file)
+    _request("kill", node, directory, config_file, strict=True)
 
 
 @app.command()
@@ -275,9 +277,11 @@ def resume(node: NodeName, directory: Directory = None, config_file: ConfigFile 
     _request("resume", node, directory, config_file)
 
 
-def _request(verb: str, node: str | None, directory: Path | None, config_file: Path | None) -> None:
+def _request(
+    verb: str, node: str | None, directory: Path | None, config_file: Path | None, *, strict: bool = False
+) -> None:
     """Send a request to the supervisor, and print its answer."""
-    settings = _load_running(directory, config_file)
+    settings = _load_running(directory, config_file, strict=strict)
     with ControlClient.of(settings) as control:
         print(control.ask(verb, node, timeout_s=launch.patience_s(settings)).message)
 
@@ -346,7 +350,12 @@ def add(
         raise ConfigError("--name is for one node; add the others without it")
     from zraft.cluster import resize  # noqa: PLC0415 - it loads the whole client, which a start does not need
 
-    resize.add(_load_running(directory, config_file), [name] * count, timeout, lambda line: print(line, flush=True))
+    resize.add(
+        _load_running(directory, config_file, strict=True),
+        [name] * count,
+        timeout,
+        lambda line: print(line, flush=True),
+    )
 
 
 @app.command()
@@ -363,7 +372,7 @@ def remove(
 
     If fewer nodes may fail afterwards, the command asks first. Without a terminal, it prints a warning and continues.
     """
-    settings = _load_running(directory, config_file)
+    settings = _load_running(directory, config_file, strict=True)
     said: list[str] = []
     from zraft.cluster import resize  # noqa: PLC0415 - as in `add`
 
@@ -400,7 +409,7 @@ def recover(
 
     Exit code 2: the quorum is not lost. The command asks the other members first.
     """
-    settings = _load(directory, config_file)
+    settings = _load(directory, config_file, strict=True)
     from zraft.cli import recover as recovery  # noqa: PLC0415 - it loads the storage and all state machines
 
     recovery.recover(settings, node=node, typed=yes_lose, dry_run=dry_run, as_json=as_json)
@@ -409,27 +418,27 @@ def recover(
 # -- which cluster -----------------------------------------------------------------------------------------------------
 
 
-def _load(directory: Path | None, config_file: Path | None) -> Config:
-    """Load the configuration of the cluster, running or not."""
+def _load(directory: Path | None, config_file: Path | None, *, strict: bool = False) -> Config:
+    """Load the configuration of the cluster, running or not. `strict` is as for `load_file`."""
     refuse_discovery(os.environ.get("ZRAFT_DISCOVERY_DNS"), "zraft cluster")
-    settings = _read(directory, config_file)
+    settings = _read(directory, config_file, strict=strict)
     refuse_discovery(settings.discovery.dns, "zraft cluster")
     return settings
 
 
-def _read(directory: Path | None, config_file: Path | None) -> Config:
+def _read(directory: Path | None, config_file: Path | None, *, strict: bool = False) -> Config:
     if directory is not None and config_file is not None:
         raise ConfigError(TWO_CLUSTERS)
     if config_file is None and not os.environ.get("ZRAFT_CONFIG") and os.environ.get("ZRAFT_DIR"):
         directory = directory or run_directory()
     if directory is None:
-        return config.load(find_path(config_file))
+        return load_file(find_path(config_file), strict=strict)
     if not (directory / FILE).exists():
         raise Unavailable(f"{directory}: no cluster here; start one with: zraft cluster up --dir {directory}")
-    return config.load(directory / FILE)
+    return load_file(directory / FILE, strict=strict)
 
 
-def _load_running(directory: Path | None, config_file: Path | None) -> Config:
+def _load_running(directory: Path | None, config_file: Path | None, *, strict: bool = False) -> Config:
     """Load the configuration of the cluster; raise Unavailable unless it runs.
 
     If no cluster is named and the one in the run directory does not run, use that of ``config/cluster.yaml`` if it
@@ -442,13 +451,13 @@ def _load_running(directory: Path | None, config_file: Path | None) -> Config:
             f"no cluster is running here ({run_directory()} does not exist); name its run directory with"
             " --dir, or start one: zraft cluster up"
         )
-    settings = _load(directory, config_file)
+    settings = _load(directory, config_file, strict=strict)
     if listens(settings.supervisor.control):
         return settings
     if listens((started := with_recorded_control(settings)).supervisor.control):
         return started
     if not named and _CHECKOUT.exists():
-        other = config.load(_CHECKOUT)
+        other = load_file(_CHECKOUT, strict=strict)
         if listens(other.supervisor.control):
             print(f"zraft: note: {settings.path} is not running; using {_CHECKOUT}, which is", file=sys.stderr)
             return other

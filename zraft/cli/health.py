@@ -26,5 +26,5 @@ def health(
 
     Exit code 3: it does not work, or is not ready, within the timeout.
     """
-    config = load_config(config_file)
+    config = load_config(config_file, strict=False)
     print(one_line(check(config, local_node(config, config_file, node), ready=ready, timeout_s=timeout)))

@@ -218,7 +218,7 @@ def replace(
     changed. A node of zraft cluster up whose data is damaged, or whose state has diverged from the majority, is started
     without its data; that is kept in another directory.
     """
-    config = find_config(config_file)
+    config = find_config(config_file, strict=True)  # It may start a node.
     if new is None and (peer or for_clients or for_monitors):
         raise ConfigError("--peer, --client and --events are addresses of NEW; name it: zraft member replace OLD NEW")
     has_addresses = peer or for_clients or for_monitors or new in [each.id for each in config.nodes]

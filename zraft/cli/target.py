@@ -3,6 +3,7 @@
 ZRAFT_DISCOVERY_DNS comes before the last two, and needs no file.
 """
 
+import functools
 import os
 import sys
 from collections.abc import Iterator, Mapping
@@ -56,12 +57,29 @@ def find_path(option: str | Path | None) -> Path:
     )
 
 
-def load_config(option: str | Path | None, *, overrides: Mapping[str, object] | None = None) -> Config:
+def load_file(
+    path: Path | None, *, strict: bool, text: str | None = None, overrides: Mapping[str, object] | None = None
+) -> Config:
+    """Load a configuration for a command.
+
+    A command that starts nodes, or checks or edits the file, is `strict`. The others only warn of an unknown option.
+    """
+    return config.load(path, text=text, overrides=overrides, on_unknown=None if strict else _warn_once)
+
+
+@functools.cache
+def _warn_once(mistake: str) -> None:
+    print(f"zraft: warning: {mistake}", file=sys.stderr)
+
+
+def load_config(
+    option: str | Path | None, *, strict: bool = True, overrides: Mapping[str, object] | None = None
+) -> Config:
     """Load the configuration as it is written, without asking any node.
 
     With ZRAFT_DISCOVERY_DNS only a file that is named counts.
     """
-    return config.load(None if _has_no_file(option) else find_path(option), overrides=overrides)
+    return load_file(None if _has_no_file(option) else find_path(option), strict=strict, overrides=overrides)
 
 
 def config_here() -> Config | None:
@@ -92,7 +110,7 @@ def find_coming(option: str | Path | None) -> Config | None:
         return None
     if there == candidates[0]:
         return client_config(option)
-    found = config.load(there)
+    found = load_file(there, strict=False)
     return found if _answers(found) else None
 
 
@@ -107,15 +125,15 @@ def _is_missing(path: Path) -> bool:
     return False
 
 
-def find_config(option: str | Path | None) -> Config:
+def find_config(option: str | Path | None, *, strict: bool = False) -> Config:
     """Return `client_config`, with the id and the members of a cluster that is found by DNS.
 
     Raises `Unavailable` if the cluster is not found.
     """
-    return refreshed(client_config(option))
+    return refreshed(client_config(option, strict=strict))
 
 
-def client_config(option: str | Path | None) -> Config:
+def client_config(option: str | Path | None, *, strict: bool = False) -> Config:
     """Load the configuration of the cluster that the command means.
 
     That is enough for a `Client`, which looks for the nodes itself.
@@ -124,15 +142,15 @@ def client_config(option: str | Path | None) -> Config:
     the latter is used, with a note. It may come from standard input or a pipe.
     """
     if _has_no_file(option):
-        return config.load(None)
+        return load_file(None, strict=strict)
     path = find_path(option)
-    found = with_members(config.load(path, text=read_text(path, "the configuration", once=True)))
+    found = with_members(load_file(path, strict=strict, text=read_text(path, "the configuration", once=True)))
     use_own_nodes(found)
     named = option or os.environ.get("ZRAFT_CONFIG") or os.environ.get("ZRAFT_DIR")
     if named or path == _CHECKOUT or not _CHECKOUT.exists() or _answers(found):
         return found
     try:
-        other = config.load(_CHECKOUT)
+        other = load_file(_CHECKOUT, strict=strict)
     except ConfigError:
         return found
     if not _answers(other):

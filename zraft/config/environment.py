@@ -205,10 +205,15 @@ def _text_of(path: Path, what: str) -> str:
 
 def nearest(word: str, words: Iterable[str], prefix: str = "") -> str:
     """Return `` (did you mean X?)`` with the most similar word, or an empty text; all `words` start with `prefix`."""
+    close = closest(word.removeprefix(prefix), [other.removeprefix(prefix) for other in words])
+    return f" (did you mean {prefix}{close}?)" if close else ""
+
+
+def closest(word: str, words: Iterable[str]) -> str | None:
+    """Return the most similar of `words`; None if none is similar."""
     import difflib  # noqa: PLC0415 - needed only after a mistake
 
-    close = difflib.get_close_matches(word.removeprefix(prefix), [other.removeprefix(prefix) for other in words], n=1)
-    return f" (did you mean {prefix}{close[0]}?)" if close else ""
+    return next(iter(difflib.get_close_matches(word, list(words), n=1)), None)
 
 
 _ASSIGNMENT = re.compile(

@@ -1,7 +1,7 @@
 """Loads a configuration: reads the file, the environment and the flags, and checks the result."""
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -35,6 +35,7 @@ def load(
     text: str | None = None,
     env: Mapping[str, str] | None = None,
     overrides: Mapping[str, object] | None = None,
+    on_unknown: Callable[[str], None] | None = None,
 ) -> Config:
     """Read, merge and check the configuration.
 
@@ -48,6 +49,9 @@ def load(
         Environment variables; by default those of the process.
     overrides
         Command-line flags, as ``{"section.key": value}``; None means that the flag was not given.
+    on_unknown
+        For a caller that only reaches or stops running nodes: unknown options are ignored, and this gets a line for
+        each. One that may affect the connection is still a mistake; see `zraft.config.typos`.
 
     Raises
     ------
@@ -73,11 +77,24 @@ def load(
             f"{shown}: seems to be a secret file, not a configuration;"
             " name it in security.secret_file, or use a file of zraft key create"
         )
-    if settings.mistakes:
+    if on_unknown is not None and _has_only_typos(settings):
+        for line in _truncate(settings.mistakes):
+            on_unknown(line)
+    elif settings.mistakes:
         raise ConfigError(*_truncate(settings.mistakes))
     warnings.extend(validation.warnings(settings))
     additions.put_defaults(settings)
     return settings.config("" if path is None else str(file), tuple(warnings))
+
+
+def _has_only_typos(settings: Settings) -> bool:
+    """Return whether each mistake is an ignorable option, or a conflict that its default may have caused."""
+    return bool(settings.ignorable) and {*settings.mistakes} <= {*settings.ignorable, *validation.conflicts(settings)}
+
+
+def load_again(path: str | None) -> Config:
+    """Load the file of a running client again, for a new key or cluster id. Unknown options must not prevent that."""
+    return load(path, on_unknown=lambda _: None)
 
 
 def load_file_alone(path: str) -> Config:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from zraft import namedfiles
 from zraft.config.environment import read_text
-from zraft.config.loading import load
+from zraft.config.loading import load_again
 from zraft.config.schema import Config
 from zraft.errors import ConfigError
 from zraft.keys import KeyPair, Keyring, fingerprint, is_secret, new_pair, pair_of
@@ -196,7 +196,7 @@ def keyring_of_variable() -> Keyring | None:
 
 
 def _of_client_file(path: str) -> Keyring | None:
-    return keyring_of(load(path))
+    return keyring_of(load_again(path))
 
 
 def _of_secret_file(path: str) -> Keyring:

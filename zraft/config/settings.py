@@ -15,6 +15,7 @@ import msgspec
 from zraft.config import endpoints
 from zraft.config.environment import PREFIX, nearest
 from zraft.config.schema import HOOK_EVENTS, OPTIONS, RETRIED_EVENTS, SECTIONS, Config, HookCheck, HookProgram, Node
+from zraft.config.typos import is_misplaced, may_affect_connection
 from zraft.config.yamlreader import Place, missing_space, read
 from zraft.keys import is_secret
 
@@ -77,6 +78,8 @@ class Settings:
         self.origins: dict[str, str] = {}
         """The variable or flag that set an option; without options that the file or a default has set."""
         self.mistakes: list[str] = []
+        self.ignorable: set[str] = set()
+        """The `mistakes` that come from unknown options, and do not affect how running nodes are reached."""
 
     def put(self, key: str, value: Any, layer: Layer) -> None:
         """Check and set one option; after a mistake, keep the value of the earlier layer."""
@@ -85,7 +88,8 @@ class Settings:
             if glued := _OPTION_WITH_VALUE.match(key):  # The value may be a secret key.
                 self.mistakes.append(f"{at}: {glued[1]}: put a colon and a space between the option and its value")
                 return
-            self.mistakes.append(f"{at}: {key}: no such option{nearest(key, OPTIONS)}; correct or remove it")
+            mistake = f"{at}: {key}: no such option{nearest(key, OPTIONS)}"
+            self._note_unknown(mistake, is_ignorable=not may_affect_connection(key, value))
             return
         if key in _PROGRAM_KEYS:
             checked = self._check_program(key, value, layer)
@@ -115,9 +119,8 @@ class Settings:
             elif section == "machines":
                 self.put_machines(content, layer)
             elif section not in SECTIONS:
-                self.mistakes.append(
-                    f"{at}: {section}: no such section{nearest(section, _TOP_LEVEL)}; correct or remove it"
-                )
+                mistake = f"{at}: {section}: no such section{nearest(section, _TOP_LEVEL)}"
+                self._note_unknown(mistake, is_ignorable=not may_affect_connection(section, content))
             elif isinstance(content, dict):
                 for name, value in content.items():
                     self.put(f"{section}.{name}", value, layer)
@@ -164,7 +167,7 @@ class Settings:
             (self.put_nodes if key == "nodes" else self.put_machines)(document.value, layer)
 
     def config(self, path: str, warnings: tuple[str, ...]) -> Config:
-        """Return the configuration; call this only if there are no mistakes."""
+        """Return the configuration; call this only if there are no mistakes but `ignorable` ones."""
         sections = {
             name: kind(**{f.name: self.values[f"{name}.{f.name}"] for f in msgspec.structs.fields(kind)})
             for name, kind in SECTIONS.items()
@@ -179,6 +182,11 @@ class Settings:
             origins=self.origins,
         )
 
+    def _note_unknown(self, mistake: str, *, is_ignorable: bool) -> None:
+        self.mistakes.append(f"{mistake}; correct or remove it")
+        if is_ignorable:
+            self.ignorable.add(self.mistakes[-1])
+
     def _read_node(self, number: int, item: Any, layer: Layer) -> dict[str, Any]:
         name = f"nodes[{number}]"
         at = layer.at("nodes", number)
@@ -187,9 +195,8 @@ class Settings:
             return {}
         for key in [key for key in item if key not in _NODE_FIELDS]:
             there = layer.at("nodes", number, key)
-            self.mistakes.append(
-                f"{there}: {name}.{key}: no such key{nearest(key, _NODE_FIELDS)}; correct or remove it"
-            )
+            mistake = f"{there}: {name}.{key}: no such key{nearest(key, _NODE_FIELDS)}"
+            self._note_unknown(mistake, is_ignorable=not is_misplaced(key))
         values = {}
         for key, field in _NODE_FIELDS.items():
             if key not in item:
@@ -208,6 +215,7 @@ class Settings:
         """Return a program. A path replaces only `run` of an earlier layer; a map or null replaces all fields."""
         found, before = read_program(key, value, layer), self.values.get(key)
         self.mistakes.extend(found.mistakes)
+        self.ignorable.update(found.ignorable)
         if found.value is INVALID:
             return INVALID
         if found.value is None or found.sources:
@@ -253,10 +261,12 @@ class ProgramResult(NamedTuple):
     """The result of `read_program`."""
 
     value: Any
-    """A path, a `HookProgram`, a `HookCheck` or None; `INVALID` if there are mistakes."""
+    """A path, a `HookProgram`, a `HookCheck` or None; `INVALID` if there are other mistakes than unknown keys."""
     mistakes: list[str]
     sources: dict[str, str]
     """The place of each value in the map, by its key, such as ``hooks.check.rise``."""
+    ignorable: tuple[str, ...] = ()
+    """The `mistakes` that come from unknown keys."""
 
 
 def read_program(key: str, value: Any, layer: Layer) -> ProgramResult:
@@ -283,11 +293,12 @@ class _ProgramReader:
         self._kind: type[HookProgram | HookCheck] = HookCheck if key == _CHECK else HookProgram
         self._fields = {field.name: field for field in msgspec.structs.fields(self._kind)}
         self._mistakes: list[str] = []
+        self._ignorable: tuple[str, ...] = ()
         self._sources: dict[str, str] = {}
 
     def run(self, value: Any) -> ProgramResult:
         found = self._read_value(value)
-        return ProgramResult(INVALID if self._mistakes else found, self._mistakes, self._sources)
+        return ProgramResult(found, self._mistakes, self._sources, self._ignorable)
 
     def _read_value(self, value: Any) -> Any:
         if value is None or isinstance(value, dict):
@@ -302,12 +313,15 @@ class _ProgramReader:
         return HookCheck((path,)) if self._kind is HookCheck else path
 
     def _read_map(self, content: dict[str, Any]) -> Any:
-        for name in [name for name in content if name not in self._fields]:
+        unknown = [name for name in content if name not in self._fields]
+        for name in unknown:
             self._refuse((name,), f"no such key{nearest(name, self._fields)}; correct or remove it")
         if "run" not in content:
             self._refuse((), "run: missing; name the program, and its arguments if it needs any")
+        if unknown and not any(map(is_misplaced, unknown)):
+            self._ignorable = tuple(self._mistakes)  # The misspelt key may be `run`.
         values = {name: self._read_field(name, value) for name, value in content.items() if name in self._fields}
-        return INVALID if self._mistakes else self._kind(**values)
+        return INVALID if len(self._mistakes) > len(unknown) else self._kind(**values)
 
     def _read_field(self, name: str, value: Any) -> Any:
         self._sources[f"{self._key}.{name}"] = self._at(name)

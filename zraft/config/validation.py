@@ -26,8 +26,7 @@ def mistakes(settings: Settings) -> Iterator[str]:
     """Yield a line for each mistake; expects values of the right type."""
     value, at = settings.values, settings.sources
     yield from _cluster(value, at)
-    yield from _timing(settings)
-    yield from _hooks(settings)
+    yield from conflicts(settings)
     yield from _keys(value, at)
     if (level := value["log.level"].upper()) not in LEVELS:
         yield f"{at['log.level']}: log.level: must be one of {', '.join(LEVELS)}, not {value['log.level']!r}"
@@ -42,6 +41,12 @@ def mistakes(settings: Settings) -> Iterator[str]:
     if settings.nodes is not None:
         yield from _nodes(settings.nodes, at)
         yield from endpoints_used_twice(settings.nodes, value.get("supervisor.control"), at, settings.origins)
+
+
+def conflicts(settings: Settings) -> Iterator[str]:
+    """Yield the `mistakes` in which timeouts or scripts do not fit each other. These matter only to a node."""
+    yield from _timing(settings)
+    yield from _hooks(settings)
 
 
 def warnings(settings: Settings) -> Iterator[str]:

@@ -2,8 +2,8 @@
 
 import os
 
-from zraft import config
 from zraft.config import Config
+from zraft.config.loading import load_again
 from zraft.discovery.finding import lookups_for
 from zraft.errors import ClusterReplaced, ConfigError
 
@@ -26,7 +26,7 @@ class ClusterFile:
             return False
         self._changed_ns = now_ns
         try:
-            return config.load(self._loaded.path).cluster_id != self._loaded.cluster_id
+            return load_again(self._loaded.path).cluster_id != self._loaded.cluster_id
         except ConfigError:
             return False  # It is being written.
 

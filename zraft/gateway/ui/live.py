@@ -18,9 +18,9 @@ import msgspec
 from fastapi import APIRouter, FastAPI, HTTPException, Request
 from fastapi.responses import StreamingResponse
 
-from zraft import config as configuration
 from zraft.client.transport.status import refreshed
 from zraft.config import Config
+from zraft.config.loading import load_again
 from zraft.errors import AccessDenied
 from zraft.gateway.access import Right
 from zraft.gateway.streaming import STREAM_HEADERS
@@ -193,7 +193,7 @@ class Watcher:
             try:
                 self._follow()
                 if not self._ended.is_set():
-                    self._config = refreshed(configuration.load(self._config.path or None))
+                    self._config = refreshed(load_again(self._config.path or None))
             except AccessDenied as error:  # Its file may get a new key.
                 if not self._is_refused:
                     _warn(f"the live page is not updated: {error}")
