@@ -4,9 +4,11 @@ import time
 from collections.abc import Iterator
 
 from zraft.client.admin.verification import verify
-from zraft.client.transport.status import ask_statuses, is_removed
+from zraft.client.transport.status import ask_all, ask_statuses, is_removed
+from zraft.client.transport.voters import voters_of
 from zraft.cluster.control import ControlClient
 from zraft.config import Config
+from zraft.config.members import with_members
 from zraft.errors import Unavailable, ZraftError
 from zraft.raft.types import NodeId, Role
 
@@ -19,6 +21,7 @@ def restart_all(settings: Config, timeout_s: float) -> Iterator[str]:
 
     Those that are down come first, so that a repetition does not take a second node down. The leader comes last. A node
     whose class makes another state of the log ends this with a `ZraftError`, while the others still have the old state.
+    On a joined host, the next node is on another host, so the last node here is awaited and compared too.
     """
     with ControlClient.of(settings) as control:
         rows = control.ask("status", timeout_s=_ANSWER_S).result["nodes"]
@@ -28,19 +31,37 @@ def restart_all(settings: Config, timeout_s: float) -> Iterator[str]:
             try:
                 yield control.ask("restart", row["node"], timeout_s=timeout_s).message
                 if left and left[0]["state"] == "running":
-                    _await_leader(settings, row["node"], timeout_s)
-                    if differing := _differing(settings, timeout_s):
-                        raise _changed_state(row["node"], min(differing))
+                    _check_node(settings, row["node"], timeout_s)
+                elif not left and settings.spans_hosts:
+                    yield from _check_with_other_hosts(settings, row["node"], timeout_s)
             except ZraftError as error:
                 others = f"; not restarted: {' '.join(each['node'] for each in left)}" if left else ""
                 raise type(error)(f"{error}{others}") from error
 
 
+def _check_with_other_hosts(settings: Config, node: NodeId, timeout_s: float) -> Iterator[str]:
+    """Check a restarted node against all members; yield a note instead if too few are up to elect a leader."""
+    whole, answers = ask_all(with_members(settings))
+    statuses = {name: each for name, each in answers.items() if each is not None}
+    if voters_of(statuses).has_majority({node, *statuses}):
+        _check_node(whole, node, timeout_s)
+    else:
+        yield f"note: no majority answers, so the state of {node} was not compared; later, run zraft verify"
+
+
+def _check_node(settings: Config, node: NodeId, timeout_s: float) -> None:
+    """Wait until a restarted node has caught up; raise `ZraftError` if replicas differ then."""
+    _await_leader(settings, node, timeout_s)
+    if differing := _differing(settings, timeout_s):
+        raise _changed_state(node, min(differing))
+
+
 def _differing(settings: Config, timeout_s: float) -> set[str]:
     """Return the users' machines in which nodes are found to differ."""
     statuses = ask_statuses(settings, [each.id for each in settings.nodes]).values()
-    if not all(each and each.machines and each.leader for each in statuses):
-        return set()  # There is nothing to compare, or that would wait for a node.
+    members = [each for each in statuses if each is not None and not is_removed(each, statuses)]
+    if not members or not all(each.machines for each in members):
+        return set()  # There is nothing to compare.
     return {each.machine for each in verify(settings, timeout_s).differences}
 
 
