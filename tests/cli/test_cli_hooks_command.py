@@ -156,7 +156,9 @@ def test_run_and_check_start_no_program(shell: Shell, tmp_path: Path) -> None:
 def test_pause_and_resume_ask_the_leader(shell: Shell, cluster: FakeCluster) -> None:
     cluster.leader = "n2"
     cluster.start()
-    assert shell.run("pause") == "hooks are paused: none is started or stopped until zraft hooks resume\n"
+    assert shell.run("pause").startswith(
+        "hooks are paused: scripts do not follow the leader until zraft hooks resume\n"
+    )
     assert shell.json("resume") == {"paused": False}
     assert shell.asked == [True, False]
     assert {seen.node for seen in cluster.of(HooksPause)} >= {"n2"}

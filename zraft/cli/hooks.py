@@ -44,6 +44,10 @@ from zraft.wire.names import present
 
 app = typer.Typer(help="Check, list and pause leader scripts.", add_completion=False, no_args_is_help=True)
 
+_PAUSED = (
+    "hooks are paused: scripts do not follow the leader until zraft hooks resume\n"
+    "if the holder of the script lease stops, its leader script ends, and no node takes over"
+)
 _ONLY_GROUPS = (
     "this system cannot find all descendants of a script (that needs /proc and prctl of Linux), so a script is ended"
     " by its process group; a process that leaves the group, as a daemon does with setsid, is not ended and can run"
@@ -313,10 +317,13 @@ def _cells(run: HookRun) -> tuple[str, ...]:
 
 @app.command()
 def pause(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJson = False) -> None:
-    """Do not start or stop hooks until zraft hooks resume.
+    """Keep the leader script from following the leader.
 
     A running leader script keeps running, even if another node becomes leader; no second one
-    is started. The pause is stored in the replicated log, so it survives restarts.
+    is started. The pause is stored in the replicated log, so it survives restarts. zraft hooks resume ends it.
+
+    A node that stops or starts still runs its scripts for that. If the holder of the script lease stops, its leader
+    script ends, and no node takes over during the pause. So zraft cluster restart refuses to restart the holder.
     """
     _set_paused(True, config_file, timeout, as_json)
 
@@ -330,5 +337,5 @@ def resume(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json: AsJs
 def _set_paused(paused: bool, config_file: ConfigFile, timeout: float, as_json: bool) -> None:
     with Client(client_config(config_file), timeout_s=timeout) as client:
         (client.pause_hooks if paused else client.resume_hooks)()
-    text = "hooks are paused: none is started or stopped until zraft hooks resume" if paused else "hooks are active"
+    text = _PAUSED if paused else "hooks are active"
     print(json.dumps({"paused": paused}) if as_json else text)

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 import msgspec
 
 from zraft.client.observe import drift
+from zraft.client.transport.sides import main_side
 from zraft.client.transport.status import ask_statuses
 from zraft.cluster import rolling
 from zraft.cluster.control import ControlClient
@@ -30,8 +31,15 @@ class _Reloaded(msgspec.Struct):
 
 
 def restart(settings: Config, node: NodeId | None, timeout_s: float) -> Iterator[str]:
-    """Restart one node, or all, and yield the lines to print. If the file cannot be applied, no node is stopped."""
+    """Restart one node, or all, and yield the lines to print.
+
+    No node is stopped if the file cannot be applied, or if the restart would end the leader script during a pause.
+    """
     with ControlClient.of(settings) as control:
+        if holder := _paused_holder(drift.running(settings)):
+            node = node and str(control.ask("which", node, timeout_s=timeout_s).result["node"])
+            if node in (None, holder) and _runs_here(control, holder, timeout_s):
+                raise _holder_refusal(holder)
         reloaded = _reload(control, node, timeout_s)
         node, changes, timeout_s = reloaded.node, reloaded.changes, max(timeout_s, 2 * reloaded.stop_ms / 1_000)
         before = drift.reports(_ask(settings, node))
@@ -56,6 +64,31 @@ def restart(settings: Config, node: NodeId | None, timeout_s: float) -> Iterator
     yield from addresses(settings) if node is None and any(key.endswith(".http") for key in changes) else ()
     yield from (f"note: {each} of this shell counts only after zraft cluster down and up" for each in sorted(ignored))
     yield from (f"note: {each}" for each in (*reloaded.notes, *drift.by_text(drift.file_warnings(settings, after))))
+
+
+def _paused_holder(answers: drift.Answers) -> NodeId | None:
+    """Return the holder of the script lease if scripts are paused. It need not be the leader."""
+    newest = max(main_side(answers.values()), key=lambda status: status.last_applied, default=None)
+    lease = None if newest is None else newest.office
+    if lease is None or lease.node is None or not lease.paused:
+        return None
+    own = answers.get(lease.node)
+    if own is not None and own.script is None:
+        return None  # It has run no leader script since its start, so a restart ends none.
+    return lease.node
+
+
+def _runs_here(control: ControlClient, node: NodeId, timeout_s: float) -> bool:
+    rows = control.ask("status", timeout_s=timeout_s).result["nodes"]
+    return any(row["node"] == node and row["pid"] is not None for row in rows)
+
+
+def _holder_refusal(holder: NodeId) -> InvalidRequest:
+    return InvalidRequest(
+        f"cannot restart {holder}: it holds the script lease, and scripts are paused, so its leader script would end"
+        " and no node would take over; no node was restarted. Run zraft hooks resume first, or restart only other"
+        f" nodes. To end the script all the same: zraft cluster stop {holder}, then zraft cluster start {holder}"
+    )
 
 
 def _reload(control: ControlClient, node: NodeId | None, timeout_s: float) -> _Reloaded:

@@ -1,0 +1,58 @@
+"""``zraft cluster restart`` while scripts are paused, against a pretended supervisor. a holds the lease, and b leads."""
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from tests.cluster.statuses import status
+from zraft.cluster import restart
+from zraft.config import Config
+from zraft.errors import InvalidRequest
+from zraft.wire.scriptlease import LeaseView, ScriptRun
+
+RESTARTED = status("a", "follower", 2, "b")
+HOLDER = replace(RESTARTED, script=ScriptRun("done", 1, 0))
+
+
+def pretend(monkeypatch: pytest.MonkeyPatch, *, paused=True, holder=HOLDER, here="ab", pid=7) -> list[str]:
+    """Return the list of requests that the supervisor gets."""
+    verbs: list[str] = []
+
+    def ask(verb, node=None, *, timeout_s):
+        verbs.append(verb)
+        node = {"leader": "b", "follower": "a"}.get(node, node)
+        rows = [{"node": name, "pid": pid, "state": "running", "role": None} for name in here]
+        return SimpleNamespace(message=node, result={"node": node, "nodes": rows, "changes": {}, "notes": []})
+
+    leader = replace(status("b", "leader", 2, "b", commit=9), office=LeaseView("a", 1, 0, False, paused=paused))
+    monkeypatch.setattr(restart.ControlClient, "of", lambda settings: nullcontext(SimpleNamespace(ask=ask)))
+    monkeypatch.setattr(restart.drift, "running", lambda settings: {"a": holder, "b": leader})
+    monkeypatch.setattr(restart, "ask_statuses", lambda *given, settings: {})
+    return verbs
+
+
+@pytest.mark.parametrize(
+    ("node", "state"), [("a", {}), ("follower", {}), (None, {}), (None, {"here": "a"}), ("a", {"holder": None})]
+)
+def test_restart_of_the_holder_is_refused_before_any_change(monkeypatch, node, state) -> None:
+    verbs = pretend(monkeypatch, **state)
+    with pytest.raises(InvalidRequest, match="cannot restart a: .* zraft hooks resume"):
+        list(restart.restart(Config(()), node, 30))
+    assert {*verbs} <= {"which", "status"}
+
+
+@pytest.mark.parametrize(
+    ("node", "state", "restarted"),
+    [
+        ("leader", {}, "b"),
+        (None, {"here": "b"}, "b"),
+        ("a", {"paused": False}, "a"),
+        ("a", {"holder": RESTARTED}, "a"),
+        ("a", {"holder": None, "pid": None}, "a"),
+    ],
+)
+def test_restart_that_ends_no_paused_script_is_allowed(monkeypatch, node, state, restarted) -> None:
+    pretend(monkeypatch, **state)
+    assert list(restart.restart(Config(()), node, 30)) == [restarted]
