@@ -2,6 +2,7 @@
 
 import time
 from contextlib import closing
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -42,3 +43,12 @@ def test_slow_request_is_sent_once_and_probes_are_bounded(silent, view):
     assert time.monotonic() - began > 0.1
     cluster.serve()
     assert put.result(WAIT_S) and [each.node for each in cluster.of(Commands)] == ["n1"]
+
+
+def test_probes_ask_the_other_nodes_in_turn():
+    """One of them may be cut off with the old leader. Here each answers before the next probe."""
+    loop = Mock(_links=dict.fromkeys(("n1", "n2", "n3")), _asked_for_nodes={}, _probes=0, _patience_s=1.0)
+    loop._session.oldest_attempt.return_value = (0.0, "n1")
+    for now in (1.0, 2.0):
+        eventloop.EventLoop._probe(loop, now)
+    assert {call.args[0] for call in loop._ask_for_nodes.call_args_list} == {"n2", "n3"}

@@ -53,6 +53,19 @@ def test_secret_is_published_once() -> None:
     assert leases.published.seq == 1
 
 
+@pytest.mark.parametrize(("by_itself", "published"), [(True, [1]), (False, [])])
+def test_lease_without_a_mode_ends_only_after_a_whole_stop_script(by_itself: bool, published: list[int]) -> None:
+    leases = opened(office=lease(1, lasting=None))
+    leases.exited(1)
+    leases.ended("leader")
+    leases.close()
+    leases.started(run_order(2, "stop", "/x"))
+    assert terms(leases) == []
+    leases.ended("stop", by_itself=by_itself)
+    leases.expect_no_cleanup()
+    assert terms(leases) == published
+
+
 def test_lasting_lease_ends_after_cleanup() -> None:
     leases = opened(office=lease(1, lasting=True))
     leases.ended("leader")

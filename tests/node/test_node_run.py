@@ -20,6 +20,8 @@ from tests.awaiting import alive, eventually
 from tests.node.node_rig import NodeProcess, NodeRig
 from tests.sandbox import ROOT, children
 from zraft.machines.kv.commands import Get, Put, decode_entry, encode
+from zraft.storage.filesystem import OsFileSystem
+from zraft.storage.wal import Storage
 from zraft.wire.requests import Batch, Commands, Hello, OpenSession, Outcome, Queries, RecentEvents
 
 pytestmark = pytest.mark.processes
@@ -36,6 +38,12 @@ def _fdatasync(descriptor):
     if os.path.exists(os.environ["FAILS"]):
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 os.fdatasync = _fdatasync
+"""
+NO_IDLE_FLUSH = """
+from zraft.replica import commitrecord
+from zraft.storage import segments
+commitrecord.FLUSH_MS = 1e9
+segments.SETTLE_MS = 0  # The slot for a write is stored before that write commits.
 """
 SLOW_SYNC = """
 import os, time
@@ -436,6 +444,20 @@ def test_leader_without_disk_space_runs_its_follower_script(rig: Make, place: Pa
     eventually("another leader runs its script", lambda: any(line[:6] == "leader" for line in lines()[before:]))
     ran_before = " ".join(lines()[before:]).partition("leader")[0]
     assert f"follower {leader}" in ran_before, "the old leader cleans up before the new one starts"
+
+
+def test_clean_stop_stores_the_commit_index(rig: Make) -> None:
+    one = rig(nodes=1)
+    (one.place / "sitecustomize.py").write_text(NO_IDLE_FLUSH)
+    node = one.start("n1", PYTHONPATH=f"{one.place}:{ROOT}")
+    put(one, "n1", one.open_session(one.settled()), 1, b"k")
+    committed = one.status("n1", within_s=10)["commit_index"]
+    node.signal(signal.SIGTERM)
+    assert node.ended() == 0
+    with contextlib.closing(OsFileSystem(one.config.data_directory("n1"))) as fs:
+        storage = Storage.open(fs, cluster_id=one.config.cluster_id, node="n1", segment_bytes=1 << 16, new_disk_id=str)
+        with contextlib.closing(storage):
+            assert storage.recovered.committed.index >= committed
 
 
 def test_failure_of_last_sync_is_reported(rig: Make) -> None:

@@ -196,6 +196,13 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "generations": Check(
+        _pytest("tests/replica/test_replica_generations.py", "tests/replica/test_replica_commitrecord.py"), _failed_test
+    ),
+    "rivals": Check(_pytest("tests/cluster/test_cluster_recovery.py", "-k", "rival"), _failed_test),
+    "reload": Check(_pytest("tests/cluster/test_cluster_reload.py"), _failed_test),
+    "cleanup": Check(_pytest("tests/hooks/test_hooks_scriptlease.py"), _failed_test),
+    "stop": Check(_pytest("tests/node/test_node_run.py", "-k", "clean_stop"), _failed_test),
     "edit": Check(_pytest("tests/config/test_config_hooklist.py"), _failed_test),
     "keys": Check(_pytest("tests/replica/test_replica_access.py"), _failed_test),
     "export": Check(_pytest("tests/node/test_node_exportchild.py"), _failed_test),

@@ -2,6 +2,7 @@
 
 from contextlib import closing
 from random import Random
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -13,6 +14,7 @@ from zraft.raft.core import Raft
 from zraft.raft.ready import Write
 from zraft.raft.state import Settings
 from zraft.raft.types import Entry, EntryId, EntryKind, HardState, Membership, Recovered
+from zraft.replica.commitrecord import CommitRecord
 from zraft.storage.filesystem import OsFileSystem
 from zraft.storage.wal import Storage
 from zraft.wire.requests import BackupPiece, BackupRequest, From, Outcome, Queries, Reply
@@ -84,6 +86,13 @@ def test_stored_commit_counts_only_if_the_log_has_that_entry(stored: EntryId, ex
     entries = [Entry(1, index, EntryKind.TICK, 0, b"") for index in (1, 2, 3)]
     found = Recovered(HardState(2), entries, committed=stored)
     assert Raft(Settings("n1", "d"), found, Membership(("n1", "n2")), Random(0), 0).log.commit_index == expected
+
+
+def test_stale_reads_wait_for_the_replay() -> None:
+    entries = [Entry(1, index, EntryKind.TICK, 0, b"") for index in (1, 2, 3)]
+    found = Recovered(HardState(1), entries, committed=EntryId(1, 3))
+    raft = Raft(Settings("n1", "d"), found, Membership(("n1", "n2")), Random(0), 0)
+    assert CommitRecord(raft, Mock(), 3).refusal() == "is still applying its log"
 
 
 def test_idle_log_stores_a_commit_index_that_comes_after_its_last_write(tmp_path) -> None:
