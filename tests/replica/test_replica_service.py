@@ -106,6 +106,12 @@ def test_tie_breaker_with_the_longest_log_is_never_named_or_promoted(check):
     assert "n3" not in service.named() and service.variables("n3", "leader_changed", "LEADER")[-1] == "n2"
 
 
+def test_tie_breaker_that_is_the_only_voter_leads_without_delay():
+    service = Service(0)
+    service.run(1_100)
+    assert service["n1"].replica.raft.is_established and not service.holders()
+
+
 def test_fit_node_goes_before_an_unfit_one_with_a_longer_log():
     service = Service(10, 1, 1, checks={"n3": FAILS})
     service.served_by("n1")

@@ -333,7 +333,7 @@ class State(ABC):
         sooner = self.settings.first_sooner if self.term == 0 and self.log.last_index == 0 else 1
         timeout_ms, condition = self.random.uniform(lower, upper) / sooner, self.condition
         rank = rank_of(condition)
-        if rank is Rank.FIT:
+        if rank is Rank.FIT or self.memberships.current.voters == (self.id,):
             return timeout_ms
         # An unfit node only lets the fit nodes go first: all may be unfit, and the store must not wait for that.
         return timeout_ms + (RELUCTANCE_TIMEOUTS * upper if rank is Rank.NEVER or condition.declines else upper - lower)
