@@ -40,6 +40,7 @@ PROVEN = (
     "zraft token revoke",
     "a$ zraft cluster restart",
     "ETCDCTL_ENDPOINTS",
+    "service redis-server",
 )
 """What tells the blocks `sh` apart. Each is run here, or by another test that reads its page."""
 WAIT_S = 30

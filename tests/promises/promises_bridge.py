@@ -8,11 +8,12 @@ import importlib
 import itertools
 import json
 import os
+import signal
 import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import pytest
@@ -58,6 +59,22 @@ class Machine(Host):
         """Return the processes that run on it, with their command lines."""
         own = _network_of(self.pid)
         return {pid: line for pid, line in self.place.remains().items() if pid != self.pid and _network_of(pid) == own}
+
+    def power_off(self) -> None:
+        """Kill all its processes without a last packet or script, and unplug it until `power_on`."""
+        self.run("ip", "link", "set", "line", "down")
+        own = _network_of(self.pid)
+        assert own not in (None, _network_of(os.getpid())), "it has no network of its own"
+        while pids := {int(x) for x in os.listdir("/proc") if x.isdigit() and _network_of(int(x)) == own} - {self.pid}:
+            for number, pid in itertools.product((signal.SIGSTOP, signal.SIGKILL), pids):
+                with suppress(ProcessLookupError):
+                    os.kill(pid, number)
+        self.run("ip", "address", "flush", "dev", "line")
+
+    def power_on(self) -> None:
+        """Plug it in again, if it is off."""
+        if not self.run("ip", "link", "show", "line", "up").strip():
+            self.move(self.address)
 
     @contextmanager
     def repeating(self, steps: Callable[..., Iterable[Any]], *arguments: Any) -> Iterator[list[Any]]:
@@ -142,7 +159,7 @@ def _port(machine: Machine) -> str:
 def _network_of(pid: int) -> str | None:
     try:
         return os.readlink(f"/proc/{pid}/ns/net")
-    except (FileNotFoundError, ProcessLookupError):
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
         return None
 
 

@@ -1,0 +1,311 @@
+"""The page "Redis with failover" as written, with Debian's Redis on hosts of a bridge; then faults under load.
+
+`Site.settle` judges by what Redis and the kernel report, never by the recipe's own record.
+"""
+
+import itertools
+import json
+import os
+import random
+import re
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import pytest
+
+from tests.networktools import needs_root_and
+from tests.promises.promises_bridge import Bridge, Machine, needs_bridge
+from tests.promises.promises_rig import LIMIT_S, Place, figures, size, wait_for
+from tests.sandbox import ROOT
+
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.timeout(LIMIT_S),
+    needs_bridge,
+    needs_root_and("redis-server", "arping", "service", untested="the recipe for Redis is"),
+]
+
+ADDRESS = "10.0.0.100"
+WAIT_S = 60
+OWN_FILES = """
+mkdir etc && cp -a /etc/redis /etc/init.d /etc/alternatives /etc/passwd /etc/group /etc/ld.so.cache etc
+mount --bind etc /etc
+for each in /run /var/lib/redis /var/log/redis; do mount -t tmpfs -o mode=755,uid=$(id -u redis) none $each; done
+"""
+"""Gives a host its own copy of all that the page and Redis write to."""
+
+
+def writes() -> Iterator[tuple[int, bool, float] | None]:
+    """Add numbers to a set; yield each accepted one, whether ``WAIT 1`` has confirmed it, and the time."""
+    numbers = itertools.count()
+    while True:
+        with suppress(OSError), socket.create_connection((ADDRESS, 6379), 0.5) as link, link.makefile("rb") as answers:
+            link.sendall(b"AUTH PASSWORD\r\n")
+            answers.readline()
+            for number in numbers:
+                link.sendall(b"SADD numbers %d\r\nWAIT 1 100\r\n" % number)
+                if answers.readline() != b":1\r\n":
+                    break
+                yield number, answers.readline() == b":1\r\n", time.monotonic()
+                time.sleep(0.01)  # Leaves the processor to the nodes.
+        yield None
+        time.sleep(0.05)
+
+
+def redis(host: Machine, *words: str) -> str:
+    return host.run("env", "REDISCLI_AUTH=PASSWORD", "timeout", "2", "redis-cli", *words, code=None)
+
+
+def has_address(host: Machine) -> bool:
+    return bool(host.run("ip", "-4", "address", "show", "to", ADDRESS))
+
+
+def signal_redis(host: Machine, number: int) -> None:
+    os.kill(int(host.run("cat", "/run/redis/redis-server.pid")), number)
+
+
+def start_redis(host: Machine) -> None:
+    host.power_on()
+    host.run("service", "redis-server", "start")
+
+
+def kill_redis(host: Machine) -> None:
+    signal_redis(host, signal.SIGKILL)
+    wait_for("Redis is gone", lambda: "refused" in redis(host, "ping"))
+
+
+def start_nodes(*hosts: Machine) -> None:
+    for host in hosts:
+        host.power_on()
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda host: host.zraft("cluster", "up", "--detach"), hosts))
+
+
+class Site:
+    """Two Redis hosts, a tie-breaker and a client."""
+
+    def __init__(self, bridge: Bridge) -> None:
+        self.bridge = bridge
+        self.a, self.b, self.c, self.client = map(bridge.machine, ("a", "b", "c", "client"))
+        self.primary, self.replica = self.a, self.b
+        """As of the last `settle`."""
+        self.written: list[tuple[int, bool, float] | None] = []
+        self.kept: set[int] = set()
+        """The numbers that must never be lost."""
+        self._token = ""
+
+    def follow(self, block: str) -> str:
+        """Run each line of a block of the page on the hosts that its prompt names; return the output."""
+        output = ""
+        for line in block.splitlines():
+            names, _, command = line.partition("$ ")
+            for name in names.split(","):
+                output += getattr(self, name).run("sh", "-e", "-c", command.replace("TOKEN", self._token))
+            self._token = next(iter(re.findall(r"zraft1\w+", output)), self._token)
+        return output
+
+    def await_verdict(self, level: str, pattern: str = "") -> None:
+        def is_reached() -> bool:
+            output = self.c.zraft("status", "--json", code=None)
+            verdict = json.JSONDecoder().raw_decode(output, output.index("{"))[0]["verdict"]
+            print(line := "{level} {text} {advice}".format_map(verdict))
+            return verdict["level"] == level and bool(re.search(pattern, line))
+
+        wait_for(f"the verdict is {level} {pattern}", is_reached, WAIT_S)
+
+    def await_writes(self, *, confirmed: bool) -> None:
+        known = len(self.written)
+        wait_for("a write", lambda: any(each and each[1] >= confirmed for each in self.written[known + 1 :]), WAIT_S)
+
+    def serves_alone(self, host: Machine) -> None:
+        """Wait until a host takes writes, and the verdict shows that it has no replica."""
+        wait_for(f"{host} has the address", lambda: has_address(host), WAIT_S)
+        self.await_writes(confirmed=False)
+        self.await_verdict("DEGRADED")
+
+    def serves_nowhere(self) -> None:
+        self.await_verdict("FAILING", f"no node may run.* {self.replica.name}: its health check fails: exit code")
+        assert not has_address(self.a) and not has_address(self.b)
+
+    def settle(self) -> None:
+        """Wait for the verdict OK; then there must be one primary, a replica in sync, and all confirmed writes."""
+        self.await_writes(confirmed=True)
+        self.await_verdict("OK")
+        self.replica, self.primary = sorted((self.a, self.b), key=has_address)
+        assert has_address(self.primary) and not has_address(self.replica)
+        assert "role:master" in redis(self.primary, "info")
+        assert "master_link_status:up" in redis(self.replica, "info")
+        self.kept |= {each[0] for each in self.written[:] if each and each[1]}
+        for host in (self.a, self.b):
+            assert not self.kept - numbers_of(host), f"lost on {host}"
+        # The next fault may need the replica, and the record follows the link within a second.
+        wait_for("the replica is recorded", lambda: self.c.zraft("kv", "get", "redis/current").count(" ") == 2)
+
+
+def numbers_of(host: Machine) -> set[int]:
+    return set(map(int, redis(host, "smembers", "numbers").split()))
+
+
+Fault = Callable[[Site, Machine, Machine], None]
+"""Harms the first Redis host, checks what follows, and repairs it. The second host is the other one."""
+
+
+def power_off(site: Site, host: Machine, other: Machine) -> None:
+    host.power_off()
+    site.serves_alone(other)
+    start_redis(host)
+    start_nodes(host)
+
+
+def redis_late(site: Site, host: Machine, other: Machine) -> None:
+    host.power_off()
+    start_nodes(host)
+    site.serves_alone(other)
+    start_redis(host)
+
+
+def redis_killed(site: Site, host: Machine, other: Machine) -> None:
+    kill_redis(host)
+    site.serves_alone(other)
+    start_redis(host)
+
+
+def redis_restarted(_site: Site, host: Machine, _other: Machine) -> None:
+    kill_redis(host)
+    start_redis(host)
+
+
+def redis_hangs(site: Site, host: Machine, other: Machine) -> None:
+    signal_redis(host, signal.SIGSTOP)
+    wait_for("the other host alone has the address", lambda: has_address(other) and not has_address(host), WAIT_S)
+    site.await_verdict("FAILING" if host is site.primary else "DEGRADED")
+    signal_redis(host, signal.SIGCONT)
+
+
+def cut_off(site: Site, host: Machine, other: Machine) -> None:
+    site.bridge.cut([host], [other, site.c])
+    wait_for(f"{other} has the address", lambda: has_address(other), WAIT_S)
+    assert not has_address(host)
+    site.serves_alone(other)
+    site.bridge.heal()
+
+
+def drain(site: Site, host: Machine, other: Machine) -> None:
+    site.c.zraft("member", "drain", host.name)
+    site.settle()
+    assert site.primary is other
+    site.c.zraft("member", "undrain", host.name)
+
+
+def transfer(site: Site, _primary: Machine, replica: Machine) -> None:
+    site.c.zraft("leader", "--transfer", replica.name)
+    wait_for(f"{replica} has the address", lambda: has_address(replica), WAIT_S)
+
+
+def address_removed(_site: Site, primary: Machine, _replica: Machine) -> None:
+    primary.run("ip", "address", "flush", "to", ADDRESS)
+    wait_for("the address is back", lambda: has_address(primary))
+
+
+def cold_start(site: Site, host: Machine, other: Machine) -> None:
+    for each in (host, site.c, other):
+        each.power_off()
+    start_redis(host)
+    start_redis(other)
+    start_nodes(host, other, site.c)
+
+
+def stale_host_starts_first(site: Site, primary: Machine, replica: Machine) -> None:
+    """Check that the writes survive which the primary took alone."""
+    replica.power_off()
+    site.await_writes(confirmed=False)
+    site.kept |= numbers_of(primary)
+    primary.power_off()
+    site.c.power_off()
+    start_redis(replica)
+    start_nodes(replica, site.c)
+    site.serves_nowhere()
+    start_redis(primary)
+    start_nodes(primary)
+
+
+def primary_dies_after_a_cut(site: Site, primary: Machine, replica: Machine) -> None:
+    """Make the replica stale without a restart, so that only the record shows it."""
+    replica.run(
+        "nft", "table ip wall { chain in { type filter hook input priority 0; iif line tcp sport 6379 drop; }; }"
+    )
+    site.await_verdict("DEGRADED", f"{replica.name} is unfit")
+    site.kept |= numbers_of(primary)
+    primary.power_off()
+    replica.run("nft", "delete table ip wall")
+    site.serves_nowhere()
+    start_redis(primary)
+    start_nodes(primary)
+
+
+def primary_loses_its_data(site: Site, primary: Machine, replica: Machine) -> None:
+    """Restart the replica too, so that an operator must choose it."""
+    wait_for("the replica has saved its copy", lambda: "aof_rewrite_in_progress:0" in redis(replica, "info"))
+    replica.power_off()
+    primary.power_off()
+    primary.run("rm", "-r", "/var/lib/redis/appendonlydir")
+    start_redis(primary)
+    start_redis(replica)
+    start_nodes(primary, replica)
+    site.serves_nowhere()
+    site.c.zraft("kv", "put", "redis/current", replica.name)
+
+
+ON_EITHER = (power_off, redis_late, redis_killed, redis_restarted, redis_hangs, cut_off, drain, cold_start)
+ON_PRIMARY = (transfer, address_removed, stale_host_starts_first, primary_dies_after_a_cut, primary_loses_its_data)
+SHORT = [(fault, "primary") for fault in (address_removed, stale_host_starts_first)]
+
+
+def draw(count: int) -> list[tuple[Fault, str]]:
+    """Return faults and their targets in a random order, each at least once."""
+    chance = random.Random(count)
+    kinds = [*itertools.product(ON_EITHER, ("primary", "replica")), *itertools.product(ON_PRIMARY, ("primary",))]
+    return chance.sample(kinds + chance.choices(kinds, k=count - len(kinds)), count)
+
+
+@pytest.fixture
+def site(bridge: Bridge, place: Place) -> Iterator[Site]:
+    (place.path / "bin").mkdir()
+    place.script("bin/zraft", f'exec {sys.executable} -m zraft "$@"')
+    place.environment["PATH"] = f"{place.path / 'bin'}:{place.environment['PATH']}"
+    made = Site(bridge)
+    for host in (made.a, made.b):
+        host.run("sh", "-e", "-c", OWN_FILES)
+        host.run("cp", "-r", ROOT / "scripts", ".")
+    yield made
+    for host in (made.a, made.b):
+        host.power_off()  # Redis has none of the variables by which the place finds its processes.
+        print(host.run("tail", "-n", "60", "/var/log/redis/redis-server.log", f".zraft/log/{host.name}.log", code=None))
+
+
+def test_recipe_works_as_written_and_keeps_confirmed_writes(site: Site):
+    page = (ROOT / "zraft" / "docs" / "redis.md").read_text()
+    servers, nodes, failure, repair = re.findall(r"^```sh\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
+    site.follow(servers + nodes)
+    with site.client.repeating(writes) as site.written:
+        site.settle()
+        assert site.primary is site.a
+        assert site.follow(failure).startswith("OK\n1\n")
+        site.serves_alone(site.b)
+        assert re.match(r"together\nDEGRADED.*a is unfit", site.follow(repair), re.DOTALL)
+        site.settle()
+        for fault, target in size(SHORT, draw(30)):
+            began = time.monotonic()
+            fault(site, *((site.primary, site.replica) if target == "primary" else (site.replica, site.primary)))
+            site.settle()
+            times = [began, *(each[2] for each in site.written[:] if each and each[2] > began)]
+            gap = max(later - earlier for earlier, later in itertools.pairwise(times))
+            figures("redis", f"{fault.__name__} of the {target}: no write for {gap:.1f} s")
+    accepted = [each for each in site.written if each]
+    lost = {each[0] for each in accepted} - numbers_of(site.primary)
+    figures("redis", f"{sum(each[1] for each in accepted)} confirmed writes, none lost; {len(lost)} others lost")
