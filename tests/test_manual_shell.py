@@ -15,6 +15,7 @@ import pytest
 from tests.awaiting import eventually
 from tests.manual import ROOT, TEXT, blocks, environment
 from zraft import config
+from zraft.config.schema import Hooks
 
 PROVEN = (
     "zraft cluster up --nodes 5",
@@ -85,12 +86,12 @@ def test_the_command_that_follows_the_leader(place: Path, run: Callable[..., str
 
 
 def test_what_the_configuration_says_of_hooks_can_be_read(tmp_path: Path) -> None:
-    _, shown = [block for block in blocks("yaml") if "hooks:" in block]
+    shown = [block for block in blocks("yaml") if "hooks:" in block]
     node = 'nodes:\n- {id: n1, peer: "tcp://127.0.0.1:1", client: "tcp://127.0.0.1:2", events: "tcp://127.0.0.1:3"}\n'
     examples = re.findall(r"^\| `[a-z-]+/`: .*?\| `(\{.*?\})`", TEXT, re.MULTILINE)
     assert len(examples) == 3
-    for text in (shown, *(f"hooks: {{leader: {each}, follower: f}}\n" for each in examples)):
-        assert config.load(tmp_path / "cluster.yaml", text=text + node, env={}).hooks.leader is not None
+    for text in (*shown, *(f"hooks: {{leader: {each}, follower: f}}\n" for each in examples)):
+        assert config.load(tmp_path / "cluster.yaml", text=text + node, env={}).hooks != Hooks()
     leads = [each.split("[")[1].split(",")[0] for each in examples]
     assert all((ROOT / "scripts" / "examples" / lead).is_file() for lead in leads)
 

@@ -146,6 +146,8 @@ def test_member_list_prints_json(shell: Shell) -> None:
         "answers": True,
         "lost_data": False,
         "too_old": False,
+        "priority": None,
+        "drained": False,
         "endpoints": {"peer": AT.peer, "client": AT.client, "events": AT.events},
     }
     assert shown["members"][1]["endpoints"] is None

@@ -19,6 +19,7 @@ SAMPLES = {
     "membership.file": ("/var/members.json", "/var/members.json"),
     "election.timeout_lower_ms": ("700", 700),
     "election.timeout_upper_ms": ("2000", 2_000),
+    "election.failback_after_ms": ("30000", 30_000),
     "heartbeat.interval_ms": ("50", 50),
     "limits.value_bytes_max": ("1000", 1_000),
     "limits.key_bytes_max": ("100", 100),

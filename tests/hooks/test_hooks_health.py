@@ -121,3 +121,11 @@ def test_pass_after_a_single_failure_is_a_recovery() -> None:
     health = Checked()
     counts = [(health.run(code), health.result.recoveries)[1] for code in (0, 0, 1, 0)]
     assert counts == [1, 1, 1, 2]
+
+
+def test_log_gets_the_last_line_of_a_failed_check() -> None:
+    health = Checked()
+    health.tick(0)
+    health.reported({"kind": "output", "seq": 1, "line": "replica is stale"})
+    line = health.reported({"kind": "ended", "seq": 1, "exit_code": 1, "reason": "exit"})
+    assert line.endswith("exit code 1: replica is stale") and health.result.failure == "exit code 1"

@@ -14,8 +14,10 @@ from loguru import logger
 from zraft.hooks.guard.protocol import EndReport, RunOrder, as_end_report
 from zraft.hooks.guard.reports import CHECK
 from zraft.hooks.guardprocess import GuardProcess
+from zraft.hooks.lastrun import OUTPUT_MAX
 from zraft.hooks.programs import PASSED_THROUGH
 from zraft.raft.types import NodeId
+from zraft.text import one_line
 
 FIRST_POLL_MS = 20.0
 """How often to look for the result of the first run. No heartbeat wakes the node before there is a leader."""
@@ -154,6 +156,8 @@ class CheckState:
         self._context = self._run_context = CheckContext()
         """The context now, and at the start of the newest run."""
         self._start_period_until = -inf
+        self._output = ""
+        """The last line that the newest run has printed. It may hold secrets, so only the log gets it."""
         self._confirmed_run = -1
         self._recoveries = 0
 
@@ -187,7 +191,7 @@ class CheckState:
         if self._running:
             return None
         self._seq += 1
-        self._running, self._run_context = True, self._context
+        self._running, self._run_context, self._output = True, self._context, ""
         env = {name: text for name, text in settings.base_env.items() if name in PASSED_THROUGH or name[:3] == "LC_"}
         env |= settings.env
         env |= {
@@ -215,6 +219,8 @@ class CheckState:
 
     def reported(self, report: Mapping[str, Any]) -> str:
         """Handle a report of the guard; return a log line if the fitness has changed, else an empty string."""
+        if report["kind"] == "output":
+            self._output = one_line(report["line"].strip()[:OUTPUT_MAX]) or self._output
         end = as_end_report(report)
         if end is None or end["seq"] != self._seq:
             return ""
@@ -234,7 +240,8 @@ class CheckState:
         self.fit, self._streak = good, 0
         if good:
             return "health check passed: this node is fit to lead"
-        return f"health check failed: this node is not fit to lead: {self._last_failure}"
+        output = self._output and f": {self._output}"
+        return f"health check failed: this node is not fit to lead: {self._last_failure}{output}"
 
 
 def _failure_text(report: EndReport) -> str:
