@@ -15,7 +15,7 @@ from zraft.simulation.clients import Workload
 from zraft.simulation.cluster import Simulation
 from zraft.simulation.invariants import LeaderScripts
 from zraft.simulation.node import Process
-from zraft.simulation.plan import GRACE_MS, KILL_MARGIN_MS, KINDS, Plan, draw, hook_settings
+from zraft.simulation.plan import GRACE_MS, KILL_MARGIN_MS, Plan, draw, hook_settings
 from zraft.simulation.run import live, run
 from zraft.simulation.violation import Violation
 from zraft.wire.codec import PEER_KINDS
@@ -37,7 +37,7 @@ def plan(seed: int, **changes: Any) -> Plan:
     """Return a plan with three nodes, one client, and no faults but those in `changes`."""
     calm = {"faults": {}, "spare": 0, "clients": 1, "events": EVENTS, "priorities": (1, 1, 1), "machine": ""}
     drawn = draw(seed, nodes=3)
-    return msgspec.structs.replace(drawn, **(calm | TIMEOUTS_MS | {"clock_drift": 0.2} | changes))
+    return msgspec.structs.replace(drawn, **(calm | TIMEOUTS_MS | {"clock_drift": 0.2, "grace_ms": GRACE_MS} | changes))
 
 
 def lived(plan: Plan) -> Simulation:
@@ -281,17 +281,3 @@ def test_cluster_makes_progress_without_notices(monkeypatch: Patch) -> None:
     monkeypatch.setattr(guard.SimulatedGuard, "_send", lambda guard, notice: None)
     total = sum_of([lived(plan(seed, faults=LEADER_CHANGES)) for seed in SEEDS])
     assert total["starts"] > 10
-
-
-# -- after the last fault ----------------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("seed", range(5))
-def test_leader_acquires_lease_in_time_after_last_fault(seed: int) -> None:
-    """Without the fault `hook_fails`: a script that has failed may be delayed for minutes."""
-    drawn = draw(seed, faults=[kind for kind in KINDS if kind != "hook_fails"])
-    simulation = lived(msgspec.structs.replace(drawn, events=2_000))
-    handover_ms = hook_settings("n1", drawn).handover_ms
-    slowly = 1 / (1 - drawn.clock_drift)
-    within_ms = handover_ms * (1 + drawn.clock_drift) * slowly**2 + 10 * drawn.election_upper_ms * slowly
-    assert simulation.run_until(lambda: any(holds_lease(process) for process in simulation.leaders()), within_ms)

@@ -14,9 +14,9 @@ Reading order
 2. `plan` draws the parameters and faults of a simulation from its seed.
 3. `timeline` has virtual time, clocks and seeded randomness.
 4. `node` is a simulated node; `cluster` has all nodes; `context` is what they share.
-5. `network`, `disk`, `diskthread`, `durable` and `guard` are the environment of a node.
+5. `network`, `disk`, `diskthread`, `durable`, `guard` and `healthcheck` are the environment of a node.
 6. `faults` causes the faults of the plan; `copies` has clones and rollbacks.
-7. `violation` lists the invariants, `invariants` checks them, and `liveness` runs the second phase.
+7. `violation` lists the invariants, `invariants` and `scriptchecker` check them, and `liveness` runs the second phase.
 8. `clients` uses the state machines of `machines` and writes a `history`, which the `checkers` compare with the log.
 9. `sessionclient`, `lockclient` and `watchclient` run the decisions of the product's client, each in a `clientprocess`.
    `keepalive` and `watcher` stand in for the threads that keep its leases alive and ask for its watches.

@@ -53,6 +53,8 @@ class Context:
         self.voters = self.ids[: plan.nodes]
         self.addresses = list(self.ids)
         """Where nodes run: each at its own name, and clones elsewhere."""
+        self.broken: dict[NodeId, set[str]] = {id: set() for id in self.ids}
+        """The scripts that fail on each node, and on its clone: ``check``, ``follower``, ``leader_changed``."""
         self.applied_at: dict[Index, float] = {}
         """When the first node has applied each entry, in true time."""
         self.own_commands: dict[tuple[Index, int], tuple[bytes, Applied]] = {}
@@ -69,6 +71,10 @@ class Context:
     def committed(self) -> list[Entry]:
         """All committed entries, from index 1."""
         return self.checker.committed
+
+    def priority_of(self, node: NodeId) -> int:
+        """Return the configured priority of a node."""
+        return self.plan.priorities[self.ids.index(node)]
 
     def mount(self) -> dict[str, StateMachine]:
         """Return new, empty state machines for a node, by name."""

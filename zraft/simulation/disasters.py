@@ -20,7 +20,16 @@ from zraft.simulation.faults import Nemesis
 from zraft.simulation.generations import GenerationChecker
 from zraft.simulation.network import between
 from zraft.simulation.node import Process, SimulatedNode, endpoints_at
-from zraft.simulation.plan import COMMAND_FAULTS, COPY_FAULTS, DISASTER_FAULTS, FAULTS, MESSAGE_FAULTS, Plan
+from zraft.simulation.plan import (
+    COMMAND_FAULTS,
+    COPY_FAULTS,
+    DISASTER_FAULTS,
+    FAULTS,
+    GRACE_MS,
+    MESSAGE_FAULTS,
+    SERVICE_FAULTS,
+    Plan,
+)
 from zraft.simulation.timeline import chance
 from zraft.simulation.violation import Violation
 from zraft.storage import generationfile
@@ -29,7 +38,8 @@ from zraft.storage.wal import Storage
 from zraft.storage.writequeue import Draft
 from zraft.wire.generations import UNMARKED, Mark, MemberHost
 
-LEFT_OUT = frozenset((*COMMAND_FAULTS, *COPY_FAULTS, "wipe", "bit_rot", "wall_jump", "hook_fails")) - {"transfer"}
+LEFT_OUT = frozenset((*COMMAND_FAULTS, *COPY_FAULTS, *SERVICE_FAULTS, "wipe", "bit_rot", "wall_jump", "hook_fails"))
+LEFT_OUT -= {"transfer"}
 """Faults that need one membership, or would keep a side from serving for a reason of their own."""
 CALMER = 4
 """Other faults come so many times less often, so that sides get to serve."""
@@ -60,6 +70,7 @@ def disaster_plan(plan: Plan) -> Plan | None:
         priorities=(1,) * len(plan.priorities),
         leader_mode="any",
         yield_timeouts=1.0,
+        grace_ms=GRACE_MS,
     )
 
 

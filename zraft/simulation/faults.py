@@ -19,9 +19,10 @@ from zraft.simulation.plan import (
     MESSAGE_FAULTS,
     POWER_FAULTS,
 )
+from zraft.simulation.scriptchecker import drained_by
 from zraft.simulation.timeline import STALE, chance, log_uniform
 from zraft.wire.codec import Codec
-from zraft.wire.requests import VerifyRequest
+from zraft.wire.requests import DrainRequest, VerifyRequest
 from zraft.wire.scriptlease import SECRET_BYTES, Notice
 
 PARTITIONS = ("isolate", "split", "one_way", "bridge", "ring", "chain", "single_link")
@@ -37,9 +38,11 @@ RECENT_NOTICES = 20
 """A notice that is sent again is one of so many newest ones."""
 RESTART_SPANS = 4
 """Wrong addresses after a restart last so many times as long as other faults: for many elections."""
+LASTING_SHARE = 0.3
+"""Share of broken scripts that no timer repairs."""
 VOTERS_MAX = 7
 OPERATOR = b"operator"
-"""The client that asks for comparisons."""
+"""The client that asks for comparisons and drains."""
 
 
 class Nemesis:
@@ -55,6 +58,7 @@ class Nemesis:
         self._simulation = simulation
         self._context = simulation.context
         self._random = self._context.random.of("faults")
+        self._service_random = self._context.random.of("service")
         self.operator = Operator(simulation, self._context.random.of("membership"))
         self._undo: list[Callable[[], object]] = []
         """Functions that end the lasting faults."""
@@ -71,7 +75,7 @@ class Nemesis:
                 self._plan(kind, rate)
 
     def stop(self) -> None:
-        """End all faults, and cause no more."""
+        """End all faults, except drains and some broken scripts, and cause no more."""
         self._stopped = True
         for undo in self._undo:
             undo()
@@ -103,6 +107,9 @@ class Nemesis:
             "slow_link": self._slow_link,
             "transfer": self._transfer_leadership,
             "verify": self._verify,
+            "check_fails": lambda: self._break({"check"}),
+            "role_script_fails": lambda: self._break({"follower"}, {"leader_changed"}, {"follower", "leader_changed"}),
+            "drain": self._drain,
             "wipe": self.operator.wipe,
             "bit_rot": self.operator.flip_bit,
             "clone": self._copies.clone,
@@ -311,12 +318,30 @@ class Nemesis:
             process.call_soon(partial(process.replica.receive, source, notice))
         return bool(receivers)
 
+    # -- the service ---------------------------------------------------------------------------------------------------
+
+    def _break(self, *choices: set[str]) -> bool:
+        """Let one of these sets of scripts fail on a host."""
+        random = self._service_random
+        broken, scripts = self._context.broken[random.choice(self._context.ids)], random.choice(choices)
+        broken |= scripts
+        return chance(random, LASTING_SHARE) or self._undo_later(lambda: broken.difference_update(scripts), 2, random)
+
+    def _drain(self) -> bool:
+        """Ask each leader to drain a node, often itself, or to end the drain of that node."""
+        context = self._context
+        leaders, drained = list(self._simulation.leaders()), drained_by(context.committed)
+        for process in leaders:
+            node = self._service_random.choice((process.id, *context.ids))
+            context.request(OPERATOR, process.id, self._codec.encode(DrainRequest(2, node, node not in drained)))
+        return bool(leaders)
+
     # -- duration ------------------------------------------------------------------------------------------------------
 
-    def _random_span_ms(self) -> float:
-        return self._context.plan.election_upper_ms * log_uniform(self._random, 0.3, 6)
+    def _random_span_ms(self, random: Random | None = None) -> float:
+        return self._context.plan.election_upper_ms * log_uniform(random or self._random, 0.3, 6)
 
-    def _undo_later(self, undo: Callable[[], object], spans: int = 1) -> bool:
+    def _undo_later(self, undo: Callable[[], object], spans: int = 1, random: Random | None = None) -> bool:
         """End a lasting fault after a random time, or `spans` times as long. Return True, as the fault has happened."""
         self._undo.append(undo)
 
@@ -327,7 +352,7 @@ class Nemesis:
             undo()
             return None
 
-        self._context.timeline.after(spans * self._random_span_ms(), end)
+        self._context.timeline.after(spans * self._random_span_ms(random), end)
         return True
 
 

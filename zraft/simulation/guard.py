@@ -3,18 +3,24 @@
 Like the real guard, it takes the orders and sends the reports of `hooks.guard.protocol`, and is independent of its
 node. It continues while the node is paused, and ends the script lease at its deadline by the host's clock. When the
 node has exited, it ends the running script and runs the cleanup script. When nothing of a script is left, it sends a
-notice to all other nodes. It may miss a deadline by as much as the configuration allows.
+notice to all other nodes. It may miss a deadline by as much as the configuration allows. The product's
+`GuardLeases` decides when a lease has ended and which cleanup is due.
 
 Scripts run for a while and end by themselves, fail, or ignore SIGTERM until they are killed.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from random import Random
-from typing import Any
+from typing import Any, cast
 
-from zraft.raft.types import NodeId, Term
+from zraft.hooks.guard.protocol import LeaseClaim, RunOrder
+from zraft.hooks.guard.runqueue import NOTIFICATION_MS
+from zraft.hooks.guard.scriptlease import CLEANERS, GuardLeases
+from zraft.hooks.programs import Mode
+from zraft.raft.types import NodeId
 from zraft.simulation.context import Context
 from zraft.simulation.plan import KILL_MARGIN_MS
+from zraft.simulation.scriptchecker import ScriptChecker
 from zraft.simulation.timeline import STALE, Action, HostClock
 from zraft.wire.codec import Codec
 from zraft.wire.scriptlease import Notice
@@ -27,14 +33,15 @@ STUBBORN_SHARE = 0.2
 """Share of scripts that ignore SIGTERM, or leave a descendant that does."""
 NOTICE_DELAYS_MS = (0.0, 20.0, 100.0, 500.0)
 """A notice is sent once after each of these delays."""
-CLEANUP_EVENTS = ("follower", "stop")
-"""Scripts for these events undo what the `leader` script has done."""
+ROUNDING_MS = 0.001
+"""A timer fires so much later, since the conversion to true time may round it down."""
 
 
 class SimulatedGuard:
     """The guard of one process; implements `replica.environment.Guard`.
 
     `predecessor` is the guard of the previous process. Its scripts must have ended before this guard starts its first.
+    `broken` has the events whose scripts fail on this host at the moment.
     """
 
     def __init__(
@@ -47,34 +54,25 @@ class SimulatedGuard:
         random: Random,
         report: Callable[[dict[str, Any]], None],
         predecessor: "SimulatedGuard | None",
+        broken: Container[str],
+        checker: ScriptChecker,
     ) -> None:
         self._node, self._clock, self._codec, self._context = node, clock, codec, context
         self._scripts = context.checker.scripts
-        self._random = random
+        self._random, self._broken, self._checker = random, broken, checker
         self._deliver_report = report
         self._predecessor = predecessor
         self._when_idle: list[Action] = []
         """Actions of the next guard, which waits for this one."""
-        self._running: dict[str, Any] | None = None
+        self._running: RunOrder | None = None
         """The order whose script runs, or has descendants left."""
         self._stubborn = False
         """Whether the running script ignores SIGTERM."""
         self._ending = ""
         """Why the running script is being ended; empty if it is not."""
-        self._waiting: dict[str, Any] | None = None
+        self._waiting: RunOrder | None = None
         """The newest order that has not started."""
-        self._lease: dict[str, Any] | None = None
-        """The current script lease, with the number of its run."""
-        self._deadline: float | None = None
-        """When the lease ends unless it is renewed, by the host's clock; None for never."""
-        self._closing = ""
-        """Why the lease is being ended; empty if it is not."""
-        self._lapsed: Term = 0
-        """The newest term whose lease was ended by this guard and not by the node."""
-        self._cleanup: dict[str, Any] | None = None
-        """The order to carry out after the `leader` script if the node sends no other."""
-        self._cleaned_up: int | None = None
-        """Number of the run after which `_cleanup` was carried out."""
+        self._leases = GuardLeases()
         self._candidates: tuple[NodeId, ...] = ()
         """Preferred next leaders if the node exits."""
         self._orphaned = self._stopping = self._killed = False
@@ -87,6 +85,8 @@ class SimulatedGuard:
 
     def tell(self, order: Mapping[str, object]) -> None:
         """Send an order to the guard."""
+        if order.get("event") == "leader":
+            self._checker.leader_ordered()
         self._after(PIPE_MS, lambda: self._take(dict(order)))
 
     def renew(self, seq: int, deadline_ms: int | None, order: Iterable[NodeId], now_ms: float) -> None:
@@ -100,16 +100,17 @@ class SimulatedGuard:
         if self._killed or self._orphaned:
             return STALE
         self._orphaned, self._waiting = True, None
-        self._end_lease("node_died")
-        self._notify_next_guard()
+        self._leases.orphan()
+        self._end_unless_cleanup("node_died")
+        self._turn()
         return None
 
     def retire(self) -> object:
         """React to a clean stop of the node: carry out the orders that are left."""
         if not (self._killed or self._orphaned):
             self._stopping = True
-            self._end_lease("stop")
-            self._notify_next_guard()
+            self._end_leader("stop")
+            self._turn()
         return None
 
     def kill(self) -> None:
@@ -135,36 +136,37 @@ class SimulatedGuard:
     def _take(self, order: dict[str, Any]) -> object:
         if self._killed or self._orphaned:
             return STALE
+        self._expire()  # First, so that no late order renews an expired lease.
         match order["kind"]:
             case "renew":
-                self._renew(order)
+                self._candidates = tuple(order["order"])
+                self._leases.renew(order["seq"], order["deadline_ms"])
+                self._watch_deadline()
             case "end":
-                self._skip("end")
-                self._end_lease("end")
+                self._end_leader("end")
             case "run":
-                self._take_run(order)
-        return None
+                self._take_run(cast("RunOrder", order))
+        return self._turn()
 
-    def _take_run(self, order: dict[str, Any]) -> None:
-        if order["follows"] is not None and order["follows"] == self._cleaned_up:
+    def _take_run(self, order: RunOrder) -> None:
+        leases, running = self._leases, self._running
+        if leases.has_cleaned_up(order["follows"]):
             self._report({"kind": "skipped", "seq": order["seq"], "reason": "done"})
             return
-        if order["office"] and order["office"]["term"] <= self._lapsed:
+        if leases.is_closed(order):
             self._report({"kind": "skipped", "seq": order["seq"], "reason": "deadline"})
             return
         self._skip("newer")
+        if order["event"] in ("leader", *CLEANERS):
+            self._end_leader("replaced")
+            if running is not None and running["event"] not in ("leader", *CLEANERS):
+                self._after(NOTIFICATION_MS if order["follows"] is None else 0, lambda: self._end(running, "replaced"))
+        if order["event"] == "leader":
+            leases.begin(order)
+            self._watch_deadline()
+        leases.cancel_afterwards(order["follows"])
         self._waiting = order
-        same_lease = order["office"] and self._lease and order["office"]["term"] == self._lease["term"]
-        if not same_lease:
-            self._end_lease("replaced")
-        self._start()
-
-    def _renew(self, order: dict[str, Any]) -> None:
-        if self._lease is None or self._closing or order["seq"] != self._lease["seq"]:
-            return
-        self._candidates = tuple(order["order"])
-        self._deadline = order["deadline_ms"]
-        self._watch_deadline()
+        self._expire()
 
     def _skip(self, reason: str) -> None:
         """Drop the order that waits."""
@@ -174,60 +176,48 @@ class SimulatedGuard:
 
     # -- the script lease ----------------------------------------------------------------------------------------------
 
-    def _begin_lease(self, order: dict[str, Any]) -> None:
-        self._lease = {**order["office"], "seq": order["seq"]}
-        self._closing = ""
-        self._cleanup, self._deadline = order["afterwards"], order["deadline_ms"]
-        self._watch_deadline()
-
     def _watch_deadline(self) -> None:
         """Plan the end of the lease at its deadline, or slightly later with the fault `guard_late`."""
-        deadline, lease = self._deadline, self._lease
+        deadline = self._leases.due_ms()
         if deadline is None:
             return
         late_ms = KILL_MARGIN_MS * self._random.random() if self._fault_happens("guard_late") else 0.0
+        self._at(deadline + late_ms, lambda: self._turn() if self._leases.due_ms() == deadline else STALE)
 
-        def expire() -> object:
-            if self._killed or self._lease is not lease or self._deadline != deadline:
-                return STALE
-            self._end_lease("deadline")
-            return None
+    def _expire(self) -> None:
+        if self._leases.expired(self._clock.now_ms()) is not None:
+            self._leases.close("quorum_lost")
+            self._end_leader("deadline")
+            self._end_unless_cleanup("deadline")
 
-        self._after(deadline + late_ms - self._clock.now_ms(), expire)
+    def _end_leader(self, why: str) -> None:
+        """Close the script lease, and end or drop its script."""
+        self._leases.close()
+        if self._waiting is not None and self._waiting["event"] == "leader":
+            self._skip(why)
+        if self._running is not None and self._running["event"] == "leader":
+            self._end(self._running, why)
 
-    def _end_lease(self, why: str) -> None:
-        """End the script lease, and the script that runs under it."""
-        if self._lease is not None and not self._closing:
-            self._closing = why
-            if why in ("deadline", "node_died"):
-                self._lapsed = self._lease["term"]
-        if self._running is not None and self._running["event"] not in CLEANUP_EVENTS:
-            self._end_script(why)
-        self._settle()
+    def _turn(self) -> object:
+        """Continue after any event: release the leases that have ended, and start the next script."""
+        if self._killed:
+            return STALE
+        self._expire()
+        self._leases.give_up_retries(self._clock.now_ms())
+        if self._has_lock():
+            leader_runs = self._running is not None and self._running["event"] == "leader"
+            for lease in self._leases.over(leader_runs):
+                assert lease.claim is not None, "only runs under a lease are returned"
+                self._release(lease.claim)
+            if self._running is None and (order := self._take_next()) is not None:
+                self._run(order)
+        self._notify_next_guard()
+        return None
 
-    def _settle(self) -> None:
-        """Continue when no script runs: release an ended lease, clean up, and start the order that waits."""
-        if self._killed or self._running is not None:
-            return
-        lease = self._lease
-        if lease is not None and self._closing:
-            cleanup, self._cleanup = self._cleanup, None
-            remove_node = self._orphaned or self._closing in ("deadline", "node_died")
-            own_cleanup = cleanup if remove_node and self._waiting is None else None
-            if not (lease["lasting"] and (own_cleanup or self._cleanup_waits())):
-                self._release(lease)  # Otherwise it is released after the cleanup.
-            if own_cleanup:
-                self._cleaned_up = lease["seq"]
-                self._run(own_cleanup)
-        self._start()
-
-    def _cleanup_waits(self) -> bool:
-        return self._waiting is not None and self._waiting["event"] in CLEANUP_EVENTS
-
-    def _release(self, lease: dict[str, Any]) -> None:
+    def _release(self, lease: LeaseClaim) -> None:
         """Report that the lease has ended, and send the notice that proves it."""
-        self._lease = None
-        secret = bytes.fromhex(lease["died" if self._orphaned else "released"])
+        self._checker.released(lease["term"], self._clock.now_ms())
+        secret = bytes.fromhex(lease["died"] if self._orphaned else lease["released"])
         notice = Notice(lease["term"], secret, self._candidates if self._orphaned else ())
         self._scripts.notices.append(notice)
         for delay in NOTICE_DELAYS_MS:
@@ -245,26 +235,27 @@ class SimulatedGuard:
 
     # -- scripts -------------------------------------------------------------------------------------------------------
 
-    def _start(self) -> None:
-        """Start the order that waits, unless a script runs, also one of the previous guard."""
-        if self._waiting is None or self._running is not None or self._killed:
-            return
-        before = self._predecessor
-        if before is not None and before.is_busy:
-            before._when_idle.append(self._start)
-            return
-        self._predecessor = None
-        order, self._waiting = self._waiting, None
-        if order["office"]:
-            if order["deadline_ms"] is not None and order["deadline_ms"] <= self._clock.now_ms():
-                self._report({"kind": "skipped", "seq": order["seq"], "reason": "deadline"})
-                self._begin_lease(order)
-                self._end_lease("deadline")
-                return
-            self._begin_lease(order)
-        self._run(order)
+    def _has_lock(self) -> bool:
+        """Return whether all earlier guards have finished. If not, continue when the busy one has."""
+        while (before := self._predecessor) is not None:
+            if before.is_busy:
+                before._when_idle.append(lambda: self._after(0, self._turn))
+                return False
+            self._predecessor = before._predecessor
+        return True
 
-    def _run(self, order: dict[str, Any]) -> None:
+    def _take_next(self) -> RunOrder | None:
+        """Return the run to start: a cleanup that is due, the order that waits, or a retry without the node."""
+        if self._leases.cleanup_is_due:
+            return self._leases.take_afterwards()
+        order, self._waiting, failed = self._waiting, None, self._leases.failed_cleanup
+        if order is None and failed is not None and (self._orphaned or self._stopping):
+            return failed.order if self._clock.now_ms() >= failed.retry_at else None
+        return order
+
+    def _run(self, order: RunOrder) -> None:
+        self._leases.started(order)
+        self._checker.started(order)
         self._running, self._ending = order, ""
         self._stubborn = self._random.random() < STUBBORN_SHARE
         if order["event"] == "leader":
@@ -272,44 +263,55 @@ class SimulatedGuard:
             self._scripts.started(self, self._node, int(order["env"]["ZRAFT_FENCING_TOKEN"]), lasting=lasting)
         self._report({"kind": "started", "seq": order["seq"], "pid": 1})
         runs_ms = self._random.expovariate(1 / RUN_MS) * (20 if order["event"] == "leader" else 1)
-        if order["timeout_ms"] and order["timeout_ms"] < runs_ms:
-            self._after(order["timeout_ms"], lambda: self._time_out(order))
+        limit_ms = order["timeout_ms"] or runs_ms
+        if limit_ms < runs_ms and self._fails(order):
+            self._after(limit_ms, lambda: self._end(order, "timeout"))
         else:
-            self._after(runs_ms, lambda: self._ended(order, "exit"))
+            self._after(min(runs_ms, limit_ms), lambda: self._exit(order))
 
-    def _time_out(self, order: dict[str, Any]) -> object:
-        if self._running is not order or self._killed:
+    def _fails(self, order: RunOrder) -> bool:
+        return order["event"] in self._broken or self._fault_happens("hook_fails")
+
+    def _exit(self, order: RunOrder) -> object:
+        """Let a script exit by itself. For a service that is a failure, so it ends with the other faults."""
+        is_service = order["event"] == "leader" and self._context.plan.leader_mode == Mode.SERVICE
+        if self._running is not order or self._ending or (is_service and self._context.healed):
             return STALE
-        self._end_script("timeout")
-        return None
+        return self._ended(order, "exit", int(self._fails(order)))
 
-    def _end_script(self, why: str) -> None:
-        """Send SIGTERM to the running script, and SIGKILL after the grace period."""
-        order = self._running
-        if order is None or self._ending:
-            return
+    def _end_unless_cleanup(self, why: str) -> None:
+        if self._running is not None and self._running["event"] not in CLEANERS:
+            self._end(self._running, why)
+
+    def _end(self, order: RunOrder, why: str) -> object:
+        """Send SIGTERM to a script if it still runs, and SIGKILL after the grace period."""
+        if self._running is not order or self._ending:
+            return STALE
         self._ending = why
         delay = order["grace_ms"] if self._stubborn else self._random.uniform(0, order["grace_ms"])
-        self._after(delay, lambda: self._ended(order, why))
-
-    def _ended(self, order: dict[str, Any], why: str) -> object:
-        if self._running is not order or self._killed or (why == "exit" and self._ending):
-            return STALE
-        self._running = None
-        self._scripts.ended(self, order["event"])
-        failed = why == "exit" and self._fault_happens("hook_fails")
-        result = {"exit_code": int(failed), "signal": None} if why == "exit" else {"exit_code": None, "signal": 15}
-        self._report({"kind": "ended", "seq": order["seq"], **result, "duration_ms": 1, "reason": why, "late_ms": 0})
-        if order["event"] in CLEANUP_EVENTS and self._lease is not None and self._closing:
-            self._release(self._lease)
-        self._settle()
-        self._notify_next_guard()
+        self._after(delay, lambda: self._ended(order, why, None))
         return None
+
+    def _ended(self, order: RunOrder, why: str, exit_code: int | None) -> object:
+        if self._running is not order:
+            return STALE
+        self._running, now_ms, by_itself = None, self._clock.now_ms(), why == "exit"
+        self._scripts.ended(self, order["event"])
+        self._checker.ended(order["event"], exit_code, now_ms)
+        result = {"exit_code": exit_code, "signal": None if by_itself else 15}
+        self._report({"kind": "ended", "seq": order["seq"], **result, "duration_ms": 1, "reason": why, "late_ms": 0})
+        if by_itself and order["office"] is not None and order["office"]["lasting"] is None:
+            self._leases.exited(order["seq"])
+        self._leases.finished(order, exit_code, now_ms, by_itself=by_itself)
+        if (failed := self._leases.failed_cleanup) is not None:
+            self._at(failed.retry_at, self._turn)
+            self._at(failed.until_ms, self._turn)
+        return self._turn()
 
     @property
     def is_busy(self) -> bool:
         """Whether a script runs, or may still start."""
-        at_work = self._running is not None or self._waiting is not None
+        at_work = bool(self._running or self._waiting or self._leases.failed_cleanup)
         return not self._killed and (at_work or not (self._orphaned or self._stopping))
 
     def _notify_next_guard(self) -> None:
@@ -337,6 +339,13 @@ class SimulatedGuard:
             return None
 
         self._after(PIPE_MS, arrive)
+
+    def _at(self, time_ms: float, action: Action) -> None:
+        """Carry out `action` once the host's clock shows `time_ms`, also if the clock slows down until then."""
+        self._after(
+            time_ms - self._clock.now_ms() + ROUNDING_MS,
+            lambda: action() if self._clock.now_ms() >= time_ms else self._at(time_ms, action),
+        )
 
     def _after(self, delay_ms: float, action: Action) -> None:
         """Carry out `action` after a delay by the host's clock, or when the host resumes."""

@@ -1,25 +1,30 @@
-"""The liveness phase: all faults have ended, and the cluster must make progress in time (L1 to L4).
+"""The liveness phase: all faults have ended, and the cluster must make progress in time (L1 to L4, L7).
 
 1. In half of the runs only a majority recovers at first. The other nodes are down, or connected in one direction only,
    or connected to one node of the majority. They must not prevent progress (L2).
 2. All nodes recover. There must be a leader, every request must end, and all members must become equal (L1, L4).
 3. In some runs the leader's disk stalls. Another node must take over (L3).
+4. The leader script must run on a fit node, in some runs also after a minority is cut off (L7).
 """
 
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Protocol
 
+from zraft.hooks.guard.scriptlease import RETRY_DOUBLINGS_MAX, retry_delay_ms
 from zraft.hooks.programs import Mode
+from zraft.hooks.scheduler import RETRY_DELAY_UPPER_MS
 from zraft.raft.leader import Leader
 from zraft.raft.state import RELUCTANCE_TIMEOUTS
-from zraft.raft.types import EntryKind, Membership, NodeId
+from zraft.raft.types import EntryKind, Membership, NodeId, decode_membership
 from zraft.simulation.cluster import Simulation
 from zraft.simulation.faults import Nemesis
 from zraft.simulation.invariants import state_of
 from zraft.simulation.network import Pair, between
 from zraft.simulation.node import Process
-from zraft.simulation.timeline import STALE
+from zraft.simulation.plan import SERVICE_FAULTS
+from zraft.simulation.scriptchecker import drained_by
+from zraft.simulation.timeline import STALE, chance
 from zraft.simulation.violation import Violation
 
 # All in election timeouts.
@@ -34,6 +39,8 @@ SETTLE_TIMEOUTS = 60
 """Pending requests must end, and nodes that lag behind must catch up, within this time."""
 STALL_TIMEOUTS = 3
 """A leader whose disk has stalled must be replaced within this time after the stall was detected."""
+STEADY_TIMEOUTS = 2
+"""The leader script must stay on a fit node for this time."""
 
 
 class Requests(Protocol):
@@ -58,7 +65,10 @@ class Liveness:
         self._random = self._context.random.of("liveness")
         plan = self._context.plan
         slowest = plan.election_upper_ms / (1 - plan.clock_drift)
-        self._timeout_ms = slowest * (1 + RELUCTANCE_TIMEOUTS * (0 in plan.priorities or "hook_fails" in plan.faults))
+        self._scripts_fail = "hook_fails" in plan.faults or plan.leader_mode == Mode.SERVICE
+        has_reluctant = 0 in plan.priorities or "hook_fails" in plan.faults or "drain" in plan.faults
+        self._has_unfit = not plan.faults.keys().isdisjoint(SERVICE_FAULTS)
+        self._timeout_ms = slowest * (1 + (RELUCTANCE_TIMEOUTS if has_reluctant else self._has_unfit))
         """The longest election timeout, in true time."""
 
     def run(self) -> None:
@@ -74,6 +84,9 @@ class Liveness:
         self._check_all()
         if self._random.random() < 0.3:  # noqa: PLR2004 - some of the runs
             self._check_stalled_leader()
+        self.check_service(self._context.ids)
+        if chance(self._random, 0.3):
+            self._check_service_of_majority()
 
     # -- 1. a majority -------------------------------------------------------------------------------------------------
 
@@ -127,9 +140,12 @@ class Liveness:
         changes = len(context.checker.leaders) - terms
         # More changes are allowed with different priorities: a leader transfers leadership to a preferred node that it
         # reaches, even if no other node does. It waits longer each time, but the first attempts are frequent. They are
-        # also allowed where leader scripts fail, or end by themselves as services.
-        scripts_fail = "hook_fails" in context.plan.faults or context.plan.leader_mode == Mode.SERVICE
-        if changes > CHANGES_MAX and len({*context.plan.priorities}) == 1 and not scripts_fail:
+        # also allowed where scripts or checks fail, or services end by themselves.
+        if (
+            changes > CHANGES_MAX
+            and len({*context.plan.priorities}) == 1
+            and not (self._scripts_fail or self._has_unfit)
+        ):
             raise Violation("L2", f"{', '.join(majority)} are connected, and changed their leader {changes} times")
         restore_links()
 
@@ -161,8 +177,7 @@ class Liveness:
 
     def _can_lead(self, nodes: list[NodeId]) -> bool:
         """Return whether any of the nodes may lead: one with priority 0 may not."""
-        priorities = self._context.plan.priorities
-        return any(priorities[self._context.ids.index(id)] for id in nodes)
+        return any(map(self._context.priority_of, nodes))
 
     # -- 2. all nodes --------------------------------------------------------------------------------------------------
 
@@ -258,6 +273,42 @@ class Liveness:
         if not self._simulation.run_until(lambda: self._is_writable(others), within):
             raise Violation("L3", f"{leader.id} still leads {within:.0f} ms after its disk has stalled")
         end_stall()
+
+    # -- 4. the leader script ------------------------------------------------------------------------------------------
+
+    def check_service(self, connected: Sequence[NodeId]) -> None:
+        """Check that the leader script comes to stay on a fit node, if the `connected` nodes have one."""
+        context, plan = self._context, self._context.plan
+        backoff_ms = retry_delay_ms(RETRY_DOUBLINGS_MAX + 1) + RETRY_DELAY_UPPER_MS * self._scripts_fail
+        within = SETTLE_TIMEOUTS * self._timeout_ms + backoff_ms / (1 - plan.clock_drift)
+        until = context.now + within
+        terms: list[int] = []
+        while fit := self._fit_voters(connected):
+            terms.append(max(process.scripts.serving_term for process in fit))
+            if terms[-1] and terms.count(terms[-1]) > STEADY_TIMEOUTS:
+                context.checker.checked["L7"] += 1
+                return
+            if context.now > until:
+                serving = [process.id for process in self._simulation.running() if process.scripts.serving_term]
+                raise Violation("L7", f"after {within:.0f} ms it runs on {serving}; fit: {[each.id for each in fit]}")
+            self._simulation.run_for(plan.election_upper_ms)
+
+    def _check_service_of_majority(self) -> None:
+        if (majority := self._choose_majority()) is not None:
+            rest = [address for address in self._context.addresses if address not in majority]
+            restore_links = self._context.network.cut(between(rest, majority))
+            self.check_service(majority)
+            restore_links()
+
+    def _fit_voters(self, connected: Sequence[NodeId]) -> list[Process]:
+        """Return the connected voters that are fit by plan, log and faults; none if there is no majority."""
+        context = self._context
+        newest = next(entry for entry in reversed(context.committed) if entry.kind == EntryKind.MEMBERSHIP)
+        if len(connected) < len(context.ids) and not self._are_majority([*connected]):
+            return []
+        able = {*decode_membership(newest.data).voters} & {*connected} - drained_by(context.committed)
+        able = {id for id in able if context.priority_of(id) and not context.broken[id]}
+        return [process for process in self._simulation.running() if process.id in able]
 
 
 def _propose(process: Process) -> None:

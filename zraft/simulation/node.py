@@ -32,11 +32,13 @@ from zraft.simulation.disk import Disk, Ended
 from zraft.simulation.diskthread import DiskThread
 from zraft.simulation.durable import Durable, Image
 from zraft.simulation.guard import SimulatedGuard
+from zraft.simulation.healthcheck import SimulatedCheck
 from zraft.simulation.invariants import Notes
 from zraft.simulation.machines import USER_MACHINE
 from zraft.simulation.network import Name
 from zraft.simulation.observer import CLUSTER, UNSEEN
-from zraft.simulation.plan import hook_settings
+from zraft.simulation.plan import check_settings, hook_settings
+from zraft.simulation.scriptchecker import ScriptChecker
 from zraft.simulation.timeline import STALE, HostClock, chance, log_uniform
 from zraft.simulation.violation import Violation
 from zraft.storage import generationfile
@@ -150,7 +152,7 @@ class SimulatedNode:
             else:
                 raise Violation("I17", f"{self.id} cannot start: {error}") from error
             return None
-        self.process, self.damaged_file = process, ""
+        self.process, self.guard, self.damaged_file = process, process.guard, ""
         self.context.checker.running[self.address] = process
         self.context.network.absent.discard(self.address)
         process.replica.turn()
@@ -351,15 +353,10 @@ class Process:
         self._stop_by: float | None = None
         """Deadline of a clean stop: the process ends then, even if no other node leads yet."""
         self.disk_thread = self._open_disk_thread()
-        self.guard = node.guard = SimulatedGuard(
-            node.id,
-            self.clock,
-            self.codec,
-            context,
-            random=context.random.of(f"scripts/{node.address}"),
-            report=self._receive_report,
-            predecessor=node.guard,
-        )
+        self.scripts = ScriptChecker(context, node.id, lambda: self.machines.index)
+        self.guard = self._start_guard()
+        self._check = self._create_check() if context.plan.has_check else None
+        self._scheduler = HookScheduler(hook_settings(node.id, context.plan))
         self._pauses = context.random.of(f"pauses/{node.address}")
         self._has_paused = False
         """Whether a budget was spent in this turn."""
@@ -383,6 +380,23 @@ class Process:
             random=context.random.of(f"disk/{self.address}"),
             ring=self.wake,
         )
+
+    def _start_guard(self) -> SimulatedGuard:
+        return SimulatedGuard(
+            self.id,
+            self.clock,
+            self.codec,
+            self.context,
+            random=self.context.random.of(f"scripts/{self.address}"),
+            report=self._receive_report,
+            predecessor=self.node.guard,
+            broken=self.context.broken[self.id],
+            checker=self.scripts,
+        )
+
+    def _create_check(self) -> SimulatedCheck:
+        settings, random = check_settings(self.id, self.context.plan), self.context.random.of(f"check/{self.address}")
+        return SimulatedCheck(settings, random, self.context.broken[self.id], self.scripts.check_passed)
 
     def _configured_addresses(self) -> Addresses:
         is_joined, own = self.context.plan.has_joined_hosts, {self.id: endpoints_at(self.address)}
@@ -409,7 +423,7 @@ class Process:
             apply_bytes_max=plan.apply_bytes_max,
             inflight_max=plan.inflight_max,
             uncommitted_bytes_max=plan.uncommitted_bytes_max,
-            priority=plan.priorities[context.ids.index(id)],
+            priority=context.priority_of(id),
             disk_stall_ms=plan.disk_stall_ms,
             wall_ms_at_zero=self.clock.wall_offset_ms,
             endpoints=endpoints_at(self.address),
@@ -433,7 +447,7 @@ class Process:
             ),
             machines=self.machines,
             describers=DESCRIBERS,
-            scheduler=HookScheduler(hook_settings(id, plan)),
+            scheduler=self._scheduler,
             publisher=self._create_publisher(),
             host=self,
             snapshot_bytes=plan.snapshot_bytes,
@@ -494,8 +508,8 @@ class Process:
         """Return None: the nodes are listed, so there is no DNS lookup."""
 
     def check_result(self) -> CheckResult:
-        """Return no reason against leadership: every simulated node is fit to lead."""
-        return CheckResult()
+        """Return what the health check has found so far."""
+        return CheckResult() if self._check is None else self._check.result
 
     def health(self) -> dict[str, Any]:
         """Return the fields of `Status` that concern the process."""
@@ -562,6 +576,8 @@ class Process:
                 self._check_commit()
             while self._reports:
                 replica.guard_reported(self._reports.popleft())
+            if self._check is not None and self._check.turn(self.clock.now_ms(), self._scheduler.check_context):
+                replica.lease_holder.fitness_changed()
             replica.turn()
         except StorageError as error:
             self.node.disk_failed(error)
@@ -582,7 +598,7 @@ class Process:
         if self.replica.busy or self._from_peers or self._from_clients:
             self.wake()
             return
-        due = self.replica.deadline
+        due = min(self.replica.deadline, NEVER if self._check is None else self._check.deadline)
         if due < NEVER:
             self.wake(max(self.clock.true_time(due), self.context.timeline.now + SLEEP_MIN_MS))
         if self._stop_by is not None:

@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 
 from zraft.errors import ConfigError
+from zraft.hooks.healthcheck import CheckSettings
 from zraft.hooks.programs import HookSettings, Mode, Program
 from zraft.raft.types import NodeId
 from zraft.simulation.timeline import SeededRandom, chance, log_uniform
@@ -100,6 +101,12 @@ COPY_FAULTS: Final = {
     "clone": "a clone of a node runs at another address; now and then one of the two is away, and the member moves",
     "rolled_back": "the disk of a follower is rolled back; its leader lasts until it has told the follower",
 }
+SERVICE_FAULTS: Final = {
+    "check_fails": "the nodes have a health check, and it fails on one host",
+    "role_script_fails": "the nodes have a leader_changed script; it, the follower script or both fail on one host",
+    "drain": "a member is drained, or its drain ends",
+}
+"""Some of these outlast the other faults, so that the leader script must avoid such a node."""
 FAULTS: Final = (
     MESSAGE_FAULTS
     | LINK_FAULTS
@@ -110,6 +117,7 @@ FAULTS: Final = (
     | NOTICE_FAULTS
     | ADDRESS_FAULTS
     | COPY_FAULTS
+    | SERVICE_FAULTS
 )
 CAPACITY_FAULTS: Final = {
     "drop_newest": "a link holds a few messages and refuses more, like a socket at its high-water mark",
@@ -123,7 +131,7 @@ CLIENT_FAULTS: Final = {
 }
 """Rates are probabilities per request."""
 HOOK_FAULTS: Final = {
-    "hook_fails": "a leader script ends with an exit code other than 0",
+    "hook_fails": "a script ends with an exit code other than 0, or exceeds its time limit",
     "guard_late": "the guard misses a deadline, by as much as the configuration allows",
 }
 """Rates are probabilities per script run, and per deadline."""
@@ -135,6 +143,8 @@ DISASTER_FAULTS: Final = {
 KINDS: Final = FAULTS | CAPACITY_FAULTS | CLIENT_FAULTS | HOOK_FAULTS | DISASTER_FAULTS
 """Every kind of fault, with its description."""
 POWER_FAULTS: Final = ("lose_all", "keep_prefix", "keep_sectors", "torn", "zeros", "names_kept", "keep_all")
+GRACE_MS, LONG_GRACE_MS = 50, 900
+"""The values of `Plan.grace_ms`. Only the long one leaves time for retries of a cleanup."""
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -187,8 +197,8 @@ class Plan(msgspec.Struct, frozen=True):
     """Mean time between two requests of a client."""
     client_timeout_ms: float
     """Time after which a client sends a request again."""
-    leader_mode: str = "any"
-    """Mode of the `leader` script; a `hooks.programs.Mode`."""
+    leader_mode: str | None = "any"
+    """Mode of the `leader` script; a `hooks.programs.Mode`, or None if the configuration gives none."""
     yield_timeouts: float = 1.0
     """The leader script is ended after so many election timeouts without a quorum."""
     machine: str = ""
@@ -202,6 +212,19 @@ class Plan(msgspec.Struct, frozen=True):
 
     Otherwise each node lists the first voters.
     """
+    grace_ms: int = GRACE_MS
+    """Time between SIGTERM and SIGKILL for a script."""
+    is_check_required: bool = False
+    check_timeouts: float = 1.0
+    """The interval and the time limit of the health check, in election timeouts."""
+    check_rise: int = 1
+    check_fall: int = 1
+    check_start_period_ms: int = 0
+
+    @property
+    def has_check(self) -> bool:
+        """Whether the nodes have a health check."""
+        return "check_fails" in self.faults
 
 
 def draw(seed: int, *, nodes: int | None = None, faults: Iterable[str] | None = None, machine: str = "") -> Plan:
@@ -217,7 +240,7 @@ def draw(seed: int, *, nodes: int | None = None, faults: Iterable[str] | None = 
     """
     allowed = _allowed(faults)
     seeded = SeededRandom(seed)
-    random = seeded.of("plan")
+    random, service = seeded.of("plan"), seeded.of("plan/service")
     lower = log_uniform(random, 100, 1_000)
     upper = lower * log_uniform(random, 1.1, 6)
     drawn = random.choice((1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 7))
@@ -254,12 +277,18 @@ def draw(seed: int, *, nodes: int | None = None, faults: Iterable[str] | None = 
         keys=random.choice((1, 2, 3, 5, 10, 20)),
         client_think_ms=clients * upper * log_uniform(random, 0.03, 1),
         client_timeout_ms=upper * random.uniform(0.5, 4),
-        leader_mode=random.choice(("any", "oneshot", "service")),
+        leader_mode=random.choice((service.choice(("any", None, None)), "oneshot", "service")),
         yield_timeouts=random.choice((0.5, 1, 1, 3)),
         machine=machine,
         pause_share=random.choice((0.0, 0.01, 0.05, 0.2)),
         pause_ms=log_uniform(random, 0.1, lower / 30),
         has_joined_hosts=chance(random, 0.5),
+        grace_ms=LONG_GRACE_MS if chance(service, 0.25) else GRACE_MS,
+        is_check_required=chance(service, 0.5),
+        check_timeouts=log_uniform(service, 0.3, 2),
+        check_rise=service.choice((1, 2)),
+        check_fall=service.choice((1, 2, 3)),
+        check_start_period_ms=int(upper * service.choice((0, 0, 3))),
     )
 
 
@@ -296,6 +325,8 @@ def _faults(seeded: SeededRandom, allowed: list[str], upper_ms: float) -> dict[s
             rate = log_uniform(random, 0.01, 0.5)
         elif kind in CLIENT_FAULTS:
             rate = log_uniform(random, 0.002, 0.3 if kind in ("client_gives_up", "client_disconnected") else 0.05)
+        elif kind in SERVICE_FAULTS:
+            rate = upper_ms * log_uniform(random, 2, 20)
         else:
             # These are often impossible when their time comes, so they are tried more often.
             often = 3 if kind in (*COMMAND_FAULTS, *COPY_FAULTS, "wipe", "bit_rot") else 1
@@ -346,22 +377,39 @@ class Recipe(msgspec.Struct, frozen=True):
         return shlex.join(words)
 
 
-GRACE_MS = 50
-"""Time between SIGTERM and SIGKILL for a script."""
 KILL_MARGIN_MS = 20
 """The guard may be late by so much."""
 CLEANUP_MS = 500
-"""Timeout of the `follower` script, which cleans up after the `leader` script."""
+"""Timeout of the `follower` script, which cleans up after the `leader` script, and of `leader_changed`."""
+
+
+def check_settings(node: NodeId, plan: Plan) -> CheckSettings:
+    """Return the settings of a node's health check."""
+    interval_ms = int(plan.election_upper_ms * plan.check_timeouts)
+    return CheckSettings(
+        argv=("/check",),
+        node=node,
+        cluster="simulated",
+        base_env={},
+        cwd="/",
+        interval_ms=interval_ms,
+        timeout_ms=interval_ms,
+        rise=plan.check_rise,
+        fall=plan.check_fall,
+        is_required=plan.is_check_required,
+        start_period_ms=plan.check_start_period_ms,
+    )
 
 
 def hook_settings(node: NodeId, plan: Plan) -> HookSettings:
     """Return the script settings of a node. Its bound on clock drift is that of the plan."""
-    leader = Program(("/leader",), mode=Mode(plan.leader_mode))
+    leader = Program(("/leader",), mode=Mode(plan.leader_mode or Mode.ANY), is_mode_given=plan.leader_mode is not None)
+    others = ("follower", "leader_changed") if "role_script_fails" in plan.faults else ("follower",)
     return HookSettings(
         node=node,
         cluster="simulated",
-        programs={"leader": leader, "follower": Program(("/follower",), timeout_ms=CLEANUP_MS)},
-        grace_ms=GRACE_MS,
+        programs={"leader": leader} | {event: Program((f"/{event}",), timeout_ms=CLEANUP_MS) for event in others},
+        grace_ms=plan.grace_ms,
         base_env={},
         config_path="",
         endpoints={},

@@ -1,0 +1,80 @@
+"""Checks the scripts of one process (I32 to I34).
+
+It knows the plan, the committed log and how scripts have ended. It uses neither `raft.fitness` nor `GuardLeases`, so
+that it does not share their mistakes. `invariants.LeaderScripts` compares the scripts of different processes.
+"""
+
+from collections.abc import Callable, Iterable
+from math import inf
+
+from zraft.hooks.guard.protocol import RunOrder
+from zraft.raft.types import Entry, EntryKind, Index, NodeId, Term, decode_membership
+from zraft.simulation.context import Context
+from zraft.simulation.violation import Violation
+from zraft.wire.scriptlease import Drain, read_entry
+
+
+class ScriptChecker:
+    """Follows the scripts of one process. `applied` returns its applied index. Times are by the host's clock."""
+
+    def __init__(self, context: Context, node: NodeId, applied: Callable[[], Index]) -> None:
+        self._context, self._node, self._applied = context, node, applied
+        self.serving_term: Term = 0
+        """The term of the `leader` script that runs, or has succeeded and is not undone; 0 if there is none."""
+        self._has_passed = False
+        self._release_from = -inf
+        """When a lease may be released; infinite while it must wait for a cleanup."""
+
+    def check_passed(self) -> None:
+        """Record that a run of the health check has passed."""
+        self._has_passed = True
+
+    def leader_ordered(self) -> None:
+        """Check that the node may start the `leader` script. A drain counts once the node has applied it."""
+        context, node = self._context, self._node
+        context.checker.checked["I32"] += 1
+        if not context.priority_of(node):
+            raise Violation("I32", f"{node} has priority 0")
+        if node in drained_by(context.committed[: self._applied()]):
+            raise Violation("I32", f"{node} is drained at index {self._applied()}")
+        if context.plan.has_check and context.plan.is_check_required and not self._has_passed:
+            raise Violation("I32", f"the check of {node} has not passed since its start")
+
+    def started(self, order: RunOrder) -> None:
+        """Check which leader a script is told."""
+        if leader := order["env"].get("ZRAFT_LEADER"):
+            self._context.checker.checked["I33"] += 1
+            if not self._context.priority_of(leader):
+                raise Violation("I33", f"the {order['event']} script of {self._node} names {leader}")
+        if order["event"] == "leader":
+            self.serving_term = int(order["env"]["ZRAFT_TERM"])
+        elif order["event"] == "follower":
+            self.serving_term = 0
+
+    def ended(self, event: str, exit_code: int | None, now_ms: float) -> None:
+        """Record the end of a script; `exit_code` is None if it was killed."""
+        plan = self._context.plan
+        if event == "leader":
+            if exit_code != 0 or plan.leader_mode == "service":
+                self.serving_term = 0
+            if plan.leader_mode == "oneshot" or (plan.leader_mode is None and exit_code is not None):
+                self._release_from = inf
+        elif event == "follower" and exit_code is not None:
+            self._release_from = min(self._release_from, now_ms + plan.grace_ms) if exit_code else -inf
+
+    def released(self, term: Term, now_ms: float) -> None:
+        """Check that the guard may let the next leader start before the lease has expired."""
+        self._context.checker.checked["I34"] += 1
+        if now_ms < self._release_from:
+            raise Violation("I34", f"{self._node} releases the lease of term {term}")
+
+
+def drained_by(entries: Iterable[Entry]) -> set[NodeId]:
+    """Return the members that are drained after these entries, which begin at index 1."""
+    drained: set[NodeId] = set()
+    for entry in entries:
+        if entry.kind == EntryKind.MEMBERSHIP:
+            drained &= {*decode_membership(entry.data).members}
+        elif entry.kind == EntryKind.SCRIPT_LEASE and isinstance(change := read_entry(entry.data), Drain):
+            drained = drained | {change.node} if change.is_drained else drained - {change.node}
+    return drained
