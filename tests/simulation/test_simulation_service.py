@@ -1,0 +1,117 @@
+"""The leader script goes to fit nodes, and each checker of that finds a fault that is made on purpose."""
+
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+import pytest
+
+from tests.simulation.established_cluster import established
+from zraft.hooks.guard.scriptlease import GuardLeases
+from zraft.raft.types import EntryKind
+from zraft.simulation.cluster import Simulation
+from zraft.simulation.faults import Nemesis
+from zraft.simulation.liveness import Liveness
+from zraft.simulation.node import Process
+from zraft.simulation.plan import LONG_GRACE_MS, SERVICE_FAULTS
+from zraft.simulation.violation import Violation
+from zraft.wire.scriptlease import Drain, entry_data
+
+WITH_SERVICE = dict.fromkeys(SERVICE_FAULTS, 1e12)
+"""Nodes get a check and a `leader_changed` script."""
+
+
+def serving(**changes: Any) -> tuple[Simulation, Process, Process]:
+    """Return a cluster of three, the process that has the leader script, and a standby."""
+    cluster, _, _ = established(3, **({"faults": WITH_SERVICE, "leader_mode": "oneshot"} | changes))
+    assert cluster.run_until(lambda: holders(cluster), 10_000)
+    *_, standby, holder = sorted(cluster.running(), key=lambda each: each.scripts.serving_term)
+    return cluster, holder, standby
+
+
+def holders(cluster: Simulation) -> list[str]:
+    return [each.id for each in cluster.running() if each.scripts.serving_term]
+
+
+def transfer(cluster: Simulation, holder: Process, standby: Process) -> None:
+    holder.call_soon(lambda: holder.raft.transfer(standby.id, holder.clock.now_ms()))
+    assert cluster.run_until(lambda: holders(cluster) == [standby.id], 10_000)
+
+
+def drain(holder: Process, node: str) -> None:
+    data = entry_data(Drain(node, True))
+    holder.call_soon(lambda: holder.raft.propose(EntryKind.SCRIPT_LEASE, data, holder.clock.now_ms()))
+
+
+def check_service(cluster: Simulation) -> None:
+    Liveness(cluster, Nemesis(cluster), None).check_service(cluster.context.ids)
+
+
+def change_plan(cluster: Simulation, **changes: object) -> None:
+    """Change the plan for the checkers only, so that the running nodes disobey it."""
+    cluster.context.plan = msgspec.structs.replace(cluster.context.plan, **changes)
+
+
+@pytest.mark.parametrize("is_required", [False, True])
+def test_script_moves_to_the_only_fit_node(is_required: bool) -> None:
+    cluster, holder, standby = serving(is_check_required=is_required)
+    drain(holder, standby.id)
+    cluster.context.broken[holder.id].add("check")
+    check_service(cluster)
+    assert {*holders(cluster)} == {*cluster.nodes} - {holder.id, standby.id}
+
+
+def test_script_that_stays_on_unfit_node_is_found() -> None:
+    cluster, holder, _ = serving(faults={})  # No node runs the check.
+    cluster.context.broken[holder.id].add("check")
+    with pytest.raises(Violation, match=f"L7 .* runs on ..{holder.id}"):
+        check_service(cluster)
+
+
+def test_start_with_priority_0_is_found() -> None:
+    cluster, holder, standby = serving(faults={})
+    change_plan(cluster, priorities=(0, 0, 0))
+    with pytest.raises(Violation, match="I32 .* has priority 0"):
+        transfer(cluster, holder, standby)
+
+
+def test_script_that_names_leader_of_priority_0_is_found() -> None:
+    cluster, _, standby = serving()
+    standby.node.kill()
+    assert cluster.run_until(lambda: standby.node.process, 10_000)
+    change_plan(cluster, priorities=(0, 0, 0))
+    with pytest.raises(Violation, match="I33 .* leader_changed script"):
+        cluster.run_for(5_000)
+
+
+def test_start_on_drained_node_is_found() -> None:
+    cluster, holder, standby = serving()
+    drain(holder, standby.id)
+    cluster.run_for(1_000)
+    for each in cluster.running():
+        each.machines.lease_state.keep_drains_of(())
+    with pytest.raises(Violation, match="I32 .* is drained"):
+        cluster.run_for(200)
+        transfer(cluster, holder, standby)
+
+
+def test_start_before_required_check_is_found() -> None:
+    cluster, holder, standby = serving(faults={})
+    change_plan(cluster, faults=WITH_SERVICE, is_check_required=True)
+    with pytest.raises(Violation, match="I32 .* has not passed"):
+        transfer(cluster, holder, standby)
+
+
+@pytest.mark.parametrize(
+    "mistake",
+    [lambda leases: leases.give_up_retries(float("inf")), lambda leases: leases.ended("follower")],
+    ids=["no wait for retries", "no wait for the cleanup"],
+)
+@pytest.mark.parametrize("mode", ["oneshot", None])
+def test_release_before_cleanup_is_found(mode: str | None, mistake: Callable[[GuardLeases], None]) -> None:
+    cluster, holder, _ = serving(leader_mode=mode, grace_ms=LONG_GRACE_MS)
+    assert cluster.run_until(lambda: holder.guard._running is None, 60_000)
+    cluster.context.broken[holder.id].add("follower")
+    holder.node.kill()
+    with pytest.raises(Violation, match="I34"):
+        cluster.run_until(lambda: mistake(holder.guard._leases), 5_000)
