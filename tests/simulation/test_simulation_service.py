@@ -61,6 +61,21 @@ def test_script_moves_to_the_only_fit_node(is_required: bool) -> None:
     assert {*holders(cluster)} == {*cluster.nodes} - {holder.id, standby.id}
 
 
+@pytest.mark.parametrize("is_required", [False, True])
+def test_standby_that_never_followed_takes_over_unless_check_is_required(is_required: bool) -> None:
+    cluster, holder, _ = serving(is_check_required=is_required, priorities=(1, 1, 0))
+    standby = cluster.nodes["n2" if holder.id == "n1" else "n1"]
+    cluster.context.broken[standby.id].add("leader_changed")
+    standby.kill()
+    assert cluster.run_until(lambda: standby.process and standby.process.scripts.has_failed_to_follow, 20_000)
+    holder.node.stays_down = True
+    holder.node.kill()
+    cluster.run_for(3_000)
+    cluster.context.broken[standby.id].clear()
+    assert cluster.run_until(lambda: holders(cluster), 15_000) is not is_required
+    check_service(cluster)
+
+
 def test_script_that_stays_on_unfit_node_is_found() -> None:
     cluster, holder, _ = serving(faults={})  # No node runs the check.
     cluster.context.broken[holder.id].add("check")

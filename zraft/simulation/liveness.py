@@ -307,8 +307,16 @@ class Liveness:
         if len(connected) < len(context.ids) and not self._are_majority([*connected]):
             return []
         able = {*decode_membership(newest.data).voters} & {*connected} - drained_by(context.committed)
-        able = {id for id in able if context.priority_of(id) and not context.broken[id]}
-        return [process for process in self._simulation.running() if process.id in able]
+        return [process for process in self._simulation.running() if process.id in able and self._is_fit(process)]
+
+    def _is_fit(self, process: Process) -> bool:
+        plan, broken = self._context.plan, self._context.broken[process.id]
+        if not self._context.priority_of(process.id) or "check" in broken:
+            return False
+        if process.scripts.serving_term:  # Role scripts are not repeated there, so their failures do not count.
+            return True
+        # A retry of `leader_changed` needs a leader to follow. With a required check there may never be one.
+        return not broken and not (plan.has_check and plan.is_check_required and process.scripts.has_failed_to_follow)
 
 
 def _propose(process: Process) -> None:

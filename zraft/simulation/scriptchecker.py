@@ -21,6 +21,8 @@ class ScriptChecker:
         self._context, self._node, self._applied = context, node, applied
         self.serving_term: Term = 0
         """The term of the `leader` script that runs, or has succeeded and is not undone; 0 if there is none."""
+        self.has_failed_to_follow = False
+        """Whether a `leader_changed` script has not succeeded, and no later one has, nor has `leader` started."""
         self._has_passed = False
         self._release_from = -inf
         """When a lease may be released; infinite while it must wait for a cleanup."""
@@ -47,7 +49,7 @@ class ScriptChecker:
             if not self._context.priority_of(leader):
                 raise Violation("I33", f"the {order['event']} script of {self._node} names {leader}")
         if order["event"] == "leader":
-            self.serving_term = int(order["env"]["ZRAFT_TERM"])
+            self.serving_term, self.has_failed_to_follow = int(order["env"]["ZRAFT_TERM"]), False
         elif order["event"] == "follower":
             self.serving_term = 0
 
@@ -59,6 +61,8 @@ class ScriptChecker:
                 self.serving_term = 0
             if plan.leader_mode == "oneshot" or (plan.leader_mode is None and exit_code is not None):
                 self._release_from = inf
+        elif event == "leader_changed":
+            self.has_failed_to_follow = exit_code != 0
         elif event == "follower" and exit_code is not None:
             self._release_from = min(self._release_from, now_ms + plan.grace_ms) if exit_code else -inf
 
