@@ -156,6 +156,7 @@ def test_voter_that_has_missed_the_move_follows_the_moved_leader(is_joined: bool
     stop(cluster.nodes[moved], cluster.nodes[late])
     await_move(cluster, second)
     first = cluster.nodes[leader].process
+    assert cluster.run_until(lambda: first.raft.role.progress[moved].round, 200), "it reports its fitness"
     first.call_soon(lambda: first.raft.transfer(moved, first.clock.now_ms()))
     assert cluster.run_until(lambda: leader_of(cluster) is second.process, 5_000)
     start(cluster.nodes[late], cluster.nodes[moved])
@@ -248,6 +249,7 @@ def test_follower_rolled_back_to_before_its_leader_moved_finds_that_leader(is_jo
     stop(cluster.nodes[moved])
     await_move(cluster, second)
     first = cluster.nodes[leader].process
+    assert cluster.run_until(lambda: first.raft.role.progress[moved].round, 200), "it reports its fitness"
     first.call_soon(lambda: first.raft.transfer(moved, first.clock.now_ms()))
     assert cluster.run_until(lambda: leader_of(cluster) is second.process, 5_000) and commits(cluster)
     cluster.run_for(500)

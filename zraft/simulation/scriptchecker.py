@@ -23,7 +23,7 @@ class ScriptChecker:
         """The term of the `leader` script that runs, or has succeeded and is not undone; 0 if there is none."""
         self.has_failed_to_follow = False
         """Whether a `leader_changed` script has not succeeded, and no later one has, nor has `leader` started."""
-        self._has_passed = False
+        self._has_passed = self._leader_runs = False
         self._release_from = -inf
         """When a lease may be released; infinite while it must wait for a cleanup."""
 
@@ -48,14 +48,15 @@ class ScriptChecker:
             self._context.checker.checked["I33"] += 1
             if not self._context.priority_of(leader):
                 raise Violation("I33", f"the {order['event']} script of {self._node} names {leader}")
-        if order["event"] == "leader":
+        self._leader_runs = order["event"] == "leader"
+        if self._leader_runs:
             self.serving_term, self.has_failed_to_follow = int(order["env"]["ZRAFT_TERM"]), False
         elif order["event"] == "follower":
             self.serving_term = 0
 
     def ended(self, event: str, exit_code: int | None, now_ms: float) -> None:
         """Record the end of a script; `exit_code` is None if it was killed."""
-        plan = self._context.plan
+        plan, self._leader_runs = self._context.plan, False
         if event == "leader":
             if exit_code != 0 or plan.leader_mode == "service":
                 self.serving_term = 0
@@ -69,7 +70,7 @@ class ScriptChecker:
     def released(self, term: Term, now_ms: float) -> None:
         """Check that the guard may let the next leader start before the lease has expired."""
         self._context.checker.checked["I34"] += 1
-        if now_ms < self._release_from:
+        if self._leader_runs or now_ms < self._release_from:
             raise Violation("I34", f"{self._node} releases the lease of term {term}")
 
 

@@ -42,7 +42,7 @@ INVARIANTS: Final = {
     "I31": "a node stays out only for another generation that has served, and never after it has had a leader",
     "I32": "no node starts the leader script with priority 0, while drained, or before its required check has passed",
     "I33": "no script names a node of priority 0 as the leader",
-    "I34": "after lasting effects, a lease is released only once a cleanup has succeeded, or failed for a grace period",
+    "I34": "a lease is released only after its script, and after a due cleanup has succeeded or used up its retries",
     "L1": "after the last fault, a leader is elected in ten election timeouts, requests end, and nodes become equal",
     "L2": "a connected majority makes progress in twenty election timeouts, then changes its leader at most twice",
     "L3": "a leader whose disk stalls is replaced",
