@@ -240,6 +240,7 @@ CHECKS = {
     ),
     "supervisor": Check(_pytest("tests/cluster", "-m", "not processes"), _failed_test),
     "coordination": Check(_pytest("tests/coordination", f"--ignore={_LOCK_GUARD}"), _failed_test),
+    "simulated-service": Check(_pytest("tests/simulation/test_simulation_service.py"), _failed_test),
     "simulator": Check([sys.executable, "tests/planted/planted_simulator.py", str(BUDGET_S)], _failed_seed),
 }
 """By name, the cheapest first."""

@@ -76,6 +76,12 @@ def test_standby_that_never_followed_takes_over_unless_check_is_required(is_requ
     check_service(cluster)
 
 
+def test_lease_outlasts_a_script_that_is_slow_to_end() -> None:
+    cluster, holder, standby = serving(leader_mode="service", grace_ms=LONG_GRACE_MS)
+    transfer(cluster, holder, standby)
+    assert cluster.context.checker.checked["I34"]
+
+
 def test_script_that_stays_on_unfit_node_is_found() -> None:
     cluster, holder, _ = serving(faults={})  # No node runs the check.
     cluster.context.broken[holder.id].add("check")
