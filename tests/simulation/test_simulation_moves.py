@@ -10,6 +10,8 @@ from zraft.simulation.cluster import Simulation
 from zraft.simulation.copies import copy_of, start_clone
 from zraft.simulation.network import between
 from zraft.simulation.node import Process, SimulatedNode, endpoints_at
+from zraft.wire.codec import REPLY_KINDS
+from zraft.wire.requests import Outcome, TransferRequest
 
 BOTH = pytest.mark.parametrize("is_joined", [True, False], ids=["joined", "listed"])
 
@@ -259,6 +261,18 @@ def test_follower_rolled_back_to_before_its_leader_moved_finds_that_leader(is_jo
         lambda: cluster.nodes[behind].process.raft.log.last == second.process.raft.log.last, 10_000
     )
     assert leader_of(cluster) is second.process
+
+
+def test_transfer_before_the_first_heartbeat_answer_may_be_repeated() -> None:
+    cluster, leader, (moved, _) = established(3)
+    second, first, outcomes = clone(cluster, moved), cluster.nodes[leader].process, []
+    stop(cluster.nodes[moved])
+    await_move(cluster, second)
+    cluster.context.add_client(b"c", lambda got: outcomes.append(first.codec.decode(got, REPLY_KINDS).message.outcome))
+    for id in (1, 2):
+        cluster.context.request(b"c", leader, first.codec.encode(TransferRequest(id, moved)))
+        cluster.run_for(200)
+    assert outcomes == [Outcome.REFUSED, Outcome.DONE]
 
 
 def test_rolled_back_follower_keeps_its_promise_across_a_restart() -> None:

@@ -136,6 +136,13 @@ class LeadershipTransfer:
         """Whether this leader is so new that a voter may be well although it has not answered yet."""
         return self._state.now < self._elected_at + self._state.settings.election_timeout_lower_ms
 
+    def awaits_condition(self, target: NodeId | None) -> bool:
+        """Return whether `target`, or any member for None, answers but has not reported its condition yet."""
+        known = self._reconfiguration
+        return any(
+            target in (None, peer) and not each.round and known.answers(peer) for peer, each in known.progress.items()
+        )
+
     def is_last_resort(self) -> bool:
         """Return whether this leader, if it is unfit, knows of no better node and has waited long enough for one."""
         state, connected = self._state, self.connected()

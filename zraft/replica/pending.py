@@ -534,7 +534,8 @@ class PendingRequests:
             in_flight = role.transfer.current
             if not why and in_flight is not None:
                 why = f"leadership is being transferred to {in_flight.target}; wait for up to one election timeout"
-            self._refuse(client, request.id, Outcome.INVALID, why)
+            is_early = role.transfer.awaits_condition(request.target)
+            self._refuse(client, request.id, Outcome.REFUSED if is_early else Outcome.INVALID, why)
         else:
             self._network.reply(client, Reply(request.id, Outcome.DONE, target, self._raft.leader))
 

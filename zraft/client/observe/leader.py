@@ -86,7 +86,11 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
     if before.node == target:
         return before
     request = functools.partial(TransferRequest, target=target)
-    reply = ask_nodes(config, request, nodes=[before.node], timeout_s=max(0.0, until - monotonic()))[before.node]
+    while True:
+        reply = ask_nodes(config, request, nodes=[before.node], timeout_s=max(0.0, until - monotonic()))[before.node]
+        if reply is None or (reply.outcome, reply.leader) != (Outcome.REFUSED, before.node) or monotonic() >= until:
+            break
+        time.sleep(_PAUSE_S)  # The leader learns the fitness of `target` with the next heartbeat.
     if reply is None:
         raise Unavailable(f"the leader {before.node} did not answer in time; check with zraft leader")
     if reply.outcome != Outcome.DONE:
