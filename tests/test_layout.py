@@ -71,7 +71,7 @@ ROOT_MODULES = {"errors", "text", "files", "keys", "logwriter", "namedfiles", "o
 ABOVE_ALL = {"", "__main__", "requests", "events", "linux", "pytest_plugin"}
 """The public names, `python -m zraft`, the plugin of pytest, and the modules kept for programs that import them by their old names."""
 LAYERS = [
-    {"raft"},
+    {"raft", "floatingip"},
     {"wire", "config"},
     {"storage", "hooks", "machines", "discovery"},
     {"replica", "client"},
@@ -83,6 +83,7 @@ LAYERS = [
 """A package imports from rows above its own, and never from its own row."""
 MAY_IMPORT = {
     "raft": "",
+    "floatingip": "",
     "config": "raft.types",
     "wire": "raft.types raft.fitness raft.messages",
     "storage": "raft.types raft.messages raft.ready",
@@ -96,7 +97,7 @@ MAY_IMPORT = {
     " client.transactions client.leases client.locks client.watches",
     "client": "raft.types raft.fitness config wire discovery machines.*.commands machines.*.records machines.kv.rangeindex"
     " machines.replicated",
-    "cluster": "raft.types config wire storage machines hooks client",
+    "cluster": "raft.types config wire storage machines hooks floatingip client",
     "contrib": "machines.*.commands client",
     "testing": "raft.types config machines client cluster.embedded",
     "monitor": "raft.types raft.fitness config wire discovery client cluster",

@@ -101,8 +101,8 @@ def test_reader_ignores_only_what_varies(shown: list[str], printed: str, is_same
 
 def test_readme_has_commands_for_hosts_and_compose_that_their_pages_run() -> None:
     shown = re.findall(r"^(\w\$ .*?)(?: +#.*)?$|`(docker .*?)`", README.read_text(), re.MULTILINE)
-    pages = (DOCS / "machines.md").read_text() + (DOCS / "containers.md").read_text()
-    assert len(shown) == 4 and all("".join(each) in pages for each in shown)
+    pages = "".join((DOCS / f"{page}.md").read_text() for page in ("machines", "containers", "floating-ip"))
+    assert len(shown) == 7 and all("".join(each) in pages for each in shown)
 
 
 def test_readme_names_the_test_command() -> None:

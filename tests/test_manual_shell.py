@@ -41,6 +41,7 @@ PROVEN = (
     "zraft token revoke",
     "a$ zraft cluster restart",
     "ETCDCTL_ENDPOINTS",
+    "--floating-ip",
     "service redis-server",
 )
 """What tells the blocks `sh` apart. Each is run here, or by another test that reads its page."""
@@ -89,7 +90,7 @@ def test_what_the_configuration_says_of_hooks_can_be_read(tmp_path: Path) -> Non
     shown = [block for block in blocks("yaml") if "hooks:" in block]
     node = 'nodes:\n- {id: n1, peer: "tcp://127.0.0.1:1", client: "tcp://127.0.0.1:2", events: "tcp://127.0.0.1:3"}\n'
     examples = re.findall(r"^\| `[a-z-]+/`: .*?\| `(\{.*?\})`", TEXT, re.MULTILINE)
-    assert len(examples) == 3
+    assert len(examples) == 2
     for text in (*shown, *(f"hooks: {{leader: {each}, follower: f}}\n" for each in examples)):
         assert config.load(tmp_path / "cluster.yaml", text=text + node, env={}).hooks != Hooks()
     leads = [each.split("[")[1].split(",")[0] for each in examples]

@@ -135,8 +135,8 @@ def test_errors_are_reported(street: Street) -> None:
     around = street.machines["n1"].enter
     for run, code, said in (
         ([FLOATING, ADDRESS], 126, "run me by zraft"),
-        ([FLOATING, ADDRESS, "eth0"], 126, "is no IPv4 address with a prefix"),
-        ([FLOATING, f"{ADDRESS}/24", "eth7"], 1, "there is no interface eth7 here; correct hooks.leader"),
+        ([FLOATING, ADDRESS, "eth0"], 126, "is not ADDRESS/PREFIX"),
+        ([FLOATING, f"{ADDRESS}/24", "eth7"], 1, "this host has no interface eth7"),
     ):
         assert said in run_as_hook(run, "leader", code=code, around=around).stderr
 

@@ -93,6 +93,15 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "floating-ip": Check(
+        _pytest(
+            "tests/cluster/test_cluster_floatingip.py",
+            "tests/promises/test_promises_floating_ip.py",
+            "-k",
+            "not two_hosts and not busy",
+        ),
+        _failed_test,
+    ),
     "histories": Check(_pytest(_HISTORIES), _failed_test, {"ZRAFT_SEEDS": str(HISTORIES)}),
     "machines": Check(_pytest("tests/machines/test_machines_sessions.py", "tests/machines"), _failed_test),
     "store": Check(

@@ -110,10 +110,10 @@ class Bridge:
 
     def __init__(self, here: Host) -> None:
         self._here = here
-        self._switch = here.under("nsenter", f"--target={_hold(here, '--net')}", "--net")
+        self.switch = here.under("nsenter", f"--target={_hold(here, '--net')}", "--net")
         self.machines: list[Machine] = []
         for command, given in (("ip -batch -", "link add name switch up type bridge\n"), ("nft -f -", _FILTER)):
-            if refusal := self._switch.run(*command.split(), given=given, code=None):
+            if refusal := self.switch.run(*command.split(), given=given, code=None):
                 pytest.skip(f"NO BRIDGE CAN BE MADE HERE: {refusal}")
 
     def machine(self, name: str, address: str | None = None) -> Machine:
@@ -121,7 +121,7 @@ class Bridge:
         made = Machine(self._here, name)
         self.machines.append(made)
         cable = f"link add name {_port(made)} up master switch type veth peer name line netns {made.pid}"
-        self._switch.run("ip", *cable.split())
+        self.switch.run("ip", *cable.split())
         made.run("sh", "-c", "echo 1 > /proc/sys/net/ipv4/conf/line/arp_notify")
         made.move(address or f"10.0.0.{len(self.machines)}")
         return made
@@ -137,11 +137,11 @@ class Bridge:
 
     def heal(self) -> None:
         """End all cuts."""
-        self._switch.run("nft", "flush set bridge cuts lost")
+        self.switch.run("nft", "flush set bridge cuts lost")
 
     def _lose(self, pairs: Iterable[tuple[Machine, ...]]) -> None:
         elements = ", ".join(f"{_port(sender)} . {_port(receiver)}" for sender, receiver in pairs)
-        self._switch.run("nft", f"add element bridge cuts lost {{ {elements} }}")
+        self.switch.run("nft", f"add element bridge cuts lost {{ {elements} }}")
 
 
 def _hold(here: Host, *namespaces: str) -> int:

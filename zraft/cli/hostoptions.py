@@ -51,6 +51,10 @@ LeaderMode = Annotated[
         help="oneshot: the next leader waits for the follower script; service: an exit is a failure; or any.",
     ),
 ]
+FloatingIp = Annotated[
+    str | None,
+    typer.Option(metavar="ADDRESS/PREFIX", help="Keep this address on the leader; @INTERFACE may follow."),
+]
 StepTimeout = Annotated[float, typer.Option("--timeout", metavar="SECONDS", min=0.1, help="Time limit of each step.")]
 
 

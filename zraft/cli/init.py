@@ -17,6 +17,7 @@ from zraft.config.endpoints import is_private
 from zraft.config.machinelist import Choice
 from zraft.config.places import run_directory
 from zraft.errors import ZraftError
+from zraft.hooks import hostloss
 from zraft.system.clock import process_start_ms
 
 app = typer.Typer(add_completion=False)
@@ -34,6 +35,7 @@ def init(
     leader_script: options.LeaderScript = None,
     follower_script: options.FollowerScript = None,
     leader_mode: options.LeaderMode = None,
+    floating_ip: options.FloatingIp = None,
     machines: Machines = None,
     no_start: options.NoStart = False,
     timeout: options.StepTimeout = 30,
@@ -51,7 +53,14 @@ def init(
     check_file_limit()
     scripts = Scripts(leader_script, follower_script, leader_mode)
     machine = Machine.of(
-        directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines), priority=priority
+        directory or run_directory(),
+        node,
+        listen,
+        bind,
+        scripts,
+        choice=Choice.of(machines),
+        priority=priority,
+        floating_ip=floating_ip,
     )
     settings, token = firstnode.create(machine, name)
     where = options.where(settings, directory)
@@ -68,5 +77,6 @@ def init(
         print(json.dumps(options.node_keys(settings, started=not no_start) | token_keys(token), indent=2))
         return
     options.note_unsaved(settings)
-    again = machine.scripts.words
-    print(f"created the cluster {name} in {machine.directory.path}", state, invitation(token, again), sep="\n")
+    again = f" --floating-ip {machine.floating_ip}" if machine.floating_ip else machine.scripts.words
+    created = f"created the cluster {name} in {machine.directory.path}"
+    print(created, state, *hostloss.start_lines(settings), invitation(token, again), sep="\n")

@@ -21,6 +21,7 @@ from zraft.config import Config
 from zraft.config.machinelist import Choice
 from zraft.config.places import run_directory
 from zraft.errors import ConfigError, ZraftError
+from zraft.hooks import hostloss
 from zraft.namedfiles import standard_input
 from zraft.system.clock import process_start_ms
 from zraft.wire.requests import Members
@@ -48,6 +49,7 @@ def join(
     leader_script: options.LeaderScript = None,
     follower_script: options.FollowerScript = None,
     leader_mode: options.LeaderMode = None,
+    floating_ip: options.FloatingIp = None,
     machines: Machines = None,
     no_start: options.NoStart = False,
     timeout: options.StepTimeout = 15,
@@ -64,7 +66,14 @@ def join(
     check_file_limit()
     scripts = Scripts(leader_script, follower_script, leader_mode)
     machine = Machine.of(
-        directory or run_directory(), node, listen, bind, scripts, choice=Choice.of(machines), priority=priority
+        directory or run_directory(),
+        node,
+        listen,
+        bind,
+        scripts,
+        choice=Choice.of(machines),
+        priority=priority,
+        floating_ip=floating_ip,
     )
     settings = joining.enter(machine, _token(words or ["-"]), timeout, print_note)
     known = None if no_start else _take_part(machine, settings, timeout)
@@ -74,7 +83,7 @@ def join(
         lines = [_joined(settings, known), resize.failures_allowed(known)]
     if not as_json:
         options.note_unsaved(settings)
-        print(*lines, sep="\n")
+        print(*lines, *hostloss.start_lines(settings), sep="\n")
         return
     keys = options.node_keys(settings, started=not no_start)
     if known is not None:

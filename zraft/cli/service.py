@@ -15,6 +15,7 @@ from zraft.cli.events import print_note
 from zraft.cli.options import ConfigFile, LocalNode
 from zraft.cli.target import load_config, local_node
 from zraft.client.observe import drift
+from zraft.cluster import floatingip
 from zraft.config import Config
 from zraft.config.endpoints import host_of, is_loopback
 from zraft.config.environment import VARIABLES
@@ -59,7 +60,7 @@ OOMPolicy=continue
 LimitNOFILE=524288
 LimitMEMLOCK=infinity
 LimitNICE=-10
-
+{capabilities}
 [Install]
 WantedBy=multi-user.target
 """
@@ -87,6 +88,7 @@ LimitNOFILE=524288
 [Install]
 WantedBy=multi-user.target
 """
+_CAPABILITIES = f"\n# For the floating IP.\nAmbientCapabilities={' '.join(floatingip.CAPABILITIES)}\n"
 _RELOAD = "ExecReload=/bin/sh -c 'kill -HUP \"$$MAINPID\"'\n"
 
 
@@ -135,7 +137,11 @@ def unit_text(config: Config, node: NodeId | None) -> str:
     """Return the systemd unit for a listed node, or for a replica found by DNS; or raise `ConfigError`."""
     stopping_ms = config.election.timeout_upper_ms + config.hooks.stopping_ms + config.hooks.grace_ms
     words = ["node", "run", *([] if node is None else ["--id", node])]
-    return _UNIT.format(stop_s=math.ceil(stopping_ms / 1_000) + _STOP_MARGIN_S, **_fields(config, node, words))
+    return _UNIT.format(
+        stop_s=math.ceil(stopping_ms / 1_000) + _STOP_MARGIN_S,
+        capabilities=_CAPABILITIES if floatingip.is_configured(config) else "",
+        **_fields(config, node, words),
+    )
 
 
 def gateway_unit_text(config: Config, node: NodeId | None, options: dict[str, str], *, insecure: bool) -> str:

@@ -22,6 +22,7 @@ from zraft.client.transport.status import StoreUse, ask_all, ask_statuses, diffe
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.errors import ConfigError, Unavailable
+from zraft.hooks import hostloss
 from zraft.raft.fitness import Condition, Rank, rank_of, why_not_fit
 from zraft.text import ascii_json, one_line, wants_colour
 from zraft.wire.generations import ORIGINAL
@@ -170,6 +171,7 @@ def as_json(config: Config, answers: Answers, *, with_log: bool = False, verdict
         shown["priority"], shown["drained"] = condition and condition.priority, condition and condition.is_drained
         shown["fitness"] = condition and rank_of(condition).word
         shown["fitness_reason"] = condition and why_not_fit(condition)
+        shown["host_loss_ms"] = answer and answer.host_loss and answer.host_loss.pause_ms
         if with_log:
             shown["log"] = known.get("log", [])
         nodes.append(shown)
@@ -193,6 +195,9 @@ def table(config: Config, answers: Answers, *, colour: bool, wide: bool = True) 
     warnings = [f"{names}: {one_line(text)}" for text, names in drift.by_text(warned).items()]
     lease = _lease(answers)
     scripts = _fitness_lines(conditions_of(answers.values())) + ([] if lease is None else lease_lines(lease))
+    with_script = [each for each in answers.values() if each is not None and each.host_loss is not None]
+    likely_holder = max(with_script, key=lambda each: each.role == "leader", default=None)
+    scripts += [hostloss.describe(likely_holder.host_loss)] if likely_holder and likely_holder.host_loss else []
     left_out = (*(() if wide else _WIDE), *(("HOST",) if not hosts else () if wide else ("APPLIED",)))
     places = [place for place, header in enumerate(_HEADERS) if header not in left_out]
     shown = [Line(tuple(row.cells[place] for place in places), row.style) for row in rows]

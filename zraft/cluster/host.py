@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from zraft import config
-from zraft.cluster import launch
+from zraft.cluster import floatingip, launch
 from zraft.cluster.ownmachines import check_machines
 from zraft.cluster.rundirectory import MEMBERS, SECRET, RunDirectory, places_and_scripts
 from zraft.cluster.scriptflags import Scripts
@@ -30,6 +30,7 @@ from zraft.config.secret import write_secret
 from zraft.config.validation import is_name
 from zraft.errors import ConfigError
 from zraft.files import why_unwritable
+from zraft.floatingip.address import FloatingIp
 from zraft.keys import KeyPair
 from zraft.raft.types import Endpoints, NodeId
 from zraft.wire import names
@@ -68,6 +69,7 @@ class Machine(NamedTuple):
     """The state machines of ``--machine``."""
     priority: int | None = None
     """None if ``--priority`` was not given."""
+    floating_ip: FloatingIp | None = None
 
     @classmethod
     def of(
@@ -80,6 +82,7 @@ class Machine(NamedTuple):
         *,
         choice: Choice,
         priority: int | None,
+        floating_ip: str | None = None,
     ) -> "Machine":
         """Return the host that the options of a command describe; raise `ConfigError` if they are invalid."""
         try:
@@ -97,6 +100,7 @@ class Machine(NamedTuple):
             {**os.environ},
             choice,
             priority,
+            None if floating_ip is None else floatingip.checked(floating_ip, scripts),
         )
 
     def text(self, node: NodeId, cluster: str, cluster_id: int, shared: Mapping[str, Mapping[str, Any]]) -> str:
@@ -122,7 +126,14 @@ class Machine(NamedTuple):
         ]
         taken_over = shared.get("machines", {})
         choice = self.choice.after(taken_over, found_in(Path(), taken_over))
-        return choice.written_in_new(self.directory.file, "\n".join(lines) + "\n")
+        return self.with_floating_ip(choice.written_in_new(self.directory.file, "\n".join(lines) + "\n"))
+
+    def with_floating_ip(self, text: str) -> str:
+        """Return the text of its configuration with the hooks of ``--floating-ip``, if that was given."""
+        if self.floating_ip is None:
+            return text
+        settings = config.load(self.directory.file, text=text, env=self.environment)
+        return floatingip.with_hooks(text, settings, self.floating_ip)
 
     def checked(self, text: str) -> Config:
         """Return the configuration with this text; raise `ConfigError` if its node could not start here."""

@@ -16,6 +16,7 @@ from zraft.cluster.control import ControlClient, listens
 from zraft.cluster.host import Machine
 from zraft.cluster.rundirectory import RUNNING, SECRET
 from zraft.config import Config, nodelist
+from zraft.config.edit import rewrite
 from zraft.config.environment import read_text
 from zraft.config.schema import SHARED_SECTIONS
 from zraft.config.secret import read_secret
@@ -76,11 +77,13 @@ def _keep_flags(machine: Machine, settings: Config, note: Callable[[str], None])
             f'--bind: {own.id} has joined without it; set listen: "{machine.bind}" for it in {file}, and restart it'
         )
     priority = own.priority if machine.priority is None else machine.priority
-    if not (any(machine.scripts) or choice.machines or priority != own.priority):
+    if not (any(machine.scripts) or machine.floating_ip or choice.machines or priority != own.priority):
         return settings
     before = read_text(file, "the configuration")
     checked = launch.check_text(file, machine.environment, machine.scripts, before)
     ownmachines.check_machines(checked, choice, machine.environment)
+    if (text := machine.with_floating_ip(before)) != before:
+        rewrite(file, text)
     if priority != own.priority:
         nodelist.set_priority(settings, own.id, priority, machine.environment)
     for line in machine.scripts.save(file):

@@ -43,6 +43,7 @@ from zraft.config.nodelist import has_own_gateway, set_gateways
 from zraft.config.upoptions import Additions
 from zraft.errors import ConfigError, StorageError, Unavailable, ZraftError
 from zraft.files import Lock, LockWatch, Release
+from zraft.hooks import hostloss
 from zraft.logwriter import RotatingFile
 from zraft.namedfiles import is_special
 from zraft.system.clock import boot_ms
@@ -371,7 +372,7 @@ def _notes(settings: Config, options: UpOptions, warnings: list[str]) -> tuple[s
         found += [
             f"--http leaves {each.http} of {each.id} as it is" for each in settings.nodes if has_own_gateway(each)
         ]
-    return (*(f"note: {each}" for each in found), *describe_unsupervised(settings))
+    return (*(f"note: {each}" for each in found), *describe_unsupervised(settings), *hostloss.start_lines(settings))
 
 
 def _reuse_note(directory: RunDirectory, settings: Config) -> str:

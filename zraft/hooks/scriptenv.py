@@ -14,7 +14,7 @@ from zraft.system.disk import has_acl
 ENV_FILE_BYTES_MAX = 1 << 16
 """The size limit for the variables in an `env_file`. Each order to the guard carries them."""
 _SHIM_DIRECTORY = os.path.join(os.path.dirname(os.path.abspath(__file__)), "bin")
-"""A directory for PATH with only ``zraft``. That of a virtual environment would also bring ``python`` and ``pip``."""
+"""A directory for PATH with only the programs of zraft. That of a virtual environment would also bring ``python``."""
 _SHELL_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where a shell searches without a PATH."""
 
@@ -92,7 +92,7 @@ class ScriptEnvironment(NamedTuple):
         ):
             cwd = "/"  # As under systemd. A run directory is closed to other users.
         env = ({} if account is None else account.environment) | _read(program.env_file) | env
-        return cls(account, cwd, env, _path_env(env.get("PATH", os.environ.get("PATH")), account))
+        return cls(account, cwd, env, _path_env(env.get("PATH", os.environ.get("PATH"))))
 
     @property
     def user(self) -> dict[str, Any] | None:
@@ -101,13 +101,9 @@ class ScriptEnvironment(NamedTuple):
         return None if account is None else {"uid": account.uid, "gid": account.gid, "groups": list(account.groups)}
 
 
-def _path_env(path: str | None, account: Account | None) -> dict[str, str]:
-    """Return the variables that put the zraft of this process at the end of a PATH; none if that has a zraft."""
-    path = path or _SHELL_PATH
-    for each in (os.path.join(directory, "zraft") for directory in path.split(os.pathsep) if os.path.isabs(directory)):
-        if os.path.isfile(each) and os.access(each, os.X_OK) and not (account and account.obstacles(each)):
-            return {}
-    return {"PATH": f"{path}{os.pathsep}{_SHIM_DIRECTORY}", "_ZRAFT_PYTHON": sys.executable}
+def _path_env(path: str | None) -> dict[str, str]:
+    """Return the variables that put the programs of this zraft at the end of a PATH."""
+    return {"PATH": f"{path or _SHELL_PATH}{os.pathsep}{_SHIM_DIRECTORY}", "_ZRAFT_PYTHON": sys.executable}
 
 
 def _read(env_file: str | None) -> dict[str, str]:

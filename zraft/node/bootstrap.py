@@ -19,6 +19,7 @@ from zraft.config.secret import exposure, node_secret
 from zraft.discovery.lookup import Lookup
 from zraft.discovery.members import endpoints_of
 from zraft.errors import ConfigError, StorageError, Unavailable
+from zraft.hooks import hostloss
 from zraft.hooks.healthcheck import CheckSettings, HealthCheck
 from zraft.hooks.programs import check_hooks
 from zraft.hooks.scriptenv import ScriptEnvironment
@@ -190,6 +191,8 @@ def check_scripts(config: Config) -> None:
         logger.warning("{}", warning)
     if errors:
         raise ConfigError(*errors)
+    for line in hostloss.start_lines(config):
+        logger.info("{}", line)
 
 
 def wait_for_name_server(listening: Node) -> None:

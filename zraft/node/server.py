@@ -32,6 +32,7 @@ from zraft.discovery.resolver import resolver_of
 from zraft.discovery.twins import Process
 from zraft.errors import StorageError, ZraftError
 from zraft.files import LockWatch
+from zraft.hooks import hostloss
 from zraft.hooks.foreignprocesses import ForeignProcessWatch
 from zraft.hooks.guard.scriptlease import CLEANERS
 from zraft.hooks.guardprocess import GuardProcess
@@ -244,6 +245,7 @@ class Node:
         self._digester, self._replay_digester = ForkedDigester(), ForkedDigester()
         self._checkup = bootstrap.health_check(config, node_id)
         self._scheduler = self._new_scheduler()
+        self._host_loss = hostloss.host_loss(self._scheduler.settings, config.election.timeout_upper_ms)
         self._replica = self._new_replica()
         self._slow_calls.has_peers = lambda: self._replica.raft.peers
         self._admission = Admission(self._replica.pending.access, self._transport, self._rejected, self._clock.now_ms)
@@ -607,6 +609,7 @@ class Node:
             "healthy": disk_answers and guard_answers and self._longest_turn_ms < patience,
             "uptime_s": round((now - self._started_at) / 1_000, 1),
             "pid": os.getpid(),
+            "host_loss": self._host_loss,
             "guard_pid": self._guard.pid,
             "cut_off_from": self._faulty_links.cut_off_from,
             "secrets": [fingerprint(pair.public) for pair in self._secret],

@@ -21,5 +21,6 @@ module         what                                  without the calls of Linux
 `disk`         write and sync files                  F_FULLFSYNC on macOS, else `fsync`
 `resources`    limits, memory and priority           children keep a raised limit; the use of memory is unknown
 `traffic`      the bytes in flight on a connection   unknown; a slow network counts as a silent node
+`neighbours`   ask for an IP address, announce it    none: a floating IP is refused
 =============  ====================================  ==========================================================
 """

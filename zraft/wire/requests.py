@@ -15,7 +15,7 @@ from zraft.raft.fitness import Condition
 from zraft.raft.types import Endpoints, EntryId, Index, Membership, NodeId, Term
 from zraft.wire.comparison import Difference
 from zraft.wire.generations import ORIGINAL, Generation, Side
-from zraft.wire.scriptlease import LeaseView, ScriptRun
+from zraft.wire.scriptlease import HostLoss, LeaseView, ScriptRun
 
 BATCH_BYTES_MAX = 12 << 20
 """Maximum size of a batch, so that its log entry always fits into one message between nodes."""
@@ -549,6 +549,8 @@ class Status(msgspec.Struct, frozen=True):
     """The drained members, according to its log."""
     is_cleaning: bool = False
     """Whether its follower or stop script runs, or waits to run."""
+    host_loss: HostLoss | None = None
+    """None without a leader script of the user, and from a version up to 0.12."""
     fails_back: bool = True
     """Whether it gives leadership to a node of higher priority: `election.failback_after_ms` is not null."""
 

@@ -94,6 +94,14 @@ class LeaseView(msgspec.Struct, frozen=True):
     """Whether role changes start and stop no scripts."""
 
 
+class HostLoss(msgspec.Struct, frozen=True):
+    """How long the leader script of a node pauses after the loss of its host."""
+
+    pause_ms: int
+    setting: str
+    """The configuration key with the largest share of that time."""
+
+
 class ScriptRun(msgspec.Struct, frozen=True):
     """The newest run of the leader script at one node."""
 

@@ -1,0 +1,33 @@
+"""The line about the pause after the loss of a host. The times are added up by hand."""
+
+import pytest
+
+from zraft import config
+from zraft.hooks.hostloss import start_lines
+
+ONESHOT = "leader: {run: /a, mode: oneshot}"
+NODES = "nodes: [{id: a, peer: 'ipc://p', client: 'ipc://c', events: 'ipc://e'}]"
+
+
+def load(place, hooks):
+    return config.load(place / "cluster.yaml", text=f"{NODES}\nhooks: {{{hooks}}}", env={})
+
+
+@pytest.mark.parametrize(
+    ("hooks", "seconds", "setting"),
+    [
+        ("leader: /a", "8.9", None),
+        (f"{ONESHOT}, follower: /b", "89.0", "hooks.follower.timeout_ms"),
+        (f"{ONESHOT}, follower: {{run: /b, timeout_ms: 6000}}", "23.0", "hooks.grace_ms"),
+        (f"{ONESHOT}, follower: {{run: /b, timeout_ms: 6000}}, stop: /c", "89.0", "hooks.stop.timeout_ms"),
+        ("leader: /a, yield_after_ms: 12500", "23.0", "hooks.yield_after_ms"),
+        ("leader: /a, clock_drift_max: 0.5", "20.5", "hooks.clock_drift_max"),
+    ],
+)
+def test_pause_is_told_and_a_long_one_names_its_setting(tmp_path, hooks, seconds, setting):
+    (line,) = start_lines(load(tmp_path, hooks))
+    assert f" {seconds} s " in line and (f"{setting} counts most" in line if setting else "counts" not in line)
+
+
+def test_nothing_is_told_without_a_leader_script(tmp_path):
+    assert start_lines(load(tmp_path, "follower: /b")) == []
