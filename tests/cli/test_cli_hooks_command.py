@@ -61,7 +61,9 @@ def test_check_describes_programs_and_handover_time(shell: Shell) -> None:
         f"leader: {shell.script} 'two words' leader leader NODE TERM; exits by itself; its effect lasts until the follower program undoes it; timeout 9,000 ms;"
         f" if it fails, it is run again{owned}"
     )
-    assert follower.startswith(f"follower: {shell.script} follower follower NODE TERM; timeout 3,000 ms{owned}")
+    assert follower.startswith(
+        f"follower: {shell.script} follower follower NODE TERM; timeout 3,000 ms; if it fails, it is run again{owned}"
+    )
     assert check.startswith(
         f"check: {shell.script} -q; every 2,000 ms, timeout 1,000 ms; unfit after 3 failures in a row, fit after 4"
     )
