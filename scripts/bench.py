@@ -9,7 +9,7 @@ A load is OPERATION:IN_FLIGHT or OPERATION:IN_FLIGHT:TOTAL; the operation is put
 are medians of all rounds, but CPU is their mean. It is the processor time for one request: of the client, the nodes,
 and the processes that write their snapshots. Short rounds see few snapshots, and so flatter zraft.
 
-`--against etcd` first measures failovers, on clusters of its own; failover.py has the method. It also measures etcd's
+`--against etcd` first measures failovers, as `failover.py etcd` does, on clusters of its own. It also measures etcd's
 API at a gateway of zraft's leader, over gRPC and as JSON, with the program that loads etcd; the gateway's processor
 time then counts too. That needs the extra gateway, etcd, etcdctl, and Go with etcd's client library. On Debian: apt
 install etcd-server etcd-client golang-go golang-etcd-server-dev
@@ -29,7 +29,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-import failover
+import failover_etcd
 from benchclusters import etcd, run
 from processortime import processor_s
 
@@ -66,7 +66,7 @@ def main() -> None:
     args = parser.parse_args()
     loads, value = [load.parse(each) for each in args.loads], b"v" * args.val
     if args.against and args.failovers > 0:
-        for line in failover.table(max(args.nodes, failover.NODES_MIN), args.failovers):
+        for line in failover_etcd.table(args.failovers, max(args.nodes, failover_etcd.NODES_MIN)):
             print(line, flush=True)
     with ExitStack() as stack:
         config, own = stack.enter_context(zraft(args.config, args.nodes, value))

@@ -1,7 +1,10 @@
 """Runs the clusters of zraft and etcd for the benchmarks."""
 
+import functools
 import json
 import os
+import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -20,11 +23,21 @@ def run(place: str, *words: str) -> str:
     return subprocess.run(command, cwd=place, env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout  # noqa: S603
 
 
+@functools.cache
+def newest_etcd() -> tuple[str, str]:
+    """Return the path and the version of the newest etcd on the PATH, such as Debian's or conda-forge's."""
+    programs = filter(None, (shutil.which("etcd", path=each) for each in os.get_exec_path()))
+    versions = {each: subprocess.check_output([each, "--version"], text=True).split()[2] for each in programs}  # noqa: S603
+    if not versions:
+        raise SystemExit("etcd is not on the PATH; on Debian: apt install etcd-server etcd-client")
+    return max(versions.items(), key=lambda each: [*map(int, re.findall(r"\d+", each[1]))])
+
+
 @contextmanager
-def etcd(count: int) -> Iterator[tuple[str, dict[str, int]]]:
+def etcd(count: int, *flags: str) -> Iterator[tuple[str, dict[str, int]]]:
     """Run `count` nodes of etcd; give the leader's endpoint, and each endpoint's pid.
 
-    They have etcd's default settings, which are durable.
+    Apart from `flags`, they have etcd's default settings, which are durable.
     """
     with tempfile.TemporaryDirectory(prefix="zb-") as place, ExitStack() as stack:
         urls = [f"http://127.0.0.1:{port}" for port in free_ports(2 * count)]
@@ -32,7 +45,9 @@ def etcd(count: int) -> Iterator[tuple[str, dict[str, int]]]:
         nodes = []
         for number, (peer, client) in enumerate(zip(urls[:count], urls[count:], strict=True)):
             words = [
-                *("etcd", "--name", f"n{number}", "--data-dir", f"{place}/n{number}", "--log-level", "error"),
+                newest_etcd()[0],
+                *flags,
+                *("--name", f"n{number}", "--data-dir", f"{place}/n{number}", "--log-level", "error"),
                 *("--initial-cluster-token", place, "--initial-cluster", members),
                 *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
                 *("--listen-client-urls", client, "--advertise-client-urls", client),

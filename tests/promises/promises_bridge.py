@@ -139,6 +139,15 @@ class Bridge:
         """End all cuts."""
         self.switch.run("nft", "flush set bridge cuts lost")
 
+    @contextmanager
+    def unplugged(self, machine: Machine) -> Iterator[None]:
+        """Lose all frames from and to a machine during a block, also ARP. Its own link stays up."""
+        self.switch.run("ip", "link", "set", _port(machine), "nomaster")
+        try:
+            yield
+        finally:
+            self.switch.run("ip", "link", "set", _port(machine), "master", "switch")
+
     def _lose(self, pairs: Iterable[tuple[Machine, ...]]) -> None:
         elements = ", ".join(f"{_port(sender)} . {_port(receiver)}" for sender, receiver in pairs)
         self.switch.run("nft", f"add element bridge cuts lost {{ {elements} }}")
