@@ -3,8 +3,8 @@
 * Writes: one client puts without a pause, and the longest time between two answers counts. etcd's client goes on to
   the next member after an error, or after 50 ms without an answer.
 * Leader script and singleton: the time from the fault until the next one starts. The standby is on the same host.
-* A lost host: the process and all its descendants stop, so that no connection closes and no guard reports. etcd is
-  one process, so its figure for a freeze also counts here.
+* A lost host: the process and all its descendants stop, so that no connection closes and no guard reports. etcd and
+  the singleton are one process each, so their figures for a freeze also count here.
 * etcd runs with its own election timeouts, and with zraft's. Both send a heartbeat every 100 ms.
 * Runs that wait for a timer overlap. The others have the host to themselves.
 """
@@ -39,7 +39,9 @@ NODES_MIN = 3
 HOST_LOSS = "lost host"
 FAULTS = {"crash": signal.SIGKILL, "clean stop": signal.SIGTERM, "freeze": signal.SIGSTOP, HOST_LOSS: signal.SIGSTOP}
 PATIENCE_S, ETCD_RETRY_S, STEADY_S = 60, 0.05, 0.5
-OVERLAPPING_RUNS = 3
+WARM_UP_S = 0.2
+OVERLAPPING_RUNS, ZRAFT_STAGGER_S, ETCD_STAGGER_S = 5, 2.0, 0.7
+"""Runs that overlap begin so far apart, so that their clusters do not start at once."""
 ETCD_TIMEOUTS_MS = (1_000, Election().timeout_lower_ms)
 """The shortest election timeouts: etcd's default, and zraft's. The longest is twice that in both."""
 SCRIPT = '#!/bin/sh\ndate +%s.%N >> "$(dirname "$0")/starts"\nexec sleep 600\n'
@@ -59,22 +61,28 @@ def table(count: int, nodes: int = NODES_MIN) -> Iterator[str]:
     titles = ["writes", *(f"etcd, {each} ms" for each in ETCD_TIMEOUTS_MS), "leader script", "singleton"]
     yield f"  {'':11}" + "".join(f"{each:>15}" for each in titles)
     theirs: dict[int, list[list[float]]] = {}
+    singletons: dict[int, list[float]] = {}
     for fault, number in FAULTS.items():
-        runs = repeat(partial(zraft_gaps, nodes, fault), count, overlap=number == signal.SIGSTOP)
+        runs = repeat(partial(zraft_gaps, nodes, fault), count, ZRAFT_STAGGER_S if number == signal.SIGSTOP else None)
         writes, script = zip(*runs, strict=True)
         if number not in theirs:
-            theirs[number] = [
-                repeat(partial(etcd_gap, nodes, fault, each), count, overlap=number != signal.SIGTERM)
-                for each in ETCD_TIMEOUTS_MS
-            ]
-        columns = [writes, *theirs[number], script, singleton_gaps(nodes, fault, count)]
+            stagger_s = None if number == signal.SIGTERM else ETCD_STAGGER_S
+            theirs[number] = [repeat(partial(etcd_gap, nodes, fault, ms), count, stagger_s) for ms in ETCD_TIMEOUTS_MS]
+            singletons[number] = singleton_gaps(nodes, fault, count)
+        columns = [writes, *theirs[number], script, singletons[number]]
         yield f"  {fault:11}" + "".join(f"{statistics.median(each):15.3f}" for each in columns)
 
 
-def repeat(measure: Callable[[], Result], count: int, *, overlap: bool) -> list[Result]:
-    """Return the results of `count` runs."""
-    with ThreadPoolExecutor(OVERLAPPING_RUNS if overlap else 1) as pool:
-        return list(pool.map(lambda _: measure(), range(count)))
+def repeat(measure: Callable[[], Result], count: int, stagger_s: float | None) -> list[Result]:
+    """Return the results of `count` runs, which overlap unless `stagger_s` is None."""
+    if stagger_s is None:
+        return [measure() for _ in range(count)]
+    with ThreadPoolExecutor(OVERLAPPING_RUNS) as pool:
+        runs = []
+        for _ in range(count):
+            runs.append(pool.submit(measure))
+            time.sleep(stagger_s)
+        return [each.result() for each in runs]
 
 
 @contextmanager
@@ -91,9 +99,9 @@ def struck(pid: int, fault: str) -> Iterator[float]:
                 os.kill(each, signal.SIGCONT)
 
 
-def longest_gap(put: Callable[[], object]) -> float:
+def longest_gap(put: Callable[[], object], steady_s: float = STEADY_S) -> float:
     """Put until the answers have come steadily for a moment, of random length; return the longest wait."""
-    longest, last, left_s = 0.0, time.monotonic(), STEADY_S * random.uniform(1, 1.2)  # noqa: S311
+    longest, last, left_s = 0.0, time.monotonic(), steady_s + random.uniform(0, 0.1)  # noqa: S311
     while left_s > 0:
         put()
         gap, last = time.monotonic() - last, time.monotonic()
@@ -131,7 +139,7 @@ def zraft_gaps(nodes: int, fault: str) -> tuple[float, float]:
 
         wait_until(lambda: starts_after(0))
         rows = json.loads(run(place, "cluster", "status", "--json"))["nodes"]
-        longest_gap(put := lambda: client.kv.put("key", b"v"))
+        longest_gap(put := lambda: client.kv.put("key", b"v"), WARM_UP_S)
         with struck(next(each["pid"] for each in rows if each["role"] == "leader"), fault) as began:
             gap = longest_gap(put)
             wait_until(lambda: starts_after(began))
@@ -157,7 +165,7 @@ def etcd_gap(nodes: int, fault: str, election_ms: int) -> float:
                 connection = next(others)
             raise TimeoutError("etcd takes no writes")
 
-        longest_gap(put)
+        longest_gap(put, WARM_UP_S)
         with struck(pids[leader], fault):
             return longest_gap(put)
 
