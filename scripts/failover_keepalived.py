@@ -27,7 +27,7 @@ OURS, DEFAULT, FREQUENT = ADDRESSES = ("10.0.0.100", "10.0.0.101", "10.0.0.102")
 HOST_LOSS, CLEAN_STOP, REMOVAL = ("lost host", "clean stop", "removed address")
 HEARTBEAT_S = Heartbeat().interval_ms / 1_000
 PRIORITIES = {"a": 101, "b": 100, "c": 50}
-STEADY_ANSWERS = 30
+STEADY_ANSWERS, RECENT_S, PATIENCE_S = 30, 0.05, 60
 INSTANCE = """
 vrrp_instance i{number} {{
     state {state}
@@ -110,9 +110,7 @@ class Subnet:
     def gaps(self, fault: str, delay_s: float) -> list[float]:
         """Return the gap of each address, for a fault that comes `delay_s` after an advertisement."""
         first, others = self._first, self._hosts[1:]
-        self._gather_addresses()
-        self._client.run(sys.executable, "-Sc", AWAIT_ADVERTISEMENT, self._client.address, DEFAULT)
-        time.sleep(delay_s)
+        wait_for("the addresses stay on the first host", lambda: self._prepare(delay_s), PATIENCE_S)
         if fault == HOST_LOSS:
             with self._bridge.unplugged(first):
                 return self._await_answers(others)
@@ -127,6 +125,18 @@ class Subnet:
         first.zraft("cluster", "up", "--detach")
         return gaps
 
+    def _prepare(self, delay_s: float) -> bool:
+        """Wait for the moment of a fault; return whether the first host still answers at all addresses."""
+        self._gather_addresses()
+        self._client.run(sys.executable, "-Sc", AWAIT_ADVERTISEMENT, self._client.address, DEFAULT)
+        time.sleep(delay_s)
+        recently = time.monotonic() - RECENT_S
+        for address in ADDRESSES:
+            if {name for name, at in self._answers(address) if at > recently} != {self._first.name}:
+                print(f"{address} left its host before the fault; the run is repeated", file=sys.stderr)
+                return False
+        return True
+
     def _gather_addresses(self) -> None:
         """Bring all addresses to the first host, and begin a new record. keepalived returns by its priority."""
         if self._first.leader()["node"] != self._first.name:
@@ -140,7 +150,7 @@ class Subnet:
         wait_for("only the first host has the addresses", gathered)
         self._client.run("ip", "neighbour", "flush", "all")  # Two masters of keepalived may leave a wrong entry.
         self._record.write_text("")
-        self._await_answers([self._first])
+        self._await_answers(self._hosts)
 
     def _await_answers(self, hosts: list[Machine]) -> list[float]:
         """Wait until these hosts answer steadily at all addresses; return the longest gap of each in the record."""
