@@ -48,7 +48,7 @@ class Floating:
         page, token = (ROOT / "zraft" / "docs" / "floating-ip.md").read_text(), ""
         for host, line in zip(self.hosts, re.findall(r"^\w\$ zraft ([^#\n]*)", page, re.MULTILINE), strict=True):
             said = host.zraft(*line.replace("TOKEN", token).split())
-            assert "pauses about 2.8 s after the loss of its host" in said
+            assert "pauses about 2.7 s after the loss of its host" in said
             token = token or re.search(r"zraft1\w+", said)[0]
 
     def holder(self, but=None):
@@ -92,7 +92,7 @@ class Floating:
 
 def test_two_hosts_never_have_the_address(bridge, place):
     cluster, faults = Floating(bridge, place), list(FAULTS * size(1, 10))
-    assert "pauses about 2.8 s" in cluster.hosts[1].zraft("status")
+    assert "pauses about 2.7 s" in cluster.hosts[1].zraft("status")
     random.Random(1).shuffle(faults)
     for fault in faults:
         cluster.survive(fault)

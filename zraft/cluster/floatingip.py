@@ -13,8 +13,8 @@ from zraft.system.procfs import status_fields
 SCRIPT = ("/usr/bin/env", "zraft-floating-ip")
 CAPABILITIES = {"CAP_NET_ADMIN": 12, "CAP_NET_RAW": 13}
 """What the script needs to add the address and to announce it, with the bits of capabilities(7)."""
-GRACE_MS, YIELD_AFTER_MS, CLEANUP_MS = 200, 800, 5_000
-"""The script lease is then 1.8 s. With the election before it, that outlasts the address of a killed leader."""
+GRACE_MS, YIELD_AFTER_MS, CLEANUP_MS = 200, 700, 5_000
+"""The script lease is then 1.7 s. With the election before it, that outlasts the address of a killed leader."""
 _WITH_SERVICE = "a cluster has one leader script; for an address and a service together, see zraft help redis"
 
 
