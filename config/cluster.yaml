@@ -267,7 +267,8 @@ supervisor:
   control: ipc://../.data/run/supervisor.sock
   # The supervisor restarts a node that is unhealthy for this long. This is far above the election timeout, so another
   # node leads by then. It waits for a node that is in a command of your own state machine. A query of such a class
-  # is interrupted after this time, or after 10 s if that is more.
+  # is interrupted after this time, or after 10 s if that is more. A slow disk is healthy while its syncs complete:
+  # only a single sync that takes longer than this counts as hung.
   hung_after_ms: 10000
   # Pause before a failed node is restarted. It doubles with each failure.
   backoff_lower_ms: 200

@@ -16,6 +16,7 @@ from typing import Protocol
 from zraft.errors import StorageError
 from zraft.node.counters import NodeCounters
 from zraft.node.snapshotchild import SnapshotChild
+from zraft.node.synctimes import SyncTimes
 from zraft.raft.messages import InstallSnapshot
 from zraft.raft.ready import Write
 from zraft.raft.types import EntryId, NodeId, Snapshot
@@ -25,6 +26,7 @@ from zraft.storage.snapshots import SnapshotFiles
 from zraft.storage.writequeue import DiskNews, Draft, State, Unsaved
 from zraft.system.clock import boot_ms
 from zraft.system.descriptors import Bell, is_readable
+from zraft.system.disk import sync_watcher
 
 AWAIT_MS = 1.0
 """How long the loop waits for a small write, if the last write took less."""
@@ -96,6 +98,7 @@ class DiskThread:
     ) -> None:
         self._store = store
         self._now_ms = now_ms or boot_ms
+        self.syncs = SyncTimes(self._now_ms)
         self._counters = counters or NodeCounters("")
         self._queue: SimpleQueue[Write | Job | None] = SimpleQueue()
         """Writes and other jobs for the thread; None ends it."""
@@ -255,6 +258,7 @@ class DiskThread:
         self._queue.put(lambda: self._store.keep(draft, failure))
 
     def _run(self) -> None:
+        sync_watcher.set(self.syncs)
         try:
             while (work := self._next_work()) is not None:
                 batch, job = work

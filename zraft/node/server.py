@@ -597,7 +597,7 @@ class Node:
         """Return the fields of `Status` that describe the process."""
         now = self._clock.now_ms()
         patience = self._config.election.timeout_upper_ms
-        disk_answers = self._disk.oldest_pending_ms(now) < patience
+        disk_answers = self._disk.oldest_pending_ms(now) < patience or self._disk.syncs.still_complete(now, patience)
         silent_ms = self._guard.silent_ms(now) - self._slow_calls.spent_ms  # Its answer could not be read meanwhile.
         guard_answers = self._guard.ready and silent_ms < 2 * STATUS_EVERY_MS
         return {
@@ -610,6 +610,7 @@ class Node:
             "uptime_s": round((now - self._started_at) / 1_000, 1),
             "pid": os.getpid(),
             "host_loss": self._host_loss,
+            "sync_ms": round(self._disk.syncs.slowest_ms(now)),
             "guard_pid": self._guard.pid,
             "cut_off_from": self._faulty_links.cut_off_from,
             "secrets": [fingerprint(pair.public) for pair in self._secret],

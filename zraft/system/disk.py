@@ -3,10 +3,25 @@
 import errno
 import fcntl
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar
+from typing import Protocol
 
 _UNSUPPORTED = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
 """What macOS answers to F_FULLFSYNC on a file system that lacks it, such as a share in the network."""
+
+
+class SyncWatcher(Protocol):
+    """Observes the syncs of one thread."""
+
+    def began(self) -> None:
+        """Record the start of a sync."""
+
+    def ended(self) -> None:
+        """Record that the sync has completed."""
+
+
+sync_watcher: ContextVar[SyncWatcher | None] = ContextVar("sync_watcher", default=None)
 
 
 def write_at(descriptor: int, buffers: Sequence[memoryview], offset: int) -> int:
@@ -26,14 +41,21 @@ def has_acl(path: str) -> bool:
 
 def sync(descriptor: int) -> None:
     """Return once a file or a directory would survive a power failure."""
-    if not _sync_drive(descriptor):
-        os.fsync(descriptor)
+    _sync(descriptor, os.fsync)
 
 
 def sync_data(descriptor: int) -> None:
     """Do that for the data and the size of a file; its times need not be durable."""
+    _sync(descriptor, getattr(os, "fdatasync", os.fsync))
+
+
+def _sync(descriptor: int, call: Callable[[int], None]) -> None:
+    if (watcher := sync_watcher.get()) is not None:
+        watcher.began()
     if not _sync_drive(descriptor):
-        getattr(os, "fdatasync", os.fsync)(descriptor)
+        call(descriptor)
+    if watcher is not None:
+        watcher.ended()
 
 
 def _sync_drive(descriptor: int) -> bool:

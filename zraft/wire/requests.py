@@ -551,6 +551,8 @@ class Status(msgspec.Struct, frozen=True):
     """Whether its follower or stop script runs, or waits to run."""
     host_loss: HostLoss | None = None
     """None without a leader script of the user, and from a version up to 0.12."""
+    sync_ms: int = 0
+    """The duration of its slowest sync in the last ten seconds, including one in progress."""
     fails_back: bool = True
     """Whether it gives leadership to a node of higher priority: `election.failback_after_ms` is not null."""
 
