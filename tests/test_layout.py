@@ -59,6 +59,7 @@ RAFT_ORDER = [
     {"quorum", "membership", "log", "progress", "reads", "snapshots"},
     {"state"},
     {"reconfiguration", "failback"},
+    {"diskstall"},
     {"transfer"},
     {"follower", "candidate", "leader"},
     {"core"},

@@ -153,6 +153,7 @@ def core_settings(config: Config, node_id: NodeId, disk_id: str, clock: Clock) -
         election_timeout_upper_ms=config.election.timeout_upper_ms,
         heartbeat_interval_ms=config.heartbeat.interval_ms,
         priority=own.priority,
+        disk_stall_ms=config.election.timeout_upper_ms,
         version=__version__,
         python=python_version(),
         wall_ms_at_zero=clock.wall_ms() - int(clock.now_ms()),

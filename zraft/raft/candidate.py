@@ -1,5 +1,6 @@
 """The candidate, and the pre-candidate that first asks whether it would win (paper §5.2, thesis §9.6)."""
 
+from math import inf
 from typing import Any
 
 import msgspec
@@ -45,7 +46,7 @@ class _Campaign:
     @property
     def deadline(self) -> float:
         """When to start the next attempt."""
-        return self.timer_from + self.timeout_ms
+        return inf if self.state.is_storing_vote else self.timer_from + self.timeout_ms
 
     def flush(self) -> None:
         """Do nothing: all questions are sent when the attempt begins."""

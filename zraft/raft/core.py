@@ -254,11 +254,14 @@ class Raft(Voter):
         """Record that write `id` is durable; call this once for each write, in order."""
         self.now = now
         hard_state = self._writes.reported(id, self.log)
-        self.writing_since = self._writes.since
+        self.write_ms, self.writing_since = now - self.writing_since, self._writes.since
+        role = self.role
         if hard_state is not None:
             self.durable = hard_state
-        role = self.role
+            if role.leader is None and not self.is_storing_vote:
+                self.begin_round()
         if isinstance(role, Leader):
+            role.disk.written()
             role.maybe_commit()
         elif isinstance(role, Candidate) and hard_state == HardState(self.term, self.id):
             role.own_vote_durable()
@@ -537,4 +540,5 @@ class Raft(Voter):
 
     def _raise_term(self, term: Term) -> None:
         self.term = term
+        self.rounds += 1
         self.responses.clear()  # Promises of the old term that are not part of a write yet are void.

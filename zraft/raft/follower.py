@@ -56,7 +56,9 @@ class Follower:
 
     @property
     def _election_at(self) -> float:
-        return min(self.timer_from + self.timeout_ms, self._stand_at) if self.state.may_stand else inf
+        if not self.state.may_stand or (self.leader is None and self.state.is_storing_vote):
+            return inf
+        return min(self.timer_from + self.timeout_ms, self._stand_at)
 
     @property
     def _ask_again_at(self) -> float:

@@ -3,6 +3,7 @@
 import msgspec
 
 from zraft.raft import quorum
+from zraft.raft.diskstall import DiskStall
 from zraft.raft.fitness import Condition
 from zraft.raft.messages import (
     AppendEntries,
@@ -43,8 +44,9 @@ class Leader:
         """Heartbeat rounds, and the reads that wait for them."""
         self.early_reads: list[Context] = []
         """Reads that arrived before an entry of this term was committed (thesis §6.4, step 1)."""
+        self.disk = DiskStall(state, self.reconfiguration, self.append)
         failed_leader = None if ballot.cause == Cause.TRANSFER else state.previous_leader
-        self.transfer = LeadershipTransfer(state, self.reconfiguration, failed_leader)
+        self.transfer = LeadershipTransfer(state, self.reconfiguration, self.disk, failed_leader)
         """Leadership transfer."""
         self.next_heartbeat_at = state.now
         """When the next heartbeat round is due."""
@@ -154,6 +156,7 @@ class Leader:
         if progress.acknowledged(message.match_index) and message.match_index > self.state.log.commit_index:
             self.maybe_commit()
         self.reconfiguration.acknowledged(source)
+        self.disk.acknowledged()
         self.transfer.advanced(source)
 
     def _probe_if_behind(self, peer: NodeId, progress: Progress) -> None:

@@ -35,6 +35,8 @@ from zraft.raft.types import (
 
 RELUCTANCE_TIMEOUTS = 4
 """How many additional election timeouts a node that should not lead waits before it stands for election."""
+ROUND_DOUBLINGS_MAX = 4
+"""How often lost rounds double the time for an election."""
 
 
 class Settings(msgspec.Struct, frozen=True):
@@ -61,7 +63,7 @@ class Settings(msgspec.Struct, frozen=True):
     does not lead, unless it alone holds entries that may be committed. Then it leads until another node has caught
     up."""
     disk_stall_ms: int = 1_000
-    """A leader whose disk needs longer than this for a write transfers leadership."""
+    """A leader whose disk needs longer than this for a write leaves, if the others are faster; see `diskstall`."""
     version: str = ""
     python: str = ""
     """The versions of zraft and Python that this node tells its leader."""
@@ -151,6 +153,10 @@ class State(ABC):
     previous_leader: NodeId | None = None
     _newest_leader: NodeId | None = None
     """The last two leaders that this node has known."""
+    write_ms = 0.0
+    """How long the newest durable write has taken."""
+    rounds = 0
+    """How many terms this node has begun since it last knew a leader."""
     started_at = 0.0
     """When this process started."""
     is_busy = False
@@ -338,9 +344,31 @@ class State(ABC):
         # An unfit node only lets the fit nodes go first: all may be unfit, and the store must not wait for that.
         return timeout_ms + (RELUCTANCE_TIMEOUTS * upper if rank is Rank.NEVER or condition.declines else upper - lower)
 
+    @property
+    def is_storing_vote(self) -> bool:
+        """Whether term or vote are not durable yet. No election timer expires meanwhile: the round waits for them."""
+        return self.term != self.durable.term or self.voted_for != self.durable.voted_for
+
+    @property
+    def disk_allowance_ms(self) -> float:
+        """How long to wait for another node's write, beyond a timeout, if its disk is as slow as this node's.
+
+        That write may wait behind another sync.
+        """
+        return 2 * self.write_ms if self.write_ms > self.settings.heartbeat_interval_ms else 0.0
+
+    def begin_round(self) -> None:
+        """Start the timer of an election, now that term and vote are durable. Each lost round doubles its time."""
+        self.role.timer_from = self.now
+        if self.rounds > 1 or self.disk_allowance_ms:
+            lower, upper = self.settings.election_timeout_lower_ms, self.settings.election_timeout_upper_ms
+            more = (1 << min(max(0, self.rounds - 1), ROUND_DOUBLINGS_MAX)) - 1
+            self.role.timeout_ms += more * self.random.uniform(lower, upper) + self.disk_allowance_ms
+
     def found_leader(self, leader: NodeId) -> None:
         """Record that `leader` is the first known leader of this term."""
         self.failed_transfers.pop(leader, None)  # It can be elected after all.
+        self.rounds = 0
         self.previous_leader, self._newest_leader = self._newest_leader, leader
         if self.gone.term < self.term:
             self.gone = EndedLeader(0, b"")  # There is a new leader, so this information is no longer needed.

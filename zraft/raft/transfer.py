@@ -2,10 +2,12 @@
 
 During a transfer the leader accepts no proposals. It waits until its successor has the whole log, and then tells it to
 start an election at once. A transfer ends after an election timeout at the latest, whether it has succeeded or not.
+Slow disks add their time to that.
 """
 
 import msgspec
 
+from zraft.raft.diskstall import DiskStall
 from zraft.raft.failback import PREFERENCE_DOUBLINGS, PREFERENCE_TIMEOUTS, Failback
 from zraft.raft.fitness import Condition, Rank, can_take_over, goes_before, is_downgrade, rank_of, why_not_fit
 from zraft.raft.messages import TimeoutNow
@@ -36,9 +38,12 @@ class Transfer(msgspec.Struct):
 class LeadershipTransfer:
     """Decides when the leader transfers leadership, and to which node."""
 
-    def __init__(self, state: State, reconfiguration: Reconfiguration, failed_leader: NodeId | None) -> None:
+    def __init__(
+        self, state: State, reconfiguration: Reconfiguration, disk: DiskStall, failed_leader: NodeId | None
+    ) -> None:
         self._state = state
         self._reconfiguration = reconfiguration
+        self._disk = disk
         self.current: Transfer | None = None
         """The transfer in progress; proposals are refused meanwhile."""
         self._for_disk = False
@@ -50,16 +55,12 @@ class LeadershipTransfer:
     @property
     def deadline(self) -> float:
         """When to call `tick` next."""
-        return self.current.deadline if self.current else self._stalled_at
+        return self.current.deadline if self.current else self._disk.stalled_at
 
     @property
     def successor(self) -> NodeId | None:
         """The node that has been told to stand for election."""
         return self.current.target if self.current and self.current.told else None
-
-    @property
-    def _stalled_at(self) -> float:
-        return self._state.writing_since + self._state.settings.disk_stall_ms
 
     def begin(self, target: NodeId, why: str) -> bool:
         """Transfer leadership to `target` once it has the whole log; False if another node was already told to stand.
@@ -71,7 +72,8 @@ class LeadershipTransfer:
         in_flight = self.current
         if in_flight is not None and (in_flight.told or in_flight.target == target):
             return in_flight.target == target
-        timeout = self._state.settings.election_timeout_upper_ms
+        # The successor stores the last entries, and then its vote.
+        timeout = self._state.settings.election_timeout_upper_ms + 2 * self._state.disk_allowance_ms
         self.current = Transfer(target, in_flight.deadline if in_flight else self._state.now + timeout, why)
         self.advanced(target)
         return True
@@ -159,7 +161,9 @@ class LeadershipTransfer:
         state = self._state
         if self.current and state.now >= self.current.deadline and not self._abort():
             return False
-        if state.now < self._stalled_at:
+        if self.current is None:
+            self._disk.probe_if_late()
+        if state.now < self._disk.stalled_at:
             self._for_disk = False
         elif self.current is None and not self._leave_stalled_disk():
             return False

@@ -105,9 +105,10 @@ class StallDetector:
             self._log("WARNING", _stuck_line(node, mark))
 
     def _patience_ms(self, progress: Progress | None) -> float:
-        """Return how long a member may make no progress. A snapshot piece adds the time of a slow network."""
+        """Return how long a member may make no progress. Slow disks and snapshot pieces add their time."""
         piece = 0 if progress is None or progress.snapshot is None else min(CHUNK_BYTES_MAX, progress.snapshot.size)
-        return max(STUCK_MS, 2 * self._raft.settings.election_timeout_upper_ms) + piece / SLOW_BYTES_PER_MS
+        slow_ms = 2 * self._raft.disk_allowance_ms + piece / SLOW_BYTES_PER_MS
+        return max(STUCK_MS, 2 * self._raft.settings.election_timeout_upper_ms) + slow_ms
 
     def _why_absent(self, node: NodeId, leader: Leader) -> StallReason | None:
         """Return why a follower's answers are missing or ignored. A new leader first waits one election timeout."""
