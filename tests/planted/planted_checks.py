@@ -102,6 +102,8 @@ CHECKS = {
         ),
         _failed_test,
     ),
+    "slow-disks": Check(_pytest("tests/replica/test_replica_slow_disks.py"), _failed_test),
+    "slow-simulation": Check(_pytest("tests/simulation/test_simulation_liveness.py"), _failed_test),
     "histories": Check(_pytest(_HISTORIES), _failed_test, {"ZRAFT_SEEDS": str(HISTORIES)}),
     "machines": Check(_pytest("tests/machines/test_machines_sessions.py", "tests/machines"), _failed_test),
     "store": Check(

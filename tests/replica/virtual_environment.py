@@ -87,6 +87,7 @@ class Disk:
         self._node = node
         self.storage = storage
         self.stalled = False
+        self.sync_ms = SYNC_MS
         self.failure: StorageError | None = None
         self.hard_state: HardState = storage.recovered.hard_state
         self.last_index: Index = (
@@ -137,7 +138,7 @@ class Disk:
     def _put(self, job: Write | Callable[[], None]) -> None:
         self._queue.append(job)
         if self._synced_at is None:
-            self._synced_at = self._node.cluster.now + SYNC_MS
+            self._synced_at = self._node.cluster.now + self.sync_ms
 
     def completed(self) -> list[int]:
         if self.failure is not None:

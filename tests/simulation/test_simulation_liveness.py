@@ -22,3 +22,12 @@ def test_majority_without_progress_is_a_violation() -> None:
     cluster.context.network.cut(between([leader, others[0]], others[1:]))
     with pytest.raises(Violation, match="make no progress"):
         Liveness(cluster, Nemesis(cluster), None)._check_majority([leader, *others[:2]])
+
+
+@pytest.mark.parametrize("fault", [{"sync_delay_ms": 2_500}, {"cpu_wait_ms": 500}])
+def test_slow_cluster_makes_progress(fault) -> None:
+    cluster, _, _ = established(3)
+    vars(cluster.context).update(fault)
+    terms = len(cluster.context.checker.leaders)
+    Liveness(cluster, Nemesis(cluster), None).check_slow_cluster()
+    assert len(cluster.context.checker.leaders) > terms

@@ -17,6 +17,8 @@ from zraft.raft.types import RELUCTANT, Cause, NodeId
 
 DIFFERS = "its state differs"
 """Why a leader gives way to any other node although their priorities are equal; see `State.differs`."""
+DISK_TIMEOUTS_MAX = 15
+"""How many election timeouts slow disks add to a transfer at most."""
 COLD_START_TIMEOUTS = 5
 """For how many election timeouts after its own start an unfit leader waits for silent voters, which may be fit."""
 LAST_RESORT_TIMEOUTS = 60
@@ -72,8 +74,9 @@ class LeadershipTransfer:
         in_flight = self.current
         if in_flight is not None and (in_flight.told or in_flight.target == target):
             return in_flight.target == target
+        timeout: float = self._state.settings.election_timeout_upper_ms
         # The successor stores the last entries, and then its vote.
-        timeout = self._state.settings.election_timeout_upper_ms + 2 * self._state.disk_allowance_ms
+        timeout += min(2 * self._state.disk_allowance_ms, DISK_TIMEOUTS_MAX * timeout)
         self.current = Transfer(target, in_flight.deadline if in_flight else self._state.now + timeout, why)
         self.advanced(target)
         return True

@@ -33,6 +33,8 @@ class Context:
     answered_at : dict
         Term and index at which each answer was given, by client and body. A request that the network duplicates has two
         answers.
+    sync_delay_ms, cpu_wait_ms : float
+        What the `LASTING_FAULTS` add to each sync, and at most to each turn.
     healed : bool
         Whether all faults have ended.
     """
@@ -61,6 +63,7 @@ class Context:
         """The commands that the user's machine was given, in order, by their entry and their place in it."""
         self.clients: list[bytes] = []
         self.healed = False
+        self.sync_delay_ms = self.cpu_wait_ms = 0.0
 
     @property
     def now(self) -> float:

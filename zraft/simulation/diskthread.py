@@ -54,6 +54,7 @@ class DiskThread:
         plan: Plan,
         random: Random,
         ring: Callable[[], None],
+        shared_delay_ms: Callable[[], float],
     ) -> None:
         self.failure: StorageError | None = None
         self.slowness_ms = 0.0
@@ -62,6 +63,7 @@ class DiskThread:
         self._plan = plan
         self._random = random
         self._ring = ring
+        self._shared_delay_ms = shared_delay_ms
         self._queue: list[Write | Job] = []
         self._batch: list[Write] = []
         """The writes of the current sync."""
@@ -89,7 +91,8 @@ class DiskThread:
         self._queue.append(write)
         if self.failure is not None:
             return
-        immediate = not self._stalled and not self.slowness_ms and self._random.random() < self._plan.immediate_writes
+        is_slow = self._stalled or self.slowness_ms or self._shared_delay_ms()
+        immediate = not is_slow and self._random.random() < self._plan.immediate_writes
         if not idle:
             if immediate and self._random.random() < CATCH_UP_SHARE:
                 self._catch_up()
@@ -200,7 +203,7 @@ class DiskThread:
 
     @property
     def _delay_ms(self) -> float:
-        return self._random.expovariate(1 / (self._plan.sync_ms + self.slowness_ms))
+        return self._random.expovariate(1 / (self._plan.sync_ms + self.slowness_ms)) + self._shared_delay_ms()
 
     def _begin(self) -> None:
         """Take the queued writes, up to the next job."""

@@ -75,7 +75,7 @@ class Nemesis:
                 self._plan(kind, rate)
 
     def stop(self) -> None:
-        """End all faults, except drains and some broken scripts, and cause no more."""
+        """End all faults, except drains, some broken scripts and the `LASTING_FAULTS`, and cause no more."""
         self._stopped = True
         for undo in self._undo:
             undo()
@@ -110,6 +110,8 @@ class Nemesis:
             "check_fails": lambda: self._break({"check"}),
             "role_script_fails": lambda: self._break({"follower"}, {"leader_changed"}, {"follower", "leader_changed"}),
             "drain": self._drain,
+            "all_disks_slow": self._slow_all_disks,
+            "all_starved": self._starve_all,
             "wipe": self.operator.wipe,
             "bit_rot": self.operator.flip_bit,
             "clone": self._copies.clone,
@@ -128,6 +130,16 @@ class Nemesis:
         faults |= {kind: partial(self._disturb_recovery, kind) for kind in ("kill_in_recovery", "read_error")}
         faults |= {kind: partial(self._end_one, kind) for kind in ("kill", *POWER_FAULTS)}
         return {kind: faults.get(kind, partial(self._disturb_process, kind)) for kind in FAULTS}
+
+    def _slow_all_disks(self) -> bool:
+        context = self._context
+        context.sync_delay_ms = context.plan.election_upper_ms * context.random.of("lasting").uniform(0.5, 2.5)
+        return True
+
+    def _starve_all(self) -> bool:
+        context = self._context
+        context.cpu_wait_ms = context.plan.election_upper_ms * context.random.of("lasting").uniform(0.1, 0.5)
+        return True
 
     # -- links ---------------------------------------------------------------------------------------------------------
 

@@ -1,5 +1,7 @@
 """The liveness phase: all faults have ended, and the cluster must make progress in time (L1 to L4, L7).
 
+If all disks are slow or all nodes are starved, the cluster must first make progress in spite of that (L8).
+
 1. In half of the runs only a majority recovers at first. The other nodes are down, or connected in one direction only,
    or connected to one node of the majority. They must not prevent progress (L2).
 2. All nodes recover. There must be a leader, every request must end, and all members must become equal (L1, L4).
@@ -15,7 +17,7 @@ from zraft.hooks.guard.scriptlease import RETRY_DOUBLINGS_MAX, retry_delay_ms
 from zraft.hooks.programs import Mode
 from zraft.hooks.scheduler import RETRY_DELAY_UPPER_MS
 from zraft.raft.leader import Leader
-from zraft.raft.state import RELUCTANCE_TIMEOUTS
+from zraft.raft.state import RELUCTANCE_TIMEOUTS, ROUND_DOUBLINGS_MAX
 from zraft.raft.types import EntryKind, Membership, NodeId, decode_membership
 from zraft.simulation.cluster import Simulation
 from zraft.simulation.faults import Nemesis
@@ -76,6 +78,8 @@ class Liveness:
         self._nemesis.stop()
         self._context.healed = True
         self._context.note("healed")
+        if self._context.sync_delay_ms or self._context.cpu_wait_ms:
+            self.check_slow_cluster()
         if self._random.random() < 0.5:  # noqa: PLR2004 - half of the runs
             self._start(list(self._context.ids))  # A stopped node may have the newest membership in its log.
             majority = self._choose_majority()
@@ -87,6 +91,30 @@ class Liveness:
         self.check_service(self._context.ids)
         if chance(self._random, 0.3):
             self._check_service_of_majority()
+
+    def check_slow_cluster(self) -> None:
+        """Check for progress under the lasting faults, before and after a kill of the leader; then end those faults."""
+        context = self._context
+        context.checker.checked["L8"] += 1
+        self._expect_slow_commit()
+        for leader in list(self._simulation.leaders()):
+            leader.node.kill()
+        self._expect_slow_commit()
+        context.sync_delay_ms = context.cpu_wait_ms = 0.0
+
+    def _expect_slow_commit(self) -> None:
+        context, committed = self._context, len(self._context.committed)
+        self._start(list(context.ids))
+        for _ in range(SETTLE_TIMEOUTS):
+            for process in self._simulation.leaders():
+                process.call_soon(partial(_propose, process))
+            if self._simulation.run_until(
+                lambda: len(context.committed) > committed and self._is_writable(context.ids),
+                self._timeout_ms + context.sync_delay_ms + context.cpu_wait_ms,
+            ):
+                return
+        delays = f"syncs of {context.sync_delay_ms:.0f} ms and CPU waits of {context.cpu_wait_ms:.0f} ms"
+        raise Violation("L8", f"no progress with {delays}: {self._describe()}")
 
     # -- 1. a majority -------------------------------------------------------------------------------------------------
 
@@ -125,7 +153,7 @@ class Liveness:
             return
         restore_links = context.network.cut(self._disconnect(rest, majority))
         self._start(majority)
-        committed, within = len(context.committed), PROGRESS_TIMEOUTS * self._timeout_ms
+        committed, within = len(context.committed), PROGRESS_TIMEOUTS * self._timeout_ms + self._round_ms()
         self._propose_until(context.now + within)
         # The leader may be one of the other nodes, through the links that it still has.
         if not simulation.run_until(
@@ -186,8 +214,9 @@ class Liveness:
         context.checker.checked["L1"] += 1
         context.checker.checked["L4"] += 1
         self._start(list(context.ids))
-        if not self._simulation.run_until(lambda: self._is_writable(context.ids), LEADER_TIMEOUTS * timeout):
-            raise Violation("L1", f"no leader {LEADER_TIMEOUTS * timeout:.0f} ms after the last fault")
+        within = LEADER_TIMEOUTS * timeout + self._round_ms()
+        if not self._simulation.run_until(lambda: self._is_writable(context.ids), within):
+            raise Violation("L1", f"no leader {within:.0f} ms after the last fault")
         requests = self._requests
         if requests is not None:
             requests.finish()
@@ -195,6 +224,12 @@ class Liveness:
             self._expect(lambda: not any(each.machines.leases for each in self._members()), "I14", self._leases)
         self._expect(self._are_equal, "L4", self._describe)
         self._compare_states()
+
+    def _round_ms(self) -> float:
+        """Return the time for an election that the faults have lengthened, if the newest term has had no leader."""
+        newest = max((process.raft.term for process in self._simulation.running()), default=0)
+        lost = max(0, newest - max(self._context.checker.leaders, default=0))
+        return ((1 << min(lost, ROUND_DOUBLINGS_MAX)) - 1) * self._timeout_ms
 
     def _expect(self, condition: Callable[[], object], id: str, describe: Callable[[], str]) -> None:
         within = SETTLE_TIMEOUTS * self._timeout_ms + self._context.plan.client_timeout_ms * 20

@@ -379,6 +379,7 @@ class Process:
             plan=context.plan,
             random=context.random.of(f"disk/{self.address}"),
             ring=self.wake,
+            shared_delay_ms=lambda: context.sync_delay_ms,
         )
 
     def _start_guard(self) -> SimulatedGuard:
@@ -584,6 +585,8 @@ class Process:
             return None
         self.checker.check_turn(self)
         self._busy_until = timeline.now + self.context.plan.turn_ms * self.slowness * handled
+        if self.context.cpu_wait_ms:
+            self._busy_until += self._pauses.uniform(0, self.context.cpu_wait_ms)
         if self._has_paused and not self.context.healed:  # Messages, snapshots and faults then meet unfinished work.
             self._busy_until += self._pauses.expovariate(1 / self.context.plan.pause_ms)
         self._has_paused = False

@@ -107,6 +107,11 @@ SERVICE_FAULTS: Final = {
     "drain": "a member is drained, or its drain ends",
 }
 """Some of these outlast the other faults, so that the leader script must avoid such a node."""
+LASTING_FAULTS: Final = {
+    "all_disks_slow": "each sync on every node takes up to 2.5 election timeouts",
+    "all_starved": "every process waits for the CPU after each turn, for up to half an election timeout",
+}
+"""Once begun, these last until the cluster has shown progress in spite of them."""
 FAULTS: Final = (
     MESSAGE_FAULTS
     | LINK_FAULTS
@@ -118,6 +123,7 @@ FAULTS: Final = (
     | ADDRESS_FAULTS
     | COPY_FAULTS
     | SERVICE_FAULTS
+    | LASTING_FAULTS
 )
 CAPACITY_FAULTS: Final = {
     "drop_newest": "a link holds a few messages and refuses more, like a socket at its high-water mark",
@@ -316,7 +322,7 @@ def _faults(seeded: SeededRandom, allowed: list[str], upper_ms: float) -> dict[s
     calm = log_uniform(seeded.of("plan/calm"), 0.7, 4)
     for kind in KINDS:
         random = seeded.of(f"plan/{kind}")
-        drawn = chance(random, 0.5)
+        drawn = chance(random, 0.15 if kind in LASTING_FAULTS else 0.5)  # Little else happens in a slow cluster.
         if kind in MESSAGE_FAULTS:
             rate = log_uniform(random, 0.001, 0.2 if kind == "loss" else 0.3 if kind == "duplicate" else 0.05)
         elif kind in CAPACITY_FAULTS:

@@ -2,6 +2,7 @@
 
 If the directory FAULTY_DISK has a file ``n1.fail``, the next sync of n1's log fails once, and the file is removed.
 While it has a file ``n1.stall``, syncs do not return. While it has ``n1.full``, the log takes no more data.
+While it has a file ``slow``, each sync on every node takes the seconds in that file.
 """
 
 import errno
@@ -10,12 +11,23 @@ import sys
 import time
 from contextlib import suppress
 
-_sync, _write = os.fdatasync, os.pwritev
+_sync, _full_sync, _write = os.fdatasync, os.fsync, os.pwritev
 _orders = os.environ.get("FAULTY_DISK", "")
 _node = next((value for flag, value in zip(sys.orig_argv, sys.orig_argv[1:]) if flag == "--id"), "")  # noqa: B905
 
 
+def _delay() -> None:
+    with suppress(FileNotFoundError), open(f"{_orders}/slow") as file:
+        time.sleep(float(file.read() or 0))
+
+
+def _fsync(descriptor: int) -> None:
+    _delay()
+    _full_sync(descriptor)
+
+
 def _fdatasync(descriptor: int) -> None:
+    _delay()
     _sync(descriptor)
     if not os.readlink(f"/proc/self/fd/{descriptor}").endswith(".wal"):
         return
@@ -34,4 +46,4 @@ def _pwritev(descriptor: int, buffers: list[bytes], offset: int) -> int:
 
 if _orders and _node:
     os.pwritev = _pwritev
-    os.fdatasync = _fdatasync
+    os.fdatasync, os.fsync = _fdatasync, _fsync
