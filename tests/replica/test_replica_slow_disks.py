@@ -13,8 +13,8 @@ def slow(nodes, sync_ms):
         node.disk.sync_ms = sync_ms
 
 
-@pytest.mark.parametrize("sync_ms", [700, 1_200, 2_500, 8_000])
-def test_leader_stays_while_all_disks_are_slow(sync_ms):
+@pytest.mark.parametrize(("sync_ms", "afterwards"), [(700, "fast"), (1_200, "idle"), (2_500, "fast"), (8_000, "fast")])
+def test_leader_stays_while_all_disks_are_slow(sync_ms, afterwards):
     """As in etcd#13587. At the start and at the end, the leader alone has a slow sync in progress."""
     cluster = VirtualCluster(office=True).start()
     leader = cluster.settled()
@@ -27,8 +27,10 @@ def test_leader_stays_while_all_disks_are_slow(sync_ms):
     slow(others(cluster, leader), 1)
     cluster.open_session(leader)
     slow([leader], 1)
+    cluster.run(sync_ms if afterwards == "fast" else 70_000)
     assert cluster.settled() is leader and leader.term == term and leader.guard.told.count("leader") == 1
-    cluster.open_session(leader)
+    if afterwards == "fast":
+        cluster.open_session(leader)
     leader.disk.stalled = True
     cluster.open_session(leader)
     cluster.until(lambda: leader.term > term, "a leader whose disk hangs leaves as soon as before", 1_100)

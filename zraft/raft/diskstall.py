@@ -30,7 +30,8 @@ class DiskStall:
         self._probed_at: float | None = None
         """When the newest probe was appended; None once a majority without the leader has stored it."""
         self._limit_ms: float = state.settings.disk_stall_ms
-        """How long a write of the leader may take. A raised limit lasts until the leader's disk is fast again."""
+        """How long a write of the leader may take. A raised limit lasts until the leader's disk is fast or idle."""
+        self._written_at = state.now
 
     @property
     def stalled_at(self) -> float:
@@ -41,6 +42,8 @@ class DiskStall:
     def probe_if_late(self) -> None:
         """Append a probe if a write is late, and the last probe is over. A probe does not cause another."""
         state, log = self._state, self._state.log
+        if state.writing_since == inf and state.now > self._written_at + self._limit_ms:
+            self._limit_ms = state.settings.disk_stall_ms
         if state.now < state.writing_since + self._limit_ms / 2 or self._probed_at is not None:
             return
         answering = {peer: int(self._members.answers(peer)) for peer in self._members.progress}
@@ -59,5 +62,6 @@ class DiskStall:
 
     def written(self) -> None:
         """Return to the configured limit if the leader's last write was fast."""
+        self._written_at = self._state.now
         if SLOWER * self._state.write_ms < self._state.settings.disk_stall_ms:
             self._limit_ms = self._state.settings.disk_stall_ms
