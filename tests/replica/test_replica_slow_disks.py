@@ -1,10 +1,15 @@
 """Slow is not dead: leaders and elections on slow disks, in virtual time."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from tests.replica.virtual_cluster import VirtualCluster
 from tests.replica.virtual_leases import others
 from zraft.node.synctimes import SyncTimes
+from zraft.storage.filesystem import OsFileSystem
+from zraft.storage.segments import NextSegment
+from zraft.system.disk import sync_watcher
 from zraft.wire.requests import TransferRequest
 
 
@@ -89,6 +94,14 @@ def test_transfer_waits_for_slow_disks():
     target = others(cluster, leader)[0]
     cluster.call(leader, TransferRequest(0, target.id))
     assert cluster.led(other_than=leader.id) is target
+
+
+def test_segment_that_is_needed_at_once_takes_two_syncs(tmp_path):
+    segment, watcher = NextSegment(OsFileSystem(tmp_path), 1, 5_000_000), Mock()
+    before = sync_watcher.set(watcher)
+    segment.finish().close()
+    sync_watcher.reset(before)
+    assert watcher.ended.call_count == 2 and (tmp_path / segment.name).read_bytes() == bytes(5_000_000)
 
 
 def test_syncs_that_complete_are_told_from_one_that_hangs():

@@ -310,17 +310,18 @@ class NextSegment:
             self._file = self._fs.open(self.name, create=True)
             self._fs.sync_directory()
 
-    def step(self) -> bool:
-        """Do the next piece of work; return whether there is more to do."""
+    def step(self, *, fills_all: bool = False) -> bool:
+        """Do the next piece of work, with one sync; return whether there is more to do."""
         if self._named:
             return False
         if self._file is None:
             self._file = self._fs.open(self.name, create=True)
         if self._filled < self.size:
-            count = min(STEP_BYTES, self.size - self._filled)
-            self._file.pwritev([memoryview(_ZEROS)[:count]], self._filled)
+            end = self.size if fills_all else min(self.size, self._filled + STEP_BYTES)
+            for offset in range(self._filled, end, STEP_BYTES):
+                self._file.pwritev([memoryview(_ZEROS)[: min(STEP_BYTES, end - offset)]], offset)
             self._file.datasync()
-            self._filled += count
+            self._filled = end
             return True
         self._fs.sync_directory()
         self._named = True
@@ -329,7 +330,7 @@ class NextSegment:
     def finish(self) -> File:
         """Do the remaining work, and return the file, ready for use. The caller closes it."""
         while not self._named:
-            self.step()
+            self.step(fills_all=True)  # A start or a write waits, and on a slow disk each sync takes seconds.
         assert self._file is not None, "a segment with a name and without a file"
         file, self._file = self._file, None
         return file
