@@ -137,7 +137,8 @@ def test_nodes_killed_during_segment_changes_lose_no_write(cluster: Cluster) -> 
     # Restarts killed nodes at once; the default delay grows to half a minute.
     started(cluster, ZRAFT_STORAGE_SEGMENT_BYTES=str(SEGMENT_BYTES), ZRAFT_SUPERVISOR_BACKOFF_UPPER_MS="400")
     chosen = random.Random(5)
-    with written(cluster) as ledger:
+    # With few kills, a value fills a quarter of a segment. So the awaited puts fill over ten, also on a slow host.
+    with written(cluster, times=size(1_700, 100)) as ledger:
         for _ in range(KILLS):
             ledger.await_more(chosen.randint(1, 20))
             cluster.kill(chosen.choice(THREE))
