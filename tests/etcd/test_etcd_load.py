@@ -289,3 +289,18 @@ def test_watches_of_one_stream_begin_in_order_and_in_batches(yard):
         figures("etcd: watches of one stream", f"{total} begin in {time.monotonic() - began:.1f} s")
     assert numbers == [*range(1, 301), 7, 7, *range(301, total + 1)] and reads() - before < total / 2
     assert told == {"7": b64("/many/again"), str(total): b64(f"/many/{total}")}
+
+
+def test_compaction_cancels_no_watch_that_begins(yard, prefix):
+    """The first watch is announced while the gateway still creates the others, and no node knows it yet."""
+    caller, watches = yard.caller(Grpc, yard.gateway()), 600
+    caller.put(prefix)
+    stream = yard.keep(caller.open("watch", *[{"create_request": {"key": b64(prefix)}}] * watches))
+    for number in range(watches):
+        assert "created" in stream.next()
+        if not number % 30:
+            caller.put(f"{prefix}other")
+            caller.call("kv/compaction", {"revision": caller.put(f"{prefix}other")})
+    caller.put(prefix)
+    for _ in range(watches):
+        assert "events" in stream.next()

@@ -291,6 +291,11 @@ class AsyncWatch:
         """Whether changes wait to be read, or the watch has ended."""
         return self._watch is not None and self._watch.has_news
 
+    def lags_behind(self, revision: int) -> bool:
+        """Return whether changes before `revision` may still be on their way. A paused watch awaits none."""
+        watch = self._watch
+        return not self._is_closed and (watch is None or (watch.next < revision and not watch.is_full))
+
     def __aiter__(self) -> AsyncIterator[Change]:
         return self
 

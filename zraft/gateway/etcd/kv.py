@@ -12,6 +12,7 @@ from zraft.gateway.etcd.fields import add_entries, end_of, entry_of, fill_entry,
 from zraft.gateway.etcd.member import Member
 from zraft.gateway.etcd.ranges import read_range
 from zraft.gateway.etcd.service import Call, Service
+from zraft.gateway.etcd.watch import await_watches
 from zraft.gateway.users import Right
 from zraft.machines.kv.commands import (
     OPERATIONS_MAX,
@@ -120,6 +121,7 @@ async def transact(call: Call, request: pb.TxnRequest) -> pb.TxnResponse:
 @service.method("Compact", "kv/compaction", pb.CompactionRequest, Right.ADMINISTER)
 async def compact(call: Call, request: pb.CompactionRequest) -> pb.Done:
     """Forget the history before a revision."""
+    await await_watches(call, request.revision)
     await call.member.store.kv.compact(max(0, request.revision))
     return pb.Done(header=call.member.header())
 

@@ -31,6 +31,8 @@ NOTIFY_S = 5.0
 """After so long without a change, a watch with ``progress_notify`` is told how far it has come."""
 FRAGMENT_BYTES = 2 << 20
 """A watch with ``fragment`` gets a longer message in parts."""
+CATCH_UP_S = 2.0
+"""How long a compaction waits for watches at most."""
 NO_WATCH = -1
 """The id in an answer that is for the whole stream."""
 
@@ -50,6 +52,20 @@ async def watch(call: Call, requests: Requests, send: Send) -> None:
         raise errors.exceptions[0] from None
     finally:
         await stream.close()
+
+
+async def await_watches(call: Call, revision: int) -> None:
+    """Wait until the gateway's watches need no history before `revision`, or for `CATCH_UP_S`.
+
+    A node learns of a watch only a moment after its creation, and a compaction in between would cancel it.
+    """
+    with suppress(TimeoutError):  # Those that are still behind end as compacted.
+        async with asyncio.timeout(CATCH_UP_S):
+            revision = min(revision, await call.member.store.kv.revision())  # Later watches begin after it.
+            for each in [*call.common.watches]:
+                if each.lags_behind(revision):
+                    with suppress(Unavailable, InvalidRequest, AccessDenied):  # Its own stream reports that.
+                        await each.progress()  # That brings the others as far.
 
 
 class _Watch:
@@ -119,6 +135,7 @@ class _Stream:
         try:
             if isinstance(revision, BaseException):
                 raise revision
+            revision = max(revision, self._member.header().revision)  # That of the batch may be compacted by now.
             made = await self._begin(request, revision)
         except (_Refused, InvalidRequest, AccessDenied) as refused:
             answer = pb.WatchResponse(header=self._member.header(), watch_id=NO_WATCH, created=True, canceled=True)
