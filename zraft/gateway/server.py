@@ -44,6 +44,8 @@ With megabytes there, a slow client would seem to read nothing.
 """
 KEEP_ALIVE_S = 75
 """How long an idle connection stays open."""
+TCP_KEEP_ALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
+"""Keeps a quiet watch in the tables of firewalls, and closes that of a vanished host after 150 s."""
 ENDING_S = 2
 """How long requests in flight may take after the signal that ends the gateway."""
 CALLS_SHARE, STUCK_SHARE = 0.5, 0.75
@@ -207,9 +209,11 @@ def listen(settings: Settings) -> socket.socket:
         )[0]
         listener = socket.socket(family, kind, protocol)
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        if hasattr(socket, "TCP_NOTSENT_LOWAT"):  # Accepted sockets inherit it.
-            with contextlib.suppress(OSError):  # Some sandboxes lack it.
-                listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # Accepted sockets inherit the options.
+        for name, value in (TCP_KEEP_ALIVE | {"TCP_NOTSENT_LOWAT": UNSENT_BYTES_MAX}).items():
+            if hasattr(socket, name):
+                with contextlib.suppress(OSError):  # Some sandboxes lack it.
+                    listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
         listener.bind(address)
         listener.listen(1_024)
     except OSError as error:
