@@ -175,3 +175,11 @@ def test_leases_fall_into_step() -> None:
         sizes.append(len(renewals.due(now).leases))
         renewals.answered([10_000] * sizes[-1], now)
     assert len(sizes) <= 9 and sum(sizes) >= 400
+
+
+@pytest.mark.parametrize("ttl_s", [10, 11, 12, 60])
+def test_renewal_leaves_time_for_a_new_connection(connect, ttl_s: int) -> None:
+    """After a cut of 2 s, TCP may take another second to connect. Grace and margin of a lock take 3.5 s."""
+    lease = connect().lease(ttl_s)
+    lease.lose()
+    assert lease.valid_until_ms - 3_500 - lease.renew_ms > 3_500

@@ -25,9 +25,15 @@ from zraft.system.clock import boot_ms
 from zraft.system.host import this_process, wait_hearing_signals
 
 RENEWALS = 5
-"""How many keep-alives a lease gets within one TTL."""
-EARLY_MS_PER_S = 1_000 / RENEWALS / 2
-"""How early a lease may be renewed, per second of its TTL, to share the keep-alive of a lease that is due.
+"""How many keep-alives a lease gets within one TTL, at least."""
+SHORT_TTL_S, SHORT_INTERVAL_MS = 12, 1_000.0
+"""A lease with a TTL below the first is renewed at least at this interval.
+
+Work under a default lock is stopped 4.7 s after the last keep-alive. This leaves 3.7 s to replace a connection, as
+`RENEWALS` does for longer TTLs.
+"""
+EARLY_SHARE = 0.5
+"""How early a lease may be renewed, as a share of its interval, to share the keep-alive of a lease that is due.
 
 So leases fall into step, and one request renews them all.
 """
@@ -146,7 +152,7 @@ class Lease:
         """Extend the lease's validity, because the cluster has confirmed the keep-alive sent at `sent_ms`."""
         self.confirmed_ms = sent_ms
         self.valid_until_ms = sent_ms + self.ttl_s * 1_000 * (1 - CLOCK_DRIFT_MAX) / (1 + CLOCK_DRIFT_MAX)
-        self.renew_ms = sent_ms + self.ttl_s * 1_000 / RENEWALS
+        self.renew_ms = sent_ms + _interval_ms(self.ttl_s)
         self.tell()
 
     def tell(self) -> None:
@@ -223,7 +229,7 @@ class Renewals:
         due = [lease for lease in self._leases if lease.renew_ms <= now]
         if not due or self._asked is not None:
             return None
-        due += [lease for lease in self._leases if now < lease.renew_ms <= now + lease.ttl_s * EARLY_MS_PER_S]
+        due += [each for each in self._leases if now < each.renew_ms <= now + EARLY_SHARE * _interval_ms(each.ttl_s)]
         del due[commands.CHANGES_MAX :]
         self._asked = due, now
         return KeepAlive([lease.number for lease in due])
@@ -294,3 +300,9 @@ class LeaseView(NamedTuple):
     left_s: int
     """The time until the lease expires, unless it is renewed."""
     keys: list[bytes]
+
+
+def _interval_ms(ttl_s: float) -> float:
+    """Return the time between the keep-alives of a lease."""
+    usual_ms = ttl_s * 1_000 / RENEWALS
+    return min(usual_ms, SHORT_INTERVAL_MS) if ttl_s < SHORT_TTL_S else usual_ms
