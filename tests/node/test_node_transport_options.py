@@ -21,6 +21,8 @@ TABLE = {
             zmq.RCVHWM: 1,
             zmq.RECONNECT_IVL: 50,
             zmq.RECONNECT_IVL_MAX: 1_000,
+            zmq.TCP_MAXRT: 1_000,
+            zmq.TCP_KEEPALIVE_IDLE: 5,
             zmq.CONNECT_TIMEOUT: 2_000,
             zmq.MAXMSGSIZE: 16 * MIB,
         },
@@ -34,16 +36,13 @@ TABLE = {
         {zmq.LINGER: 500, zmq.SNDHWM: 10_000, zmq.RCVHWM: 1_000, zmq.MAXMSGSIZE: 85},
     ),
 }
-EVERY_SOCKET = {zmq.HANDSHAKE_IVL: 3_000}
+EVERY_SOCKET = {zmq.HANDSHAKE_IVL: 3_000, zmq.HEARTBEAT_IVL: 0}
 ON_TCP = {
-    zmq.HEARTBEAT_IVL: 1_000,
-    zmq.HEARTBEAT_TIMEOUT: 60_000,
-    zmq.HEARTBEAT_TTL: 60_000,
     zmq.TCP_MAXRT: 10_000,
     zmq.TCP_KEEPALIVE: 1,
-    zmq.TCP_KEEPALIVE_IDLE: 60,
-    zmq.TCP_KEEPALIVE_INTVL: 30,
-    zmq.TCP_KEEPALIVE_CNT: 3,
+    zmq.TCP_KEEPALIVE_IDLE: 1,
+    zmq.TCP_KEEPALIVE_INTVL: 1,
+    zmq.TCP_KEEPALIVE_CNT: 9,
 }
 
 
@@ -58,14 +57,10 @@ def test_sockets_have_type_and_options(ends: Ends, name: str, wire: str) -> None
     found = socket_of(station, name)
     kind, options = TABLE[name]
     assert found.type == kind
-    wanted = EVERY_SOCKET | options | (ON_TCP if wire == "tcp" else {})
+    wanted = EVERY_SOCKET | (ON_TCP if wire == "tcp" else {}) | options
     if (name, wire) == ("peer_out", "ipc"):
         wanted[zmq.RECONNECT_IVL_MAX] = 250
     assert {option: found.get(option) for option in wanted} == wanted
-
-
-def test_paused_peer_on_ipc_stays_connected(ends: Ends) -> None:
-    assert ends.one("ipc").transport.peers_in.get(zmq.HEARTBEAT_IVL) == 0
 
 
 def test_dealer_is_named_after_node_and_boot_id(ends: Ends) -> None:

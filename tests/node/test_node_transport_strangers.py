@@ -13,7 +13,6 @@ from tests.wire.wires import GREETING, Ends, Station, eventually, frame, heartbe
 from zraft.wire import sockets
 
 SOCKETS = ("peer", "client", "events")
-LIMITS = (zmq.HANDSHAKE_IVL, zmq.HEARTBEAT_IVL, zmq.HEARTBEAT_TIMEOUT, zmq.HEARTBEAT_TTL)
 
 
 def closed_by_node(end: socket.socket, within_s: float) -> float:
@@ -47,12 +46,8 @@ def station(ends: Ends) -> Station:
 
 @pytest.fixture
 def hasty(ends: Ends, monkeypatch: pytest.MonkeyPatch) -> Station:
-    """Return a station whose timeouts for silent connections are a hundredth of the usual ones."""
-    for name in ("BOUNDED", "ON_TCP"):
-        options = getattr(sockets, name)
-        monkeypatch.setattr(
-            sockets, name, {key: max(10, value // 100) if key in LIMITS else value for key, value in options.items()}
-        )
+    """Return a station whose timeout for handshakes is a hundredth of the usual one."""
+    monkeypatch.setitem(sockets.BOUNDED, zmq.HANDSHAKE_IVL, 30)
     return ends.one("tcp")
 
 
@@ -110,17 +105,12 @@ def test_random_bytes_are_ignored(ends: Ends, station: Station, where: str, seed
 
 @pytest.mark.parametrize("where", SOCKETS)
 def test_silent_connection_is_closed(ends: Ends, hasty: Station, where: str) -> None:
-    """Before the handshake it has a timeout; after it, ZMTP heartbeats remain unanswered.
-
-    `test_node_transport_options` checks the limits, which are seconds; here they are a hundredth of that.
-    """
+    """The handshake has a timeout, which `test_node_transport_options` checks."""
     station = hasty
-    kind = "SUB" if where == "events" else "DEALER"
     mute = ends.raw(getattr(station.me, where))
     greeted = ends.raw(getattr(station.me, where))
     greeted.sendall(GREETING)
-    idle = ends.shaken(getattr(station.me, where), kind)
-    for end in (mute, greeted, idle):
+    for end in (mute, greeted):
         assert closed_by_node(end, 10) < 3
     goes_on(ends, station)
 

@@ -35,8 +35,10 @@ socket.send_fds(test, [b"."], [device])
 test.recv(1)
 """
 """Gives the test the far end of a network device, and keeps its namespaces until the test closes its input."""
-_DESTINATION = slice(16, 20)
-"""In the header of an IPv4 packet."""
+_DESTINATION, _FLOW = slice(16, 20), slice(12, 24)
+"""In an IPv4 packet: the target's address; both addresses and both ports."""
+_HEADERS_BYTES = 80
+"""The longest TCP packet without data."""
 
 
 class Host:
@@ -156,6 +158,9 @@ class Network:
         self.round_trip_s = 0.0
         self.carried = 0
         """Bytes so far."""
+        self._flows: set[bytes] = set()
+        self._forgotten: set[bytes] = set()
+        self._cut_s = self._cut_until = 0.0
         self._devices: dict[bytes, int] = {}
         self._in_flight: deque[tuple[float, int, bytes]] = deque()
 
@@ -177,12 +182,26 @@ class Network:
         self._devices[socket.inet_aton(address)] = devices[0]
         return made
 
+    def forget(self) -> None:
+        """Drop the packets of all connections so far, like a firewall that has lost its table."""
+        self._forgotten = self._flows.copy()
+
+    def cut(self, seconds: float) -> None:
+        """Drop all packets for so long, from the next one with a message on."""
+        self._cut_s = seconds
+
+    def _passes(self, packet: bytes) -> bool:
+        if self._cut_s and len(packet) > _HEADERS_BYTES:
+            self._cut_s, self._cut_until = 0.0, time.monotonic() + self._cut_s
+        self._flows.add(packet[_FLOW])
+        return packet[_FLOW] not in self._forgotten and time.monotonic() >= self._cut_until
+
     def carry(self) -> None:
         """Take the packets that were sent, and deliver those that are due."""
         wait_s = max(0.0, self._in_flight[0][0] - time.monotonic()) if self._in_flight else 0.05
         for device in select.select(list(self._devices.values()), [], [], wait_s)[0]:
             packet = os.read(device, 1 << 16)
-            if (target := self._devices.get(packet[_DESTINATION])) is not None:
+            if (target := self._devices.get(packet[_DESTINATION])) is not None and self._passes(packet):
                 self._in_flight.append((time.monotonic() + self.round_trip_s / 2, target, packet))
         while self._in_flight and self._in_flight[0][0] <= time.monotonic():
             self.carried += os.write(*self._in_flight.popleft()[1:])

@@ -507,7 +507,7 @@ class Transport:
         self._peer_codecs[peer] = self._codec_towards(peer)
 
         def dealer(purpose: str) -> Socket:
-            return self._factory.to_peer(endpoint, peer, routing_id(self._me.id, boot_id, purpose))
+            return self._factory.to_peer(endpoint, peer, routing_id(self._me.id, boot_id, purpose), self._patience_s)
 
         with ExitStack() as on_error:
             socket, lane = dealer(self._advertised), None

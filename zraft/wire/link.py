@@ -35,7 +35,7 @@ FIRST_ANSWER_MAX_S = 5 * ROUND_TRIP_MAX_S
 ABSENT_S = 2.0
 """Nodes without a connection for so long no longer speak against another cluster at the remaining endpoints."""
 _LONG_BYTES = 2_048
-"""More than the handshake and the heartbeats of ZeroMQ, which go on while a node hangs."""
+"""More than the handshake of ZeroMQ and the pings of a node before 0.13, which go on while a node hangs."""
 
 
 class Traffic(NamedTuple):
@@ -185,13 +185,19 @@ class Channel(ConnectionWatch):
 
     An invalid `endpoint` raises `zmq.ZMQError`. `addressee` is the node that must get the requests; None for any node
     of the cluster. With `queues`, requests wait in the socket for a connection. Otherwise nothing piles up for a
-    stopped node, and a failed `send` has certainly sent nothing.
+    stopped node, and a failed `send` has certainly sent nothing. `options` are further ones for the socket.
     """
 
     def __init__(
-        self, connector: Connector, endpoint: str, addressee: NodeId | None = None, *, queues: bool = False
+        self,
+        connector: Connector,
+        endpoint: str,
+        addressee: NodeId | None = None,
+        *,
+        queues: bool = False,
+        options: sockets.SocketOptions | None = None,
     ) -> None:
-        options: sockets.SocketOptions = {zmq.IMMEDIATE: int(not queues), zmq.MAXMSGSIZE: REPLY_BYTES_MAX}
+        options = {zmq.IMMEDIATE: int(not queues), zmq.MAXMSGSIZE: REPLY_BYTES_MAX, **(options or {})}
         super().__init__(connector.to_server(endpoint, addressee, options), endpoint, connector.keyring)
         self.endpoint = endpoint
         self._connector = connector

@@ -35,21 +35,22 @@ CONNECTING: SocketOptions = {zmq.CONNECT_TIMEOUT: 2_000, zmq.RECONNECT_IVL: 50, 
 The pauses are short, because the next leader may have started a moment ago, and writers wait until the next attempt.
 """
 ON_TCP: SocketOptions = {
-    zmq.HEARTBEAT_IVL: 1_000,
-    zmq.HEARTBEAT_TIMEOUT: 60_000,
-    zmq.HEARTBEAT_TTL: 60_000,
     zmq.TCP_MAXRT: 10_000,
     zmq.TCP_KEEPALIVE: 1,
-    zmq.TCP_KEEPALIVE_IDLE: 60,
-    zmq.TCP_KEEPALIVE_INTVL: 30,
-    zmq.TCP_KEEPALIVE_CNT: 3,
+    zmq.TCP_KEEPALIVE_IDLE: 1,
+    zmq.TCP_KEEPALIVE_INTVL: 1,
+    zmq.TCP_KEEPALIVE_CNT: 9,
 }
 """Also for tcp endpoints: close connections whose other end is gone. On ipc the kernel reports that.
 
-A heartbeat is data that the other host must acknowledge. If it does not within TCP_MAXRT, the kernel closes the
-connection. ZeroMQ's own timeout must be long: it runs while a long message arrives, which can take a minute on
-a slow link.
+TCP_MAXRT is Linux's TCP_USER_TIMEOUT. It limits how long data or keep-alives stay unacknowledged, and also how long
+the receiver's window stays closed. Only other systems use the count.
+
+Never set ZeroMQ's heartbeats: if a connection breaks while its receive queue is full, the next one aborts the process
+(zeromq/libzmq#4364).
 """
+UNACKNOWLEDGED_MIN_S = 1.0
+"""The shortest limit of `replaced_after`: a retransmission needs a round trip, also on a slow network."""
 MESSAGES_MAX = 4_096
 """High-water mark in both directions. A client needs much less: it has two batches and a few reads in progress."""
 PEER_QUEUE_MAX = 1_000
@@ -97,8 +98,11 @@ class SocketFactory:
         queues: SocketOptions = {zmq.SNDHWM: MESSAGES_MAX, zmq.RCVHWM: MESSAGES_MAX}
         return self.open(zmq.DEALER, endpoint, CONNECTING | queues | addressed_to(addressee) | options)
 
-    def to_peer(self, endpoint: str, peer: str, routing_id: bytes) -> Socket:
-        """Return a DEALER on which a node or its guard sends to a peer. Nothing is queued while it is not connected."""
+    def to_peer(self, endpoint: str, peer: str, routing_id: bytes, patience_s: float = UNACKNOWLEDGED_MIN_S) -> Socket:
+        """Return a DEALER on which a node or its guard sends to a peer. Nothing is queued while it is not connected.
+
+        A connection without acknowledgements is replaced after `patience_s`.
+        """
         options: SocketOptions = {
             zmq.ROUTING_ID: routing_id,
             zmq.IMMEDIATE: 1,
@@ -106,7 +110,7 @@ class SocketFactory:
             zmq.RCVHWM: 1,
             zmq.RECONNECT_IVL_MAX: 1_000 if is_tcp(endpoint) else 250,  # On ipc an attempt costs nothing.
         }
-        return self.to_server(endpoint, peer, options)
+        return self.to_server(endpoint, peer, options | replaced_after(patience_s))
 
     def close(self, linger_ms: int | None = None) -> None:
         """Close all sockets, waiting up to `linger_ms` for unsent messages; by default each socket's own linger."""
@@ -136,6 +140,16 @@ def plain_probe(socket: Socket) -> Socket:
 def addressed_to(addressee: str | None) -> SocketOptions:
     """Return the options of a socket whose messages are meant for `addressee` alone; for None, for any receiver."""
     return {} if addressee is None else {zmq.METADATA: f"{_ADDRESSEE}:{addressee}".encode()}
+
+
+def replaced_after(unacknowledged_s: float) -> SocketOptions:
+    """Return the options of a socket that connects again if its retransmissions stay unacknowledged for so long.
+
+    That is quicker than TCP's backoff, and passes a firewall that has forgotten the connection. The sender must repeat
+    what is lost. Keep-alives are rarer, since with so short a limit the loss of one closes an idle connection.
+    """
+    limit_ms = round(1_000 * max(unacknowledged_s, UNACKNOWLEDGED_MIN_S))
+    return {zmq.TCP_MAXRT: min(limit_ms, int(ON_TCP[zmq.TCP_MAXRT])), zmq.TCP_KEEPALIVE_IDLE: 5}
 
 
 def is_tcp(endpoint: str) -> bool:

@@ -18,7 +18,7 @@ from zraft.system.descriptors import Bell
 from zraft.wire import names, requests
 from zraft.wire.handshakes import RENEW_S
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Channel, Connector, check_cluster
-from zraft.wire.sockets import Socket
+from zraft.wire.sockets import Socket, replaced_after
 from zraft.wire.waiting import IN, OUT, wait
 
 if TYPE_CHECKING:
@@ -29,6 +29,8 @@ LEARN_EVERY_S = 1.0
 PROBE_AFTER, PROBE_EVERY = 0.2, 0.04
 """When a client starts to probe other nodes for a new leader, and how often, as fractions of an attempt's timeout."""
 PROBE_EVERY_MIN_S = 0.02
+REPLACE_AFTER = 2
+"""After how many timeouts of an attempt a connection without acknowledgements is replaced."""
 LINGER_MS = 500
 """How long ZeroMQ may still send messages after the loop is closed."""
 
@@ -394,10 +396,11 @@ class EventLoop:
     def _connect(self, endpoints: dict[str, str], addressee: NodeId | None = None) -> dict[str, Channel]:
         """Open a link to each endpoint. If one is invalid, close them all and raise `zmq.ZMQError`."""
         links: dict[str, Channel] = {}
+        options = replaced_after(REPLACE_AFTER * self._patience_s)
         names.prepare(endpoints.values())
         try:
             for name, endpoint in endpoints.items():
-                links[name] = Channel(self._connector, endpoint, addressee)
+                links[name] = Channel(self._connector, endpoint, addressee, options=options)
         except zmq.ZMQError:
             for link in links.values():
                 link.close()
