@@ -170,10 +170,10 @@ def test_late_answer_does_not_bring_a_lease_back(cluster: FakeStore, connect) ->
 def test_leases_fall_into_step() -> None:
     renewals, sizes = Renewals(), []
     for number in range(100):
-        renewals.add(Lease(renewals, number, 10, number * 19.0))
-    while (now := renewals.wakes_at()) < 10_000:
+        renewals.add(Lease(renewals, number, 20, number * 38.0))
+    while (now := renewals.wakes_at()) < 20_000:
         sizes.append(len(renewals.due(now).leases))
-        renewals.answered([10_000] * sizes[-1], now)
+        renewals.answered([20_000] * sizes[-1], now)
     assert len(sizes) <= 9 and sum(sizes) >= 400
 
 
