@@ -23,7 +23,8 @@ KEYS = [
     "node", "endpoint", "role", "term", "leader", "voted_for", "commit_index", "last_applied", "last_index",
     "election_timer_ms", "election_timeout_ms", "healthy", "uptime_s", "pid",
     "version", "python", "feature_level", "http", "warnings", "store_bytes", "store_bytes_max", "secrets",
-    "machines", "host", "generation", "stays_out",
+    "machines", "host", "sync_ms", "starved_ms", "unconnected", "generation", "stays_out",
+    "priority", "drained", "fitness", "fitness_reason", "host_loss_ms",
 ]  # fmt: skip
 
 
@@ -69,8 +70,12 @@ def test_status_json_has_documented_keys_and_all_nodes(start, cluster_file):
         [],
         {},
         None,
+        0,
+        0,
+        [],
         None,
         False,
+        *[None] * 5,
     ]
     for node, name in ((second, "n2"), (third, "n3")):
         assert (node["node"], node["endpoint"], node["healthy"]) == (
@@ -82,7 +87,7 @@ def test_status_json_has_documented_keys_and_all_nodes(start, cluster_file):
 
 
 @pytest.mark.alone
-def test_status_with_paused_nodes_takes_under_a_second(start, watched):
+def test_first_round_with_paused_nodes_takes_under_a_second(start, watched):
     start("n1")
     start("n2").silent = True
     start("n3").silent = True
@@ -120,8 +125,8 @@ def test_status_begins_with_the_verdict_and_fits_80_columns(start, cluster_file)
 
 
 def test_status_check_ends_with_3_unless_a_leader_serves(start, cluster_file):
-    start("n2")
-    for words in ((), ("n2",), ("--json",)):
+    start("n1")
+    for words in ((), ("n1",), ("--json",)):
         plain = run(*words, "--config", str(cluster_file), cwd=Path("/"))
         assert plain.returncode == 0
         checked = run(*words, "--check", "--config", str(cluster_file), cwd=Path("/"))
@@ -296,3 +301,12 @@ def test_survey_sends_status_requests(start, watched):
     node = start("n1")
     statuses.ask_statuses(watched, ["n1"], 5)
     assert [type(request) for request in node.asked] == [StatusRequest]
+
+
+@pytest.mark.parametrize(("timeout", "role"), [("20", "leader"), ("0.5", None)])
+def test_status_asks_a_silent_node_again_within_its_timeout(start, cluster_file, timeout, role):
+    start("n1").garbled = 1
+    start("n2")
+    start("n3")
+    done = run("--json", "--timeout", timeout, "--config", str(cluster_file), cwd=Path("/"))
+    assert json.loads(done.stdout)["nodes"][0]["role"] == role

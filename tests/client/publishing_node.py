@@ -19,6 +19,8 @@ class FakeNode(NodeSockets):
         self.lie: Any = None
         """If set, the result of every answer."""
         self.has_lied = False
+        self.garbled = 0
+        """How many of the next answers are lost: they bear a wrong id."""
         self._publisher = events.Publisher(config.cluster.name, node_id, self.boot_id, _wall_ms, self.emit)
         self.begin()
 
@@ -37,6 +39,9 @@ class FakeNode(NodeSockets):
         self.publish("role", role="leader", term=term, leader=self.id, reason="election", prev_role="candidate")
 
     def reply(self, request: Any) -> requests.Reply:
+        if self.garbled:
+            self.garbled -= 1
+            return requests.Reply(request.id + 1_000, requests.Outcome.DONE)
         if self.lie is not None:
             result: Any = self.lie
             self.has_lied = True

@@ -124,3 +124,12 @@ def test_leaders_are_known_without_the_log() -> None:
     still_followed = [*events[:3], role(1_020, "n3", 1, "n1")]
     assert leader_periods([], still_followed) == [(1, "n1", 1_000, None, "", None)]
     assert leader_periods([], [role(1_010, "n2", 4, "n1")]) == [(4, "n1", 1_010, None, "", None)]
+
+
+def test_slow_node_is_named_if_it_explains_the_silence() -> None:
+    late = role(11_000, "n1", 2, "n2", prev_role="leader", slow="was starved")
+    assert ended(late)[1] == "not heard by the others (n1 was starved)"
+    assert ended(late, cause="transfer")[1] == "transferred"
+    follower = role(8_500, "n3", 2, None, slow="was starved")
+    assert ended(stepped_down(8_000, "n1"), follower)[1] == "no majority answered (n3 was starved)"
+    assert ended(follower)[1] == "not heard by the others"

@@ -489,3 +489,15 @@ def test_interrupt_while_a_batch_is_sent_ahead_leaves_no_call_open(talk: Talk) -
         talk.session.received("n1", Reply(id, Outcome.DONE, done(b"one"), None), 0.0, interrupted)
     talk.session.restart()
     assert all(isinstance(each.exception(0), OutcomeUnknown) for each in (first, *later))
+
+
+def test_route_names_the_leader_while_only_followers_answer() -> None:
+    route = Route(["n1", "n2"], suspicion_s=1.0)
+    route.endpoints = {"n1": "ipc:///n1"}
+    route.unreachable("n1", 0.0)
+    route.refused("n2", None, "", 0.0)
+    assert not route.unreached_leader()
+    route.refused("n2", "n1", "", 0.0)
+    assert "only followers, not their leader n1 at ipc:///n1" in route.unreached_leader()
+    route.disconnected("n2", 0.0)
+    assert not route.unreached_leader()

@@ -15,6 +15,7 @@ from zraft.wire.scriptlease import LeaseView, ScriptRun
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 MEMBERS = {name: Endpoints("", "", "") for name in NODES}
+UNHEARD = dict.fromkeys(("n1", "n3"), "does not answer the leader")
 FAILED = ScriptRun("failed", 4, 900, "exit code 32", "mount: no such device", 7_000)
 
 
@@ -239,7 +240,7 @@ def test_cluster_of_one_is_ok() -> None:
 
 
 def test_leader_that_only_the_nodes_reach_is_named() -> None:
-    assert verdict("n2")[2].startswith("the others follow n2, which does not answer here")
+    assert verdict("n2")[:2] == (Level.DEGRADED, "n2 leads, according to n1 n3 n4 n5, but does not answer here.")
     assert verdict("n2", leader=None)[2].startswith("an election takes")
 
 
@@ -274,7 +275,7 @@ def test_wrong_addresses_are_the_advice_if_there_is_trouble() -> None:
 def test_nodes_of_other_machines_get_no_advice_for_the_supervisor() -> None:
     own = {"n1": ProcessState("running")}
     assert verdict("n4", about=own)[2] == "n4 does not answer; check its host"
-    assert verdict("n2", about=own)[2].startswith("the others follow n2, which does not answer here")
+    assert verdict("n2", about=own) == verdict("n2")
     assert verdict("n3", "n4", "n5", leader=None, about=own)[2] == f"start n3   (or n4, n5) on its host; {LAST_RESORT}"
     assert (
         verdict("n1", "n4", "n5", leader=None, about={"n1": ProcessState("stopped")})[2] == "do: zraft cluster start n1"
@@ -295,7 +296,9 @@ def test_silent_learner_does_not_count() -> None:
 
 
 def test_learners_are_no_majority_for_a_leader() -> None:
-    said = {name: status(name, role="learner") for name in ("n4", "n5")} | {"n2": status("n2", voters=[*NODES[:3]])}
+    said = {name: status(name, role="learner") for name in ("n4", "n5")} | {
+        "n2": status("n2", voters=[*NODES[:3]], hindered=UNHEARD)
+    }
     assert elected(said, 5) is None
     assert judge(said).text == "Nothing can be written.  1 of 3 nodes up, 2 are needed."
 
@@ -310,7 +313,7 @@ def test_follower_tells_the_voters_of_an_older_leader() -> None:
 def test_joint_membership_needs_both_majorities() -> None:
     leader = status("n2", voters=["n2", "n4", "n5"], outgoing=["n1", "n2", "n3"])
     assert verdict(n2=leader)[1].endswith("5 of 5 nodes up: 1 more may fail.")
-    assert verdict("n1", "n3", n2=leader)[:2] == (
+    assert verdict("n1", "n3", n2=msgspec.structs.replace(leader, hindered=UNHEARD))[:2] == (
         Level.NO_LEADER,
         "Nothing can be written.  3 of 5 nodes up, majorities of n1 n2 n3 and of n2 n4 n5 are needed.",
     )
@@ -336,7 +339,7 @@ def test_conflict_is_the_advice() -> None:
     knows = status("n3", conflicts=["a second process claims to be n4; stop it", "another"])
     assert verdict(n3=knows) == (Level.DEGRADED, verdict()[1], knows.conflicts[0])
     assert verdict("n1", n3=knows) == (*verdict("n1")[:2], knows.conflicts[0])
-    assert verdict("n1", "n2", "n4", n3=knows)[::2] == (Level.NO_LEADER, knows.conflicts[0])
+    assert verdict("n1", "n2", "n4", n3=knows)[::2] == (Level.DEGRADED, knows.conflicts[0])
 
 
 @pytest.mark.parametrize(
@@ -373,3 +376,52 @@ def test_second_bootstrap_beside_a_recovered_node_is_not_ok() -> None:
         n5=status("n5", "n5", term=10**15, side=side, voters=["n5"], members={"n5": MEMBERS["n5"]})
     )
     assert level is Level.DEGRADED and advice.startswith("n2 and n5 lead different clusters")
+
+
+def test_one_follower_that_hears_its_leader_is_believed() -> None:
+    level, text, advice = verdict("n2", "n4", "n5", n1=status("n1", None, unconnected=["n2"]))
+    assert (level, text) == (Level.DEGRADED, "n2 leads, according to n3, but does not answer here.")
+    assert advice.startswith("the link is broken between n2 and n1; ")
+
+
+@pytest.mark.parametrize("outdated", [{"term": 3}, {"election_timer_ms": 600}])
+def test_follower_with_old_news_is_not_believed(outdated: dict[str, Any]) -> None:
+    assert verdict("n2", leader=None, n3=status("n3", **outdated))[0] is Level.NO_LEADER
+
+
+def test_supervisor_knows_better_than_followers() -> None:
+    assert verdict("n2", about={"n2": ProcessState("stopped")})[0] is Level.NO_LEADER
+
+
+def test_leader_that_hears_a_majority_is_believed() -> None:
+    silent = ("n3", "n4", "n5")
+    assert verdict(*silent, n2=status("n2", voters=NODES))[1].startswith("n2 leads, and reaches a majority.")
+    deserted = status("n2", voters=NODES, hindered=dict.fromkeys(silent, "does not answer the leader"))
+    assert verdict(*silent, n2=deserted)[0] is Level.NO_LEADER
+
+
+def test_broken_link_between_followers_is_named() -> None:
+    lonely = status("n1", unconnected=["n3"])
+    assert verdict(n1=lonely) == (
+        Level.DEGRADED,
+        "n2 leads, for 12 min.  5 of 5 nodes up: 1 more may fail.",
+        "the link is broken between n1 and n3: check the network and firewalls",
+    )
+    assert verdict(n3=status("n3", unconnected=["n1"])) == verdict(n1=lonely)
+    assert verdict("n3", n1=lonely) == verdict("n3")
+    assert verdict(n1=lonely, n3=status("n3", uptime_s=1.0)) == verdict()
+
+
+def test_star_serves_without_a_spare_node() -> None:
+    rim = ["n1", "n3", "n4", "n5"]
+    level, text, _ = verdict(**{name: status(name, unconnected=rim) for name in rim})
+    assert level is Level.DEGRADED and text.endswith("none may fail.")
+
+
+def test_slow_nodes_are_named_and_keep_the_level() -> None:
+    assert verdict(n1=status("n1", sync_ms=300)) == verdict()
+    assert verdict(n1=status("n1", sync_ms=700))[::2] == (Level.OK, "n1 has slow disk syncs of 0.7 s")
+    advice = verdict(leader=None, n1=status("n1", None, sync_ms=2_500))[2]
+    assert "n1 has slow disk syncs of 2.5 s" in advice and "about a second" not in advice
+    _, text, advice = verdict(n1=status("n1", None, starved_ms=900))
+    assert "n1 was starved of CPU for 0.9 s" in advice and "cut" not in text + advice

@@ -340,3 +340,16 @@ def test_view_goes_as_far_as_the_key_of_the_gateway(browser: Browser) -> None:
             403
         ] * 3
         assert (confined.get("/kv/app/a").text, monitor.end(), confined.end()) == ("ours", 0, 0)
+
+
+def test_terms_of_a_recovered_cluster_fit_their_circles(browser: Browser, site: Site) -> None:
+    with opened(browser, f"{site.gateway.url}/") as tab:
+        tab.until("#level", "OK")
+        tab.run("""void import(document.querySelector('script[src$="page.js"]').src).then((page) => {
+            const node = page.drawNode({name: 'n1', state: 'follower', term: 1798596562964181, last_index: 1});
+            document.getElementById('ring').append(node);
+            const term = node.querySelectorAll('text')[2];
+            window.drawn = [term.textContent, term.getBBox().width, node.querySelector('circle').r.baseVal.value];
+        })""")
+        text, width, radius = eventually("the node is drawn", lambda: tab.run("window.drawn ?? null"))
+        assert text == "term …181" and 0 < width / 2 < (radius**2 - 20**2) ** 0.5

@@ -138,6 +138,9 @@ CHECKS = {
         _pytest("tests/discovery/test_discovery_answers.py", "tests/node/test_node_namewatch.py"), _failed_test
     ),
     "comparison": Check(_pytest("tests/replica/test_replica_comparison.py"), _failed_test),
+    "diagnosis": Check(
+        _pytest("tests/client/test_client_verdict.py", "tests/node/test_node_slowhost.py"), _failed_test
+    ),
     "verdict": Check(_pytest("tests/replica/test_replica_verdict.py"), _failed_test),
     "classes": Check(
         _pytest("tests/replica/test_replica_query_time.py", "tests/replica/test_replica_automatic_comparison.py"),

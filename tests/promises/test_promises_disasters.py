@@ -182,6 +182,9 @@ def test_clients_do_not_go_back_and_everything_tells_of_a_split_brain(here: Host
     assert re.search(r"ERROR.*SPLIT BRAIN.*To keep c", here.output)
     if old:
         return
+    for command in ("leader", "leaders", "member list", "kv get greeting"):
+        said = here.zraft(*command.split(), "--config", "app.yaml", code=None)
+        assert "warning: SPLIT BRAIN: 2 clusters serve: c | a b." in said, command
     assert "SPLIT BRAIN" in hosts["c"].zraft("verify", code=5)
     assert "only the side of a" in hosts["a"].zraft("snapshot", "save", "loser.snap")
     hosts["a"].start(*ZRAFT, "monitor", "--brief")

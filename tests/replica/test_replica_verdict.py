@@ -37,7 +37,7 @@ NOTICED_MS = 3_500
 
 
 def statuses(cluster: VirtualCluster) -> dict[NodeId, Status | None]:
-    """Return what the nodes answer. No node notices a cut between followers, so it is told as ``cluster cut`` does."""
+    """Return what the nodes answer. They have no connections, so a cut between followers is told as a test's cut."""
     leaders = {node.id for node in cluster.running if node.role == Role.LEADER}
     told = sorted(link for link in cluster.cut if not leaders & {*link} and link[0] != link[1])
     return dict.fromkeys(cluster.ids) | {
@@ -294,3 +294,13 @@ def test_node_without_a_majority_warns_once_a_minute(cluster: VirtualCluster, fo
         for node in others:
             node.start()
         cluster.settled()
+
+
+def test_log_of_a_slow_node_does_not_blame_the_network(cluster: VirtualCluster, leader: VirtualNode) -> None:
+    leader.slowed_by = "was starved"
+    for node in [each for each in cluster.running if each is not leader]:
+        node.kill()
+    cluster.run(10_000)
+    for begin in ("no quorum answered", "no majority for"):
+        line = next(line for _, line in leader.lines if line.startswith(begin))
+        assert "this node was starved" in line and "network" not in line

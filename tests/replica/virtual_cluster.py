@@ -149,6 +149,11 @@ class VirtualNode:
     def lookup(self) -> None:
         """Return no survey: the nodes are listed."""
 
+    slowed_by = ""
+
+    def why_slow(self) -> str:
+        return self.slowed_by
+
     def check_result(self) -> CheckResult:
         return self.cluster.checks.get(self.id, CheckResult())
 

@@ -13,6 +13,7 @@ from zraft.cli.target import find_config
 from zraft.cli.terminal import Line, duration
 from zraft.client.client import Client
 from zraft.client.observe.leaderperiods import LeaderPeriod
+from zraft.client.transport.status import ask_all
 from zraft.cluster.localrecords import LocalRecords
 from zraft.text import iso
 
@@ -52,6 +53,7 @@ def leaders(
     print_terms(newest(recent, last), term, _as_keys if as_json else None, _HEADERS, _lines)
     if client.history.silence is not None:
         raise client.history.silence
+    ask_all(config)  # Notes a split brain whose sides do not reach each other.
 
 
 class _Row(NamedTuple):

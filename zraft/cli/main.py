@@ -36,7 +36,7 @@ def run() -> None:
         code = int(leaving.code or 0)
     with suppress(OSError):  # `output` keeps the error.
         sys.stdout.flush()
-    for name in ("names", "addressing", "handshakes"):  # Not imported, since many commands need no sockets.
+    for name in ("names", "addressing", "handshakes", "splitbrain"):  # Not imported: many commands need no sockets.
         if module := sys.modules.get(f"zraft.wire.{name}"):
             streams.say("\n".join(module.failures()))
     if output.failure is not None:

@@ -74,6 +74,8 @@ def list_members(config_file: ConfigFile = None, timeout: Timeout = 5.0, as_json
             raise
         known = unconfirmed
         print_note("not confirmed: there is no leader; this is what the other nodes know")
+    else:
+        ask_all(config)  # Notes a split brain whose sides do not reach each other.
     show(known, as_json=as_json)
 
 

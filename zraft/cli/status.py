@@ -18,13 +18,23 @@ from zraft.client.observe.service import conditions_of, priorities_differ
 from zraft.client.observe.verdict import Level, ProcessState, Verdict, judge
 from zraft.client.observe.votercount import STAYS_OUT
 from zraft.client.transport.sides import main_side, split_brain
-from zraft.client.transport.status import StoreUse, ask_all, ask_statuses, differences, is_removed, machine_texts
+from zraft.client.transport.status import (
+    TIMEOUT_S,
+    StoreUse,
+    ask_all,
+    ask_statuses,
+    differences,
+    grown,
+    is_removed,
+    machine_texts,
+)
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of, with_hosts
 from zraft.errors import ConfigError, Unavailable
 from zraft.hooks import hostloss
 from zraft.raft.fitness import Condition, Rank, rank_of, why_not_fit
 from zraft.text import ascii_json, one_line, wants_colour
+from zraft.wire import splitbrain
 from zraft.wire.generations import ORIGINAL
 from zraft.wire.names import present
 from zraft.wire.requests import StallReason, Status
@@ -53,6 +63,9 @@ _KEYS = (
         "secrets",
         "machines",
         "host",
+        "sync_ms",
+        "starved_ms",
+        "unconnected",
     ),
 )
 _HEADERS = (
@@ -91,6 +104,9 @@ def status(
         int | None,
         typer.Option("--log", min=0, max=NUMBER_MAX, metavar="N", help="With NODE: how many entries; 10 by default."),
     ] = None,
+    timeout: Annotated[
+        float, typer.Option("--timeout", min=0.001, metavar="SECONDS", help="How long to wait for a silent node.")
+    ] = 2.0,
 ) -> None:
     """Show the health of the cluster and of each node.
 
@@ -102,12 +118,14 @@ def status(
         raise ConfigError("--log: name the node whose log to show: zraft status NODE --log N")
     config = find_config(config_file)
     count = 0 if node is None else _LOG_DEFAULT if log is None and not json else log or 0
-    if node is None or node not in (each.id for each in config.nodes):
-        config, answers = ask_all(config, count, settings=True)
+    verdict = None
+    if node is None or check or node not in (each.id for each in config.nodes):
+        config, answers = _ask_patiently(config, count, timeout)
+        verdict = _judged(config, answers) if node is None or check else None
         answers = {name: answers[name] for name in chosen(config, [] if node is None else [node])}
     else:
-        answers = ask_statuses(config, [node], count, settings=True)
-    verdict = _judged(config, answers if node is None else ask_all(config)[1]) if node is None or check else None
+        answers = ask_statuses(config, [node], count, settings=True, timeout_s=timeout)
+    splitbrain.forget()
     answers = drift.with_warnings(config, answers)
     if json:
         print(as_json(config, answers, with_log=node is not None and log is not None, verdict=verdict))
@@ -121,6 +139,23 @@ def status(
     if check and verdict is not None and not verdict.serves:
         why = verdict.level if verdict.level is Level.SPLIT_BRAIN else "no leader serves"
         raise Unavailable(f"{why}: {verdict.text}")
+
+
+def _ask_patiently(config: Config, log: int, timeout_s: float) -> tuple[Config, dict[str, Status | None]]:
+    """Ask all nodes, and the silent ones again, unless the supervisor knows that they do not run."""
+    config, answers = ask_all(config, log, settings=True, timeout_s=min(timeout_s, TIMEOUT_S))
+    if all(answers.values()) or timeout_s <= TIMEOUT_S:
+        return config, answers
+    halted = [name for name, process in ask_supervisor(config).items() if process.state != "running"]
+    silent = [name for name, answer in answers.items() if answer is None and name not in halted]
+    if not silent:
+        return config, answers
+    answers |= ask_statuses(config, silent, log, settings=True, timeout_s=timeout_s - TIMEOUT_S)
+    config = grown(config, answers.values())
+    # The first answers are old by now: they may name a leader that had just failed.
+    others = [each.id for each in config.nodes if each.id not in (*silent, *halted)]
+    fresh = ask_statuses(config, others, log, settings=True) if others else {}
+    return config, {each.id: fresh.get(each.id) or answers.get(each.id) for each in config.nodes}
 
 
 def _verdict_lines(verdict: Verdict) -> list[str]:
@@ -291,6 +326,10 @@ def block(status: Status) -> list[str]:
     }
     if status.host:
         facts["host"] = status.host
+    if status.slowness:
+        facts["slow"] = status.slowness
+    if status.unconnected:
+        facts["not connected to"] = " ".join(status.unconnected)
     if use := StoreUse.of([status]):
         facts["store"] = str(use)
     if status.machines:

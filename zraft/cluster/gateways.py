@@ -5,7 +5,7 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from importlib.util import find_spec
 from random import Random
 
@@ -36,7 +36,9 @@ HOW_TO_INSTALL = "in the clone of zraft, run: pip install '.[gateway]' (other wa
 OPEN_EVERY_S = 0.1
 """How often to try whether a gateway accepts connections."""
 OPEN_MS = 30_000
-"""How long the supervisor waits for that before it says where the gateways are."""
+"""How long the supervisor waits for that before it says which gateways are still starting."""
+LATE_EVERY_MS = 1_000
+"""How often it tries after that."""
 _UNUSED_SECTIONS = ("hooks", "storage", "supervisor")
 """A change of these is no reason to restart a gateway."""
 STEADY_MS = 10_000
@@ -53,6 +55,8 @@ class _Gateway:
         self.start_at_ms: float | None = 0.0
         """When to start it; None while it runs."""
         self.backoff = Backoff(*BACKOFF_MS, random)
+        self.failure = ""
+        """Why it last went down."""
         self.is_outdated = False
         """Whether the file has changed since its start."""
 
@@ -94,6 +98,11 @@ class Gateways:
         """When to call `tick` next."""
         due = (each.start_at_ms for each in self._gateways.values() if each.start_at_ms is not None)
         return float("inf") if self._is_stopping else min(due, default=float("inf"))
+
+    @property
+    def failures(self) -> dict[NodeId, str]:
+        """Why each gateway that has failed last went down."""
+        return {name: each.failure for name, each in self._gateways.items() if each.failure}
 
     def tick(self, now_ms: float) -> None:
         """Start the gateways that are due."""
@@ -139,12 +148,34 @@ class Gateways:
 
     def _wait(self, each: _Gateway, now_ms: float, reason: str, delay_ms: float | None = None) -> None:
         delay_ms = delay_ms or each.backoff.next_delay_ms()
-        each.start_at_ms = now_ms + delay_ms
+        each.start_at_ms, each.failure = now_ms + delay_ms, reason
         self._log(f"the gateway of {each.node} is down ({reason}); starting it again in {delay_ms / 1_000:.1f} s")
 
     def _end(self, each: _Gateway) -> None:
         if each.process is not None:
             each.process.signal(signal.SIGTERM)
+
+
+class Announcement:
+    """Tells where the gateways listen: when all do or `OPEN_MS` have passed, and again when a late one does."""
+
+    def __init__(self, now_ms: float) -> None:
+        self.deadline_ms = now_ms
+        """When to call `lines` next."""
+        self._patient_until_ms = now_ms + OPEN_MS
+        self._shown: list[str] = []
+
+    def lines(self, config: Config, failures: Mapping[NodeId, str], now_ms: float) -> list[str]:
+        """Return the new lines to print; see `addresses` for `failures`."""
+        if now_ms < self.deadline_ms:
+            return []
+        is_complete = are_open(config)
+        if not is_complete and now_ms < self._patient_until_ms:
+            self.deadline_ms = now_ms + OPEN_EVERY_S * 1_000
+            return []
+        self.deadline_ms = float("inf") if is_complete else now_ms + LATE_EVERY_MS
+        before, self._shown = self._shown, addresses(config, failures)
+        return [line for line in self._shown if line not in before]
 
 
 def supervised(nodes: Iterable[Node]) -> list[Node]:
@@ -200,13 +231,15 @@ def gateway_command(config: Config, node: NodeId) -> list[str]:
     ]
 
 
-def addresses(config: Config) -> list[str]:
-    """Return up to two lines: where the supervisor's gateways listen, and which of them do not."""
-    nodes = {node: _is_open(node) for node in supervised(config.nodes)}
+def addresses(config: Config, failures: Mapping[NodeId, str] | None = None) -> list[str]:
+    """Return where the supervisor's gateways listen, which are still starting, and which are down for `failures`."""
+    nodes, failures = {node: _is_open(node) for node in supervised(config.nodes)}, failures or {}
     found = "  ".join(f"{node.http} ({node.id})" for node, is_open in nodes.items() if is_open)
-    closed = " ".join(node.id for node, is_open in nodes.items() if not is_open)
-    lines = found and f"http: {found}", closed and f"no gateway listens for {closed}; the supervisor's log says why"
-    return [*filter(None, lines)]
+    closed = [node for node, is_open in nodes.items() if not is_open]
+    starting = "  ".join(f"{node.http} ({node.id})" for node in closed if node.id not in failures)
+    down = [f"the gateway of {node.id} is down ({failures[node.id]})" for node in closed if node.id in failures]
+    lines = found and f"http: {found}", starting and f"gateways are still starting, and will listen at {starting}"
+    return [*filter(None, lines), *down]
 
 
 def check_gateways(config: Config) -> None:

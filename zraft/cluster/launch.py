@@ -15,7 +15,14 @@ from typing import NamedTuple, NoReturn
 from zraft import config
 from zraft.client.transport.status import Elected
 from zraft.cluster.control import ControlClient, Reply, error_of, listens
-from zraft.cluster.gateways import addresses, check_gateways, describe_unsupervised, supervised, wait_until_open
+from zraft.cluster.gateways import (
+    addresses,
+    are_open,
+    check_gateways,
+    describe_unsupervised,
+    supervised,
+    wait_until_open,
+)
 from zraft.cluster.nodestate import NOT_RESTARTED
 from zraft.cluster.output import LOG_BYTES_MAX, OWN_NAME, BriefPrinter, Prefixer, Printer
 from zraft.cluster.ownmachines import check_machines, describe_forgotten, keep, pass_on
@@ -241,7 +248,8 @@ def detach(launch: Launch, *, timeout_s: float, process_start_ms: float) -> str:
         wait_until_open(settings, max(0.0, deadline - time.monotonic()))
         found = _leader_now(settings) or found  # This has taken seconds, and the leader may have changed.
     seconds = (boot_ms() - process_start_ms) / 1_000
-    return "\n".join([reply.message if found is None else ready_text(settings, found, seconds), *addresses(settings)])
+    lines = [reply.message if found is None else ready_text(settings, found, seconds), *addresses(settings)]
+    return "\n".join(lines if are_open(settings) else [*lines, f"if that lasts, see {log}"])
 
 
 def _elected(reply: Reply) -> Elected | None:

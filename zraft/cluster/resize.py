@@ -247,4 +247,6 @@ def _describe(member: Member, known: Members) -> str:
         return f"{member.node} has caught up and is a voter"
     if _is_done(member, known):
         return f"{member.node} has caught up; make it a voter with: zraft member promote {member.node}"
-    return f"{member.node} has {member.match_index} of {known.last_index} log entries"
+    if not member.match_index:  # An index is no count: it leaps in a recovery.
+        return f"{member.node} has no log entries yet"
+    return f"{member.node} lacks {known.last_index - member.match_index} of the leader's log entries"

@@ -17,7 +17,7 @@ from zraft.client.transport.status import Elected, leading
 from zraft.cluster import status
 from zraft.cluster.commands import Task, steps
 from zraft.cluster.control import ControlServer, ReceivedRequest
-from zraft.cluster.gateways import OPEN_EVERY_S, OPEN_MS, Gateways, addresses, are_open, gateway_command, supervised
+from zraft.cluster.gateways import Announcement, Gateways, gateway_command
 from zraft.cluster.nodestate import Backoff, ManagedNode, State
 from zraft.cluster.output import OWN_NAME, Printer
 from zraft.cluster.process import NodeProcess, Stream, changed_children, node_command, with_own_code
@@ -105,8 +105,7 @@ class Supervisor:
         self._random = random or Random()  # noqa: S311 - jitter
         self.nodes: dict[NodeId, ManagedNode] = {}
         self._gateways = Gateways(self._spawn_gateway, self._log, self._random)
-        self._announce_by_ms: float | None = None
-        """When to say where the gateways are, unless all listen before; None if that is not due."""
+        self._announcement: Announcement | None = None
         self.set_config(config)
 
     def run(self) -> int:
@@ -245,8 +244,8 @@ class Supervisor:
             due.append(self._shutdown.deadline_ms)
         if self._runs_gateways:
             due.append(self._gateways.deadline_ms)
-        if self._announce_by_ms is not None:
-            due.append(self._now_ms + OPEN_EVERY_S * 1_000)
+        if self._announcement is not None and self._shutdown is None:
+            due.append(self._announcement.deadline_ms)
         return max(0.0, min(due) - self._now_ms)
 
     def _read_output(self, events: Mapping[object, int]) -> None:
@@ -338,9 +337,8 @@ class Supervisor:
             self._status_poller.ask(node.id, self._now_ms, self._interval_ms(node))
 
     def _announce_gateways(self) -> None:
-        if self._announce_by_ms is not None and (self._now_ms >= self._announce_by_ms or are_open(self.config)):
-            self._announce_by_ms = None
-            for line in addresses(self.config):
+        if self._announcement is not None:
+            for line in self._announcement.lines(self.config, self._gateways.failures, self._now_ms):
                 self._printer.plain(line)
 
     @property
@@ -369,7 +367,7 @@ class Supervisor:
             self._ready = True
             seconds = (self._now_ms - self._born_ms) / 1_000
             self._printer.ready(ready_text(self.config, found, seconds))
-            self._announce_by_ms = self._now_ms + OPEN_MS if supervised(self.config.nodes) else None
+            self._announcement = Announcement(self._now_ms)
         elif all(node.state is State.FAILED for node in self.nodes.values()):
             self._exit_code = next(iter(self.nodes.values())).exit_code or 1
             self._log("all nodes have failed; stopping")

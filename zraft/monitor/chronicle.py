@@ -90,7 +90,7 @@ class Chronicle:
     def _look_at_sides(self, status: Status, wall_ms: int, now_ms: float) -> bool:
         """Add a line if a node newly reports a split brain, or that it stays out; return whether it reports either."""
         sides = split_brain({status.node: status})
-        alarm = f"{splitbrain.SPLIT_BRAIN}: {splitbrain.summary(sides)} See zraft status" if sides else status.stays_out
+        alarm = f"{splitbrain.warning(sides)} See zraft status" if sides else status.stays_out
         if alarm and alarm != self._alarms.get(status.node):
             self._others.append((now_ms + SETTLE_MS, Happening(wall_ms, status.node, alarm, is_bad=True)))
         self._alarms[status.node] = alarm

@@ -33,6 +33,11 @@ class HeartbeatLane:
         """Why the peer refuses this node's handshake; empty if it accepts it, or does not answer."""
         return self._first.failures.refusal
 
+    @property
+    def absent_since(self) -> float | None:
+        """Since when the main connection is missing; None if it exists."""
+        return self._first.absent_since
+
     def send(self, frames: list[bytes]) -> bool:
         """Send a heartbeat; return False if it must take the main connection instead."""
         self.look()

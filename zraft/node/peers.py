@@ -16,6 +16,7 @@ from zraft.raft.core import Raft
 from zraft.raft.leader import Leader
 from zraft.raft.types import Endpoints, Membership, NodeId
 from zraft.replica.addresses import Addresses, FoundAddresses
+from zraft.system.clock import monotonic
 from zraft.wire import addressing, names, sockets
 from zraft.wire.sockets import Socket
 
@@ -23,6 +24,8 @@ GUESTS_MAX = 16
 """The most guests (senders that are not yet known as members) at a time; messages from others are rejected."""
 GUEST_ROUNDS = 10
 """After how many calls of `disconnect_others` without a message a guest is disconnected."""
+UNCONNECTED_S = 3.0
+"""How long a connection must be missing before the status reports it."""
 _ROUTING_ID_BYTES_MAX = 255
 HEARTBEATS = "heartbeats"
 """Marks a heartbeat connection: it replaces the endpoint in the routing id."""
@@ -87,6 +90,11 @@ class PeerLinks:
             node: Refusal(names.present(endpoint), failing.get(node, ""), addressing.sent_back_by(socket))
             for node, (endpoint, socket) in self._links.items()
         }
+
+    def unconnected(self) -> list[NodeId]:
+        """Return the members to which there has been no TCP connection for `UNCONNECTED_S`."""
+        absent = {node: lane.absent_since for node, lane in self._lanes.items() if node in self}
+        return sorted(node for node, at in absent.items() if at is not None and monotonic() >= at + UNCONNECTED_S)
 
     def renew(self) -> None:
         """Reconnect where a peer's address has changed, or the wrong node answered; called about once a second."""

@@ -55,6 +55,7 @@ from zraft.node.joins import Joins
 from zraft.node.namewatch import NameWatch
 from zraft.node.peers import PeerMembership
 from zraft.node.slowcalls import SlowCalls
+from zraft.node.slowhost import SlowHost
 from zraft.node.transport import FaultyLinks, Rejections, Transport
 from zraft.node.volume import ReplicaDirectory
 from zraft.raft.types import FEATURE_LEVEL, Membership, NodeId
@@ -69,6 +70,7 @@ from zraft.signals import StopSignals
 from zraft.storage.segments import LOCK_NAME
 from zraft.system.clock import CLOCK
 from zraft.system.descriptors import is_readable
+from zraft.system.runqueue import RunQueue
 from zraft.wire import names
 from zraft.wire.codec import new_boot_id
 from zraft.wire.counters import Counters
@@ -84,6 +86,7 @@ from zraft.wire.requests import (
     Reply,
     StatusRequest,
 )
+from zraft.wire.slowness import describe_slowness
 
 MESSAGES_PER_TURN_MAX = 256
 """How many messages from peers, and how many from clients, one turn of the loop takes."""
@@ -242,6 +245,7 @@ class Node:
             config, self._storage, self._mounted, self._failure_log.failed, self._slow_calls
         )
         self._disk = DiskThread(self._storage, self._clock.now_ms, self._counters)
+        self._slow_host = SlowHost(RunQueue(), config.election.timeout_lower_ms, logger.log)
         self._digester, self._replay_digester = ForkedDigester(), ForkedDigester()
         self._checkup = bootstrap.health_check(config, node_id)
         self._scheduler = self._new_scheduler()
@@ -416,6 +420,7 @@ class Node:
             self._guard.flush()
             return  # Only the answer to a ping or a renewal.
         began, self._slow_calls.spent_ms = replica.tick(), 0.0
+        self._slow_host.turn_began(began)
         if self._disk in found:
             replica.disk_done()
         if transport.peers_in in found:
@@ -509,6 +514,8 @@ class Node:
         elif self.on_voting is not None and self._replica.raft.is_voter:
             self.on_voting()
         self._replica.publish_status()
+        self._slow_host.log(self.why_slow(), now)
+        self._transport.split_brain = self._replica.generations.split_brain()
         self._quota_log.look(self._machines.quota, now)
         self._replica.lease_holder.notices.remind()
         if self._longest_turn_ms > self._config.heartbeat.interval_ms:
@@ -541,6 +548,7 @@ class Node:
         """Close everything; raise if the disk fails now. Every acknowledged write is durable already."""
         logsinks.detach()
         self._slow_calls.close()
+        self._slow_host.close()
         self._digester.cancel()
         self._replay_digester.cancel()
         self._replica.pending.close()
@@ -589,6 +597,11 @@ class Node:
         others += (*self._slow_calls.warnings(),)
         return self._faulty_links.warnings + self._addressee.warnings() + [warning for warning in others if warning]
 
+    def why_slow(self) -> str:
+        """Return what has slowed this node lately; empty if nothing has."""
+        now = self._clock.now_ms()
+        return describe_slowness(self._disk.syncs.slowest_ms(now), self._slow_host.starved_ms(now))
+
     def check_result(self) -> CheckResult:
         """Return what the health check has found so far."""
         return CheckResult() if self._checkup is None else self._checkup.result
@@ -613,6 +626,8 @@ class Node:
             "sync_ms": round(self._disk.syncs.slowest_ms(now)),
             "guard_pid": self._guard.pid,
             "cut_off_from": self._faulty_links.cut_off_from,
+            "unconnected": self._transport.links.unconnected(),
+            "starved_ms": self._slow_host.starved_ms(now),
             "secrets": [fingerprint(pair.public) for pair in self._secret],
             "mistaken_for": self._addressee.mistaken_for(),
             "host": socket.gethostname(),

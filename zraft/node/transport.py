@@ -131,6 +131,8 @@ class Transport:
         self._boot_id, self._advertised = boot_id, advertised or me.peer
         self._served: Generation | None = None
         """The cluster generation that replies to clients carry, if any."""
+        self.split_brain = ""
+        """The warning that replies to clients carry while another generation serves too."""
         self._peer_codecs: dict[NodeId, Codec] = {}
         """A codec for each peer, since each sees another boot id; see `addressing.boot_id_towards`."""
         self._addressee = addressee or Addressee(me.id, boot_ms, logger.warning)
@@ -329,6 +331,8 @@ class Transport:
         """Answer a client; if it is gone or its queue is full, count the reply as dropped. The client may ask again."""
         if self._served is not None:
             reply = msgspec.structs.replace(reply, generation=self._served)
+        if self.split_brain and reply.outcome == Outcome.DONE and not reply.message:
+            reply = msgspec.structs.replace(reply, message=self.split_brain)
         frames = self._codec.encode(reply)
         self._client_counters.answered(client, reply)
         connection = client if self._callers is None else self._callers.routing_id(client)

@@ -189,5 +189,8 @@ class Host(Protocol):
     def warnings(self) -> list[str]:
         """Return the problems of the process other than `conflicts`, one sentence each."""
 
+    def why_slow(self) -> str:
+        """Return how its disk or a lack of CPU has slowed the node lately; see `describe_slowness`."""
+
     def check_result(self) -> CheckResult:
         """Return what the health check has found so far."""

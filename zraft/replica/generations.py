@@ -332,7 +332,7 @@ class Generations:
     def split_brain(self) -> str:
         """Return the split-brain warning if this generation and another both have a leader; otherwise empty."""
         sides = self._serving_sides()
-        return f"{splitbrain.SPLIT_BRAIN}: {splitbrain.summary(sides)}" if sides else ""
+        return splitbrain.warning(sides) if sides else ""
 
     def warnings(self) -> list[str]:
         """Return what the operator must know about other generations."""

@@ -20,7 +20,7 @@ class Leaderless:
     """Logs a periodic warning while this node's pre-votes find no majority.
 
     `is_refused` says whether the others have refused this process as their member; then they may well have a majority.
-    `lookup` returns the newest DNS lookup, and is None if the nodes are listed.
+    `lookup` returns the newest DNS lookup, and is None if the nodes are listed. `slowness` is `Host.why_slow`.
     """
 
     def __init__(
@@ -29,10 +29,12 @@ class Leaderless:
         log: Callable[[str, str], None],
         is_refused: Callable[[float], bool],
         *,
+        slowness: Callable[[], str] = str,
         lookup: Callable[[], Lookup | None] | None = None,
     ) -> None:
         self._last_resort = LAST_RESORT if lookup is None else LAST_RESORT_OF_REPLICAS
         self._lookup = lookup
+        self._slowness = slowness
         self._raft = raft
         self._is_refused = is_refused
         self._log = log
@@ -82,6 +84,8 @@ class Leaderless:
                 "the name lacks this node's address, so the others cannot answer; after a restart, that lasts as long"
                 f" as the name server's cache; {self._last_resort}"
             )
+        elif slowness := self._slowness():
+            advice = f"this node {slowness}; relieve its host, and start the nodes that are down"
         else:
             advice = f"start the other nodes, or check the network; {self._last_resort}"
         self._warned_at = now

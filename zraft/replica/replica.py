@@ -210,7 +210,11 @@ class Replica:
         )
         self._stalls = StallDetector(self.raft, log)
         self._leaderless = Leaderless(
-            self.raft, log, self.moves.is_refused, lookup=discovery.lookup if discovery else None
+            self.raft,
+            log,
+            self.moves.is_refused,
+            slowness=host.why_slow,
+            lookup=discovery.lookup if discovery else None,
         )
         self._verifier = Verifier(self.raft, self.comparison, self._stalls, environment.network, compare_every_ms)
         self._query_watches = QueryWatches(
@@ -605,6 +609,8 @@ class Replica:
         before, self._led, self._quiet_until = self._publisher.role, leads, -inf
         self._publisher.term, self._publisher.role = change.term, change.role
         data = {"role": change.role, "term": change.term, "leader": change.leader, "reason": change.reason}
+        if slowness := self._host.why_slow():
+            data["slow"] = slowness
         self._publisher.publish("role", **data, prev_role=before)
         if before != change.role:
             self._role_since = self._now
@@ -622,6 +628,8 @@ class Replica:
         if note.kind == "round_lost":
             count, self._rounds_lost = self._rounds_lost[0], (0, self._now)
             text += f" ({count} more before)" if count else ""
+        if note.kind in ("round_lost", "candidacy_lost") and (slowness := self._host.why_slow()):
+            text += f"; this node {slowness}"
         if not self._leaderless.replaces(note, self._now):
             self._log(level, text)
         event = logtext.event(note)

@@ -508,6 +508,10 @@ class Process:
     def lookup(self) -> None:
         """Return None: the nodes are listed, so there is no DNS lookup."""
 
+    def why_slow(self) -> str:
+        """Return no slowness: only a real process measures its host."""
+        return ""
+
     def check_result(self) -> CheckResult:
         """Return what the health check has found so far."""
         return CheckResult() if self._check is None else self._check.result

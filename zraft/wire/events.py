@@ -12,7 +12,8 @@ Kinds, and the `data` of each:
 ================  ======================================================================================
 kind              data
 ================  ======================================================================================
-role              role, term, leader, reason, prev_role: the node's role, term or leader has changed
+role              role, term, leader, reason, prev_role: the node's role, term or leader has changed;
+                  slow, if its disk or a lack of CPU has slowed it lately
 status            the keys of `requests.Status` without `log`: at each change of role, and every second
 entry             index, term, kind, text: an entry was committed and applied here
 log               level, message: a line of the node's log

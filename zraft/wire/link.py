@@ -19,7 +19,7 @@ from zraft.errors import ClusterReplaced, KeyRefused, ProtocolError
 from zraft.keys import Keyring
 from zraft.raft.types import NodeId
 from zraft.system.clock import monotonic
-from zraft.wire import handshakes, names, sockets
+from zraft.wire import handshakes, names, sockets, splitbrain
 from zraft.wire.addressing import Misdirected, OlderGeneration, OtherCluster, misled
 from zraft.wire.codec import REPLY_BYTES_MAX, REPLY_KINDS, Codec, new_boot_id
 from zraft.wire.generations import ORIGINAL, NewestSeen
@@ -306,6 +306,8 @@ class Channel(ConnectionWatch):
         elif not self._connector.accepts(reply):
             mistake = OlderGeneration()
         else:
+            if reply.message:
+                splitbrain.note(reply.message)
             return cast("Reply", reply)
         self.read_reports()  # Those of earlier connections must not clear the mistake later.
         self.mistake = mistake

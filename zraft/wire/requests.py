@@ -16,6 +16,7 @@ from zraft.raft.types import Endpoints, EntryId, Index, Membership, NodeId, Term
 from zraft.wire.comparison import Difference
 from zraft.wire.generations import ORIGINAL, Generation, Side
 from zraft.wire.scriptlease import HostLoss, LeaseView, ScriptRun
+from zraft.wire.slowness import describe_slowness
 
 BATCH_BYTES_MAX = 12 << 20
 """Maximum size of a batch, so that its log entry always fits into one message between nodes."""
@@ -403,7 +404,7 @@ class Reply(msgspec.Struct, frozen=True, array_like=True):
     leader: NodeId | None = None
     """The leader, as far as the node knows; after a refusal, the node to ask instead."""
     message: str = ""
-    """The reason, as text."""
+    """The reason, as text. If the request is done, a warning, such as that of a split brain."""
     header: Header | None = None
     """With the answers to commands and queries; None from a version before 0.6.0."""
     generation: Generation | None = None
@@ -555,6 +556,15 @@ class Status(msgspec.Struct, frozen=True):
     """The duration of its slowest sync in the last ten seconds, including one in progress."""
     fails_back: bool = True
     """Whether it gives leadership to a node of higher priority: `election.failback_after_ms` is not null."""
+    starved_ms: int = 0
+    """How long it waited for a CPU at a stretch, if that could have cost an election in the last ten seconds."""
+    unconnected: list[NodeId] = []
+    """The members to which it has had no TCP connection for some seconds."""
+
+    @property
+    def slowness(self) -> str:
+        """What slows it, in words that follow its name; empty if nothing does."""
+        return describe_slowness(self.sync_ms, self.starved_ms)
 
     @property
     def generation(self) -> Generation:

@@ -7,6 +7,29 @@ from zraft.raft.types import NodeId
 from zraft.wire.generations import ORIGINAL, Mark, Side
 
 SPLIT_BRAIN = "SPLIT BRAIN"
+_noted: list[str] = []
+"""The newest warning of a split brain that this process has met, if any."""
+
+
+def note(message: str) -> None:
+    """Remember a message for the end of the command, if it warns of a split brain."""
+    if message.startswith(SPLIT_BRAIN):
+        _noted[:] = [message]
+
+
+def forget() -> None:
+    """Drop the remembered warning, since the command reports the split brain itself."""
+    _noted.clear()
+
+
+def failures() -> list[str]:
+    """Return a warning if this process has met a split brain."""
+    return [f"warning: {each} See zraft status" for each in _noted]
+
+
+def warning(sides: Sequence[Side]) -> str:
+    """Return the warning that these sides serve; `sides` has the newest first."""
+    return f"{SPLIT_BRAIN}: {summary(sides)}"
 
 
 def summary(sides: Sequence[Side]) -> str:

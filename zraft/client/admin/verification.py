@@ -36,7 +36,8 @@ def verify(config: Config, timeout_s: float) -> Verification:
         raise Unavailable("cannot compare: there is no leader; is a majority of the nodes up? zraft status")
     config, answers = ask_all(config)
     if sides := split_brain(answers):
-        raise StorageError(f"{splitbrain.SPLIT_BRAIN}: {splitbrain.summary(sides)} See zraft status")
+        splitbrain.forget()
+        raise StorageError(f"{splitbrain.warning(sides)} See zraft status")
     known = main_side(answers.values())
     older = [status.node for status in known if status.differences is None]
     if leader.node in older:

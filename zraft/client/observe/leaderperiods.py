@@ -23,6 +23,8 @@ AT_ONCE_MS = 2_000
 """A leader that was paused finds out within this time that it no longer leads."""
 STOPPING_MS = 60_000
 """The process of a stopping leader ends within this time after it has given up leadership."""
+NOTICED_MS = 10_000
+"""A slow node records its new role within this time after the end of a leadership."""
 _STEPPED_DOWN = {
     "quorum_lost": "no majority answered",
     "disk_stalled": "disk has stalled",
@@ -77,7 +79,11 @@ def leader_periods(leaders: Sequence[Leadership], events: Iterable[Event]) -> li
     ordered = sorted(events, key=lambda event: event.wall_ms)
     won = _winners(leaders, ordered)
     clues = _clues(won, ordered)
-    return [_period(one, following, clues[one.term]) for one, following in zip_longest(won, won[1:])]
+    slow = [event for event in ordered if event.kind == "role" and event.data.get("slow")]
+    return [
+        _with_slow_nodes(_period(one, following, clues[one.term]), following, slow)
+        for one, following in zip_longest(won, won[1:])
+    ]
 
 
 def _winners(leaders: Sequence[Leadership], events: Iterable[Event]) -> list[_Won]:
@@ -160,6 +166,25 @@ def _period(won: _Won, following: _Won | None, clues: Sequence[_Clue]) -> Leader
         return LeaderPeriod(won.term, won.node, won.at_ms, None, "", won.log)
     to_ms = int(max(won.at_ms, min(end.at_ms, until)))
     return LeaderPeriod(won.term, won.node, won.at_ms, to_ms, end.text, won.log)
+
+
+def _with_slow_nodes(period: LeaderPeriod, following: _Won | None, slow: Iterable[Event]) -> LeaderPeriod:
+    """Add the slow nodes to a reason that would suggest the network; `slow` has their changes of role."""
+    lacked_answers = period.why == _STEPPED_DOWN["quorum_lost"]
+    if period.to_ms is None or not (lacked_answers or period.why == _BY_CAUSE[Cause.TIMEOUT]):
+        return period
+    until_ms = min(period.to_ms + NOTICED_MS, inf if following is None else following.at_ms + SLACK_MS)
+    found: dict[NodeId, str] = {}
+    for event in slow:
+        if event.node == period.node:
+            is_timely = period.from_ms < event.wall_ms <= period.to_ms + NOTICED_MS
+            has_led_again = following is not None and following.node == event.node and event.wall_ms > following.at_ms
+            counts = is_timely and not has_led_again and event.data.get("prev_role") == Role.LEADER
+        else:
+            counts = lacked_answers and period.to_ms - SLACK_MS <= event.wall_ms <= until_ms
+        if counts:
+            found.setdefault(event.node, f"{event.node} {event.data['slow']}")
+    return period._replace(why=f"{period.why} ({', '.join(found.values())})") if found else period
 
 
 def _end(clues: Sequence[_Clue], until: float, following: _Won | None) -> _Clue | None:

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
+from zraft.client.observe.causes import about_links, about_slow_nodes, connected_spare, witnesses
 from zraft.client.observe.service import service_failure, unfit_nodes
 from zraft.client.observe.votercount import ARRIVING, CUT_OFF, VoterCount, voter_count
 from zraft.client.transport.sides import split_brain
@@ -36,7 +37,7 @@ class Level(StrEnum):
     """The cluster serves, but needs attention.
 
     A voter is not up, not healthy or unfit, nodes differ, addresses conflict, scripts are paused, a node stays out, two
-    clusters share an id, or only other nodes than the leader have a leader script.
+    clusters share an id, a link is broken, or only other nodes than the leader have a leader script.
     """
     FAILING = "FAILING"
     """The cluster serves, but the user's service does not: see `service_failure`, or the leader script fails."""
@@ -98,10 +99,12 @@ def judge(
     processes = processes if processes and is_supervised else {}
     leader = elected(nodes.known, len(nodes.voters.names))
     if leader is None or nodes.spare < 0:
-        verdict = _with_conflicts(_with_addresses(_without_leader(nodes, processes, leaderless_s), nodes), nodes)
+        verdict = _with_unseen_nodes(nodes, processes) or _without_leader(nodes, processes, leaderless_s)
+        verdict = _with_conflicts(_with_addresses(verdict, nodes), nodes)
     else:
         verdict = _with_leader(nodes, processes, nodes.known[leader.leader], before)
     verdict = _with_strangers(_with_nodes_out(verdict, nodes), statuses.values())
+    verdict = verdict._replace(advice=_joined(verdict.advice, about_slow_nodes(nodes)))
     hosts = hosts_of(statuses.values())
     return Verdict(verdict.level, with_hosts(verdict.text, hosts), with_hosts(verdict.advice, hosts))
 
@@ -120,11 +123,15 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
     if cut := [name for name in nodes.answering if nodes.stalled.get(name) == CUT_OFF]:
         rest = [name for name in nodes.answering if name not in cut]
         undo = "; zraft cluster heal" if any(nodes.known[name].cut_off_from for name in nodes.answering) else ""
-        about = f"{_are(cut)} cut off from {leader.node}: {_may_fail(nodes.spare)}{undo}"
-        return Verdict(Level.DEGRADED, f"{who}  Network cut: {' '.join(cut)} | {' '.join(rest)}", about)
-    text = f"{who}  {_how_many(nodes)}: {_may_fail(nodes.spare)}."
+        about = f"{_are(cut)} cut off from {leader.node}: {_may_fail(connected_spare(nodes))}{undo}"
+        return Verdict(
+            Level.DEGRADED,
+            f"{who}  Network cut: {' '.join(cut)} | {' '.join(rest)}",
+            _joined(about, about_links(nodes)),
+        )
+    text = f"{who}  {_how_many(nodes)}: {_may_fail(connected_spare(nodes))}."
     down = _about_down(nodes, processes) if nodes.down else ""
-    if missing := _joined(down, _about_stalled(nodes, nodes.answering), unfit_nodes(nodes, leader)):
+    if missing := _joined(down, _about_stalled(nodes, nodes.answering), about_links(nodes), unfit_nodes(nodes, leader)):
         return Verdict(Level.DEGRADED, text, missing)
     if ill := [name for name in nodes.up if not nodes.known[name].healthy]:
         return Verdict(Level.DEGRADED, text, f"{_are(ill)} not healthy: zraft status {ill[0]}")
@@ -135,6 +142,25 @@ def _serving(nodes: VoterCount, processes: Processes, leader: Status, who: str) 
     about = f"the leader script waits for {waits}" if waits else _about_learners(nodes) or _script(leader)
     drained = f"{_are([*leader.drained])} drained: zraft member undrain {leader.drained[0]}" if leader.drained else ""
     return Verdict(Level.OK, text, _joined(_failed_before(nodes, leader) or about, drained))
+
+
+def _with_unseen_nodes(nodes: VoterCount, processes: Processes) -> Verdict | None:
+    """Return the verdict if a leader serves, although it or its majority does not answer here."""
+    found = witnesses(nodes)
+    if not found or (leader := found[0].leader) is None:
+        return None
+    unseen = [leader] if leader in nodes.down else [name for name in nodes.down if name not in found[0].hindered]
+    if any(name in processes and processes[name].state != "running" for name in unseen):
+        return None
+    if leader not in nodes.down:
+        text = f"{leader} leads, and reaches a majority.  No answer here from {' '.join(nodes.down)}."
+        return Verdict(Level.DEGRADED, text, "check their client endpoints and firewalls, or raise --timeout of status")
+    text = f"{leader} leads, according to {' '.join(each.node for each in found)}, but does not answer here."
+    lost = [name for name in nodes.answering if leader in nodes.known[name].unconnected]
+    link = f"the link is broken between {leader} and {' '.join(lost)}" if lost else ""
+    at = found[0].members.get(leader)
+    advice = f"check the load of {leader}, and the way to {at.client if at and at.client else 'its client endpoint'}"
+    return Verdict(Level.DEGRADED, text, _joined(link, advice, about_links(nodes)))
 
 
 def _about_stalled(nodes: VoterCount, names: Iterable[NodeId]) -> str:
@@ -283,14 +309,10 @@ def _without_leader(nodes: VoterCount, processes: Processes, leaderless_s: float
         advice = "the network is cut for a test: zraft cluster heal"
     else:
         text = f"{_how_many(nodes)}, {_are_needed(voters)}."
-        advice = "an election takes about a second; if this lasts: zraft events"
+        takes = "longer on slow hosts" if about_slow_nodes(nodes) else "about a second"
+        advice = about_links(nodes) or f"an election takes {takes}; if this lasts: zraft events"
         if nodes.spare < 0 and not _is_deposed_soon(nodes):
             advice = _joined(_about_stalled(nodes, answering), _to_start(nodes, processes))
-        elif not processes and (unseen := _unseen_leader(nodes)):
-            advice = (
-                f"the others follow {unseen}, which does not answer here; "
-                "if this lasts, check its client endpoint and firewall"
-            )
     return Verdict(Level.NO_LEADER, f"{since}Nothing can be written.  {text}", advice)
 
 
@@ -300,11 +322,6 @@ def _is_deposed_soon(nodes: VoterCount) -> bool:
         name for name in nodes.answering if nodes.stalled.get(name) in (None, ARRIVING, CUT_OFF, StallReason.UNHEARD)
     ]
     return nodes.voters.has_majority(able)
-
-
-def _unseen_leader(nodes: VoterCount) -> NodeId | None:
-    """Return the node that all others follow, if it does not answer."""
-    return next((name for name in nodes.down if all(nodes.known[each].leader == name for each in nodes.up)), None)
 
 
 def _to_start(nodes: VoterCount, processes: Processes) -> str:

@@ -96,7 +96,8 @@ def _stall_reason(status: Status, leader: Status) -> str:
         return CUT_OFF
     told = leader.hindered.get(status.node, "")
     if status.role == Role.PRE_CANDIDATE and status.role_s >= CUT_OFF_S and told in ("", StallReason.UNHEARD):
-        return CUT_OFF
+        is_starved = (status.starved_ms or leader.starved_ms) and leader.node not in status.unconnected
+        return StallReason.UNHEARD if is_starved else CUT_OFF
     return ARRIVING if told == StallReason.UNHEARD and status.role_s < ARRIVING_S else told
 
 

@@ -337,6 +337,7 @@ class EventLoop:
         self._session.connected(now)
         self._choose_sources()
         self._topology = msgspec.structs.replace(self._topology, endpoints=known | new)
+        self._session.route.endpoints = self._topology.endpoints
         self._on_topology(self._topology)
 
     def _follow_lookups(self, lookups: "LookupReader", now: float) -> None:
@@ -391,6 +392,7 @@ class EventLoop:
         if self._topology is None:
             return
         self._session.set_nodes(list(topology.endpoints), topology.name)
+        self._session.route.endpoints = topology.endpoints
         self._on_topology(topology)
 
     def _connect(self, endpoints: dict[str, str], addressee: NodeId | None = None) -> dict[str, Channel]:

@@ -30,6 +30,7 @@ def unavailable_error(route: Route, now: float) -> Unavailable:
     if route.absence:
         return Unavailable(f"{route.absence}; nothing happened")
     advice = "is the cluster running? zraft cluster up" if route.is_disconnected else NO_MAJORITY_ADVICE
+    advice = route.unreached_leader() or advice
     if NO_MAJORITY in route.reasons():
         advice = "is a majority of the nodes up? zraft status on a node"
     if UNRESOLVED in route.reasons():

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import msgspec
 
-from zraft.client.transport.route import NO_MAJORITY_ADVICE
+from zraft.client.transport.route import NO_MAJORITY_ADVICE, about_unreached_leader
 from zraft.client.transport.topology import Topology, read_endpoints, read_moved
 from zraft.errors import OutcomeUnknown, Unavailable
 from zraft.raft.types import NodeId
@@ -40,6 +40,8 @@ class _Link(Channel):
         """When to send the request next."""
         self.reason = NOT_CONNECTED
         """Why the node has not served the request."""
+        self.named: NodeId | None = None
+        """The leader in the node's last refusal."""
         self.was_silent = False
         """Whether the node has ever left a request unanswered, so that the warning is logged only once."""
 
@@ -144,7 +146,7 @@ class LeaderClient:
             return
         if (id := link.send(make_request(0))) is None:
             link.due_at = now + PAUSE_S
-            link.reason = link.failures.trouble or link.reason
+            link.reason, link.named = link.failures.trouble or link.reason, None
             return
         if link.unresolved and link.reason == "silent" and not link.was_silent:
             link.was_silent = True
@@ -169,7 +171,7 @@ class LeaderClient:
             return reply
         if reply.outcome == Outcome.REFUSED:
             link.unresolved.remove(reply.id)
-        link.reason = reply.message or "refused"
+        link.reason, link.named = reply.message or "refused", reply.leader
         if reply.outcome == Outcome.REFUSED and reply.result == requests.IN_PROGRESS:
             link.due_at = monotonic() + IN_PROGRESS_PAUSE_S
             return reply
@@ -186,7 +188,10 @@ class LeaderClient:
                 f"the request was sent and not answered in time ({reasons}); it may still be carried out; "
                 f"check with {check_with}, or repeat it, which does no harm"
             )
-        return Unavailable(f"no node served the request in time ({reasons}); nothing happened; {NO_MAJORITY_ADVICE}")
+        named = {node: link.named for node, link in self._links.items()}
+        endpoints = {node: link.endpoint for node, link in self._links.items()}
+        advice = about_unreached_leader(named, self.reasons, endpoints) or NO_MAJORITY_ADVICE
+        return Unavailable(f"no node served the request in time ({reasons}); nothing happened; {advice}")
 
 
 def read_result(reply: Reply, kind: type[Result]) -> Result:

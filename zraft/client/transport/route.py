@@ -1,14 +1,33 @@
 """Chooses the node to send a request to: the leader if it is known, otherwise each node in turn."""
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from zraft.raft.types import NodeId
 from zraft.text import one_line
+from zraft.wire.names import present
 
 _NOT_CONNECTED = "not connected"
 NO_MAJORITY_ADVICE = "is a majority of the nodes up? zraft status"
 _log = logging.getLogger("zraft.client")
+
+
+def about_unreached_leader(
+    named: Mapping[NodeId, NodeId | None], reasons: Mapping[NodeId, str], endpoints: Mapping[NodeId, str]
+) -> str:
+    """Return the advice for a client that only followers answer; empty for any other.
+
+    `named` has the leader in each node's last refusal, and `reasons` why each node did not serve.
+    """
+    unreached = {node for node, why in reasons.items() if why.startswith((_NOT_CONNECTED, "silent", "connection lost"))}
+    leaders = {named.get(node) for node in reasons.keys() - unreached} - {None}
+    leader = leaders.pop() if len(leaders) == 1 else None
+    if leader is None or leader not in unreached or leader not in endpoints:
+        return ""
+    advice = (
+        "it is slow or cut off: zraft status" if reasons[leader] == "silent" else "check that address and firewalls"
+    )
+    return f"this client reaches only followers, not their leader {leader} at {present(endpoints[leader])}; {advice}"
 
 
 class Route:
@@ -35,8 +54,10 @@ class Route:
         """Why each node did not serve its last request; absent if it did."""
         self._logged: dict[NodeId, str] = {}
         """The last trouble of each node that was logged. It is not logged again under the same leader."""
-        self._leaderless: set[NodeId] = set()
-        """The nodes whose last refusal has named no leader."""
+        self._named: dict[NodeId, NodeId | None] = {}
+        """The leader that each node has named in its last refusal."""
+        self.endpoints: Mapping[NodeId, str] = {}
+        """The address of each node, for error messages."""
         self._served_by: NodeId | None = None
         self._led_in: dict[NodeId, int] = {}
         """The last term in which each node is known to have led."""
@@ -76,7 +97,7 @@ class Route:
     def served(self, node: NodeId, term: int = 0) -> None:
         """Record that `node` served a request for the leader, and so is the leader."""
         self.leader, self.absence, self._led_in[node] = node, "", term
-        self._leaderless.discard(node)
+        self._named.pop(node, None)
         if node != self._served_by:
             _log.info("%s%s leads%s", node, self.of_cluster, f", after {self._served_by}" if self._served_by else "")
             self._served_by = node
@@ -117,7 +138,7 @@ class Route:
         self._reasons[node] = reason or "refused"
         self._tell(logging.INFO, node, "has refused a request", reason)
         self._suspected_until.pop(node, None)
-        (self._leaderless.add if leader is None else self._leaderless.discard)(node)
+        self._named[node] = leader
         if leader is None or leader == node or leader not in self._nodes:
             self._forget_leader(node)
             return False
@@ -127,7 +148,7 @@ class Route:
 
     def knows_no_leader(self, node: NodeId) -> bool:
         """Return whether `node` has named no leader in its last answer."""
-        return node in self._leaderless
+        return node in self._named and self._named[node] is None
 
     def refused_any(self, node: NodeId, reason: str) -> None:
         """Record that `node` refused a read that any node may answer. The leader stays as it is."""
@@ -192,6 +213,10 @@ class Route:
     def is_disconnected(self) -> bool:
         """Whether none of the nodes that were tried was connected."""
         return bool(self._reasons) and all(reason.startswith(_NOT_CONNECTED) for reason in self._reasons.values())
+
+    def unreached_leader(self) -> str:
+        """Return the advice if only followers answer; otherwise empty."""
+        return about_unreached_leader(self._named, self._reasons, self.endpoints)
 
     def reasons(self) -> str:
         """Return why each node did not serve the request, for error messages."""

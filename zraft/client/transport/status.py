@@ -11,7 +11,7 @@ import msgspec
 
 from zraft.client.transport.keptchannels import channels_for
 from zraft.client.transport.ownnodes import use_own_nodes
-from zraft.client.transport.sides import main_side
+from zraft.client.transport.sides import main_side, split_brain
 from zraft.client.transport.voters import voters_of
 from zraft.config import Config, Node
 from zraft.config.secret import keyring_of
@@ -20,7 +20,7 @@ from zraft.keys import Keyring
 from zraft.raft.types import Endpoints, NodeId, Role
 from zraft.system.clock import monotonic
 from zraft.text import one_line, size_text
-from zraft.wire import names, requests
+from zraft.wire import names, requests, splitbrain
 from zraft.wire.addressing import Misdirected, OtherCluster
 from zraft.wire.comparison import Difference
 from zraft.wire.handshakes import RENEW_S
@@ -29,19 +29,19 @@ from zraft.wire.requests import STORE_WARNED_FROM, MachineView, Status, StatusRe
 from zraft.wire.waiting import readable
 
 TIMEOUT_S = 0.5
-"""How long to wait for a status. With the start of Python, ``zraft status`` then takes less than a second."""
+"""How long to wait for a status. ``zraft status`` then asks the silent nodes again."""
 _Answer = requests.Reply | ProtocolError | None
 
 
 def ask_statuses(
-    config: Config, nodes: Iterable[NodeId], log: int = 0, *, settings: bool = False
+    config: Config, nodes: Iterable[NodeId], log: int = 0, *, settings: bool = False, timeout_s: float = TIMEOUT_S
 ) -> dict[NodeId, Status | None]:
     """Return the status of each node, with its newest `log` log entries; None for a node that does not answer."""
-    return _statuses(_ask_for_statuses(config, nodes, log, settings=settings))
+    return _statuses(_ask_for_statuses(config, nodes, log, timeout_s, settings=settings))
 
 
 def _ask_for_statuses(
-    config: Config, nodes: Iterable[NodeId], log: int, *, is_all: bool = False, settings: bool = False
+    config: Config, nodes: Iterable[NodeId], log: int, timeout_s: float, *, is_all: bool = False, settings: bool = False
 ) -> dict[NodeId, _Answer]:
     use_own_nodes(config)
     endpoints = {name: config.node(name).client for name in nodes}
@@ -49,7 +49,7 @@ def _ask_for_statuses(
         config.cluster_id,
         endpoints,
         functools.partial(StatusRequest, log=log, settings=settings),
-        TIMEOUT_S,
+        timeout_s,
         keyring=keyring_of(config),
         is_all=is_all,
     )
@@ -61,7 +61,9 @@ def _statuses(answers: Mapping[NodeId, _Answer]) -> dict[NodeId, Status | None]:
     }
 
 
-def ask_all(config: Config, log: int = 0, *, settings: bool = False) -> tuple[Config, dict[NodeId, Status | None]]:
+def ask_all(
+    config: Config, log: int = 0, *, settings: bool = False, timeout_s: float = TIMEOUT_S
+) -> tuple[Config, dict[NodeId, Status | None]]:
     """Ask all nodes for their status, including nodes that joined later and are missing in the configuration.
 
     A node that has answered at the address of another one is asked again there.
@@ -77,15 +79,21 @@ def ask_all(config: Config, log: int = 0, *, settings: bool = False) -> tuple[Co
         Another cluster answers in place of this one.
     """
     config = refreshed(config)
-    first = _ask_for_statuses(config, [node.id for node in config.nodes], log, is_all=True, settings=settings)
+    first = _ask_for_statuses(
+        config, [node.id for node in config.nodes], log, timeout_s, is_all=True, settings=settings
+    )
     answers = _statuses(first)
     met = {each.reached: name for name, each in first.items() if isinstance(each, Misdirected)}
     if moved := {node: other for node, other in met.items() if node in answers and answers[node] is None}:
         config = _exchanged(config, moved)
-        answers |= ask_statuses(config, moved, log, settings=settings)
+        answers |= ask_statuses(config, moved, log, settings=settings, timeout_s=timeout_s)
     whole = grown(config, answers.values())
     new = [node.id for node in whole.nodes if node not in config.nodes]
-    return whole, answers | (ask_statuses(whole, new, log, settings=settings) if new else {})
+    if new:
+        answers |= ask_statuses(whole, new, log, settings=settings, timeout_s=timeout_s)
+    if sides := split_brain(answers):
+        splitbrain.note(splitbrain.warning(sides))
+    return whole, answers
 
 
 def refreshed(config: Config) -> Config:

@@ -110,7 +110,13 @@ function arrives(from, to) {
   return !isCut(from, to) && scene.nodes.some((node) => node.name === to && !SILENT.includes(node.state));
 }
 
-function drawNode(node) {
+// After a recovery, terms and indexes have 16 digits. Nodes differ in the last ones.
+function short(number, digitsMax) {
+  const digits = String(number);
+  return digits.length > digitsMax ? `…${digits.slice(2 - digitsMax)}` : digits;
+}
+
+export function drawNode(node) {
   const {x, y} = places.get(node.name);
   const isCrowded = scene.nodes.length > 7; // The table has it too.
   const isTelling = node.host && scene.nodes.every((other) => other === node || other.host.slice(0, 8) !== node.host.slice(0, 8));
@@ -120,8 +126,8 @@ function drawNode(node) {
     shape('circle', {r: RADIUS.node}),
     shape('text', {y: -9, class: name.length > 5 ? 'name long' : 'name'}, `${signOf(node)} ${name}`.trim()),
     shape('text', {y: 6}, node.state === 'LEADER' ? 'leads' : node.state),
-    shape('text', {y: 20}, node.term === null ? '' : `term ${node.term}`),
-    shape('text', {y: RADIUS.node + 16, class: 'log'}, node.last_index === null || isCrowded ? '' : `log ${node.last_index}`));
+    shape('text', {y: 20}, node.term === null ? '' : `term ${short(node.term, 5)}`),
+    shape('text', {y: RADIUS.node + 16, class: 'log'}, node.last_index === null || isCrowded ? '' : `log ${short(node.last_index, 9)}`));
   if (node.state === 'LEADER') group.prepend(shape('circle', {r: RADIUS.node + 5, class: 'outer'}));
   return group;
 }
@@ -169,8 +175,8 @@ function drawNodes() {
       make('td', {}, make('span', {class: 'mark', 'aria-hidden': 'true'}, signOf(node)), node.host || node.name,
         ...(node.host ? [make('span', {class: 'about'}, node.name)] : [])),
       make('td', {}, make('span', {class: 'state'}, node.state), ...(said ? [make('span', {class: 'about'}, said)] : [])),
-      make('td', {}, String(node.term ?? '–')),
-      make('td', {}, String(node.last_index ?? '–')));
+      make('td', {title: node.term ?? ''}, short(node.term ?? '–', 5)),
+      make('td', {title: node.last_index ?? ''}, short(node.last_index ?? '–', 9)));
   }));
 }
 
@@ -220,7 +226,7 @@ function drawElection(election) {
   const won = election.leader === null ? 'no winner' : `${election.leader} won`;
   const took = election.took_ms === null ? '' : ` in ${election.took_ms} ms`;
   return make('li', {class: election.leader === null ? 'open' : 'won'},
-    time(election.at_ms), make('strong', {}, `Term ${election.term}: ${won}${took}`),
+    time(election.at_ms), make('strong', {}, `Term ${short(election.term, 5)}: ${won}${took}`),
     make('div', {}, election.why), ...election.candidates.map((each) => drawCandidate(each, election.leader)));
 }
 

@@ -1,0 +1,57 @@
+"""Finds what no single status shows: a leader that serves out of sight, broken links, and slow hosts."""
+
+from itertools import combinations
+
+from zraft.client.observe.votercount import ARRIVING_S, VoterCount
+from zraft.client.transport.sides import main_side
+from zraft.raft.types import NodeId, Role
+from zraft.wire.requests import Status
+
+CONNECTING_S = 10.0
+"""How long the other nodes may need to connect to a node that has started."""
+
+
+def witnesses(nodes: VoterCount) -> list[Status]:
+    """Return the nodes whose word shows that a leader serves, although it or its majority does not answer here."""
+    side = main_side(nodes.known.values())
+    term = max((each.term for each in side), default=0)
+    current = [each for each in side if each.term == term and each.election_timer_ms < each.election_timeout_ms / 2]
+    return [each for each in current if each.leader in nodes.down or _has_unseen_majority(each, nodes)]
+
+
+def broken_links(nodes: VoterCount) -> list[tuple[NodeId, NodeId]]:
+    """Return the pairs of voters that both answer here, while one cannot connect to the other."""
+    settled = [nodes.known[name] for name in nodes.answering if nodes.known[name].uptime_s >= CONNECTING_S]
+    return [
+        (one.node, other.node)
+        for one, other in combinations(settled, 2)
+        if one.generation == other.generation and (one.node in other.unconnected or other.node in one.unconnected)
+    ]
+
+
+def connected_spare(nodes: VoterCount) -> int:
+    """Return how many more voters may fail, counting only voters that all reach each other."""
+    broken = broken_links(nodes)
+    together: list[NodeId] = []
+    for name in sorted(nodes.up, key=lambda name: sum(name in link for link in broken)):
+        if not any((name, other) in broken or (other, name) in broken for other in together):
+            together.append(name)
+    return nodes.voters.spare(together)
+
+
+def about_links(nodes: VoterCount) -> str:
+    """Return the broken links, with advice; empty if there is none."""
+    links = ", ".join(f"between {one} and {other}" for one, other in broken_links(nodes))
+    return links and f"the link is broken {links}: check the network and firewalls"
+
+
+def about_slow_nodes(nodes: VoterCount) -> str:
+    """Return which voters are slow, and why; empty if none is."""
+    return ", ".join(f"{name} {why}" for name in nodes.answering if (why := nodes.known[name].slowness))
+
+
+def _has_unseen_majority(status: Status, nodes: VoterCount) -> bool:
+    if status.role != Role.LEADER or not status.voters or status.role_s < ARRIVING_S:
+        return False  # A new leader, or one up to version 0.10, does not report its silent members.
+    unseen = [name for name in nodes.down if name not in status.hindered]
+    return nodes.spare < 0 and nodes.voters.has_majority([*nodes.up, *unseen])
