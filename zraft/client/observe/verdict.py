@@ -191,7 +191,8 @@ def _with_conflicts(verdict: Verdict, nodes: VoterCount) -> Verdict:
     first = next((each.conflicts[0] for each in known if each.conflicts and not is_removed(each, known)), None)
     if first is None:
         return verdict
-    return Verdict(Level.DEGRADED if verdict.level is Level.OK else verdict.level, verdict.text, first)
+    level = Level.DEGRADED if verdict.level is Level.OK else verdict.level
+    return Verdict(level, verdict.text, _joined(first, _about_addresses(nodes)))
 
 
 def _with_nodes_out(verdict: Verdict, nodes: VoterCount) -> Verdict:
@@ -234,10 +235,13 @@ def _with_differences(verdict: Verdict, nodes: VoterCount) -> Verdict:
 
 def _with_addresses(verdict: Verdict, nodes: VoterCount) -> Verdict:
     """Replace the advice of a bad verdict if nodes get each other's messages: wrong addresses are the root cause."""
+    advice = _about_addresses(nodes)
+    return verdict._replace(advice=advice) if advice and verdict.level is not Level.OK else verdict
+
+
+def _about_addresses(nodes: VoterCount) -> str:
     mistakes = [f"{other} leads to {name}" for name, status in nodes.known.items() for other in status.mistaken_for]
-    if not mistakes or verdict.level is Level.OK:
-        return verdict
-    return verdict._replace(advice=f"the address of {', that of '.join(sorted(mistakes))}: correct the addresses")
+    return f"the address of {', that of '.join(sorted(mistakes))}: correct the addresses" if mistakes else ""
 
 
 def _failed_before(nodes: VoterCount, leader: Status) -> str:
