@@ -106,6 +106,7 @@ def test_start_period_lasts_until_its_end_or_the_first_success(codes: list[int],
     for code in codes:
         health.run(code)
     assert (health.fit, health.order["env"]["ZRAFT_ROLE"]) == (is_fit, "leader")
+    assert health.result.is_unproven == all(codes)
 
 
 def test_run_that_began_in_another_role_does_not_count() -> None:

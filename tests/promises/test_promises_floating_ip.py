@@ -180,6 +180,7 @@ def test_init_refuses_what_cannot_work_and_writes_nothing(bridge):
     a = bridge.machine("a")
     for host, address, fix in (
         (a, "10.0.0.1/24", "own address"),
+        (a, f"{bridge.machine('b').address}/24", "another host answers"),
         (a.under("env", "PATH=/nowhere"), V4, "install iproute2"),
         (a.under("setpriv", "--bounding-set=-net_admin", "--inh-caps=-net_admin"), V4, "needs CAP_NET_ADMIN"),
     ):

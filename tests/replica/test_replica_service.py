@@ -193,6 +193,33 @@ def test_failed_leader_changed_is_repeated_with_a_backoff_and_when_the_check_rec
     service.says(Level.OK)
 
 
+@pytest.mark.parametrize("is_required", [True, False])
+def test_database_that_has_restarted_is_repointed(is_required):
+    """As in redis#1297: the restarted replica has forgotten its primary, and its check passes again."""
+    service = pair()
+    before = len(runs(service["n2"], "leader_changed"))
+    service["n2"].set_check(is_required=is_required, confirmed_run=-1)
+    service["n2"].set_check(is_required=is_required, recoveries=1)
+    service.run(1_000)
+    assert service.variables("n2", "leader_changed", "LEADER")[before:] == ["n1"] * is_required
+
+
+def test_daemon_that_does_not_come_up_is_tried_on_each_node():
+    service = Service(1, 1, 1)
+    tried = service.until(service.holders)
+    for _ in range(2):
+        service[tried[-1]].set_check(**FAILS)
+        service.run(1_000)
+        service[tried[-1]].set_check()
+        tried += service.holders()
+        service[tried[-1]].set_check(is_unproven=True)
+        service.run(300)
+        service.says(Level.FAILING, f"has failed on {tried[-2]}, and has not passed on the new leader {tried[-1]}")
+    assert sorted(tried) == service.ids
+    service[tried[-1]].set_check()
+    service.says(Level.OK)
+
+
 def test_election_does_not_clear_a_failed_leader_changed():
     service = pair(checks={"n2": {"is_required": True}})
     service["n2"].kill()

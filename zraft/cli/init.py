@@ -10,7 +10,7 @@ from zraft.cli.events import print_note
 from zraft.cli.options import AsJson, Machines
 from zraft.cli.requirements import check_file_limit, check_system
 from zraft.cli.token import invitation, token_keys
-from zraft.cluster import firstnode
+from zraft.cluster import firstnode, floatingip
 from zraft.cluster.host import Machine
 from zraft.cluster.scriptflags import Scripts
 from zraft.config.endpoints import is_private
@@ -62,6 +62,8 @@ def init(
         priority=priority,
         floating_ip=floating_ip,
     )
+    if machine.floating_ip and not machine.directory.file.exists():
+        floatingip.refuse_taken(machine.floating_ip)
     settings, token = firstnode.create(machine, name)
     where = options.where(settings, directory)
     try:

@@ -8,6 +8,7 @@ from zraft.config.edit import UnusualLayout, with_value
 from zraft.config.schema import Election, Heartbeat
 from zraft.errors import ConfigError, ZraftError
 from zraft.floatingip.address import FloatingIp, read_interfaces
+from zraft.system.neighbours import is_in_use
 from zraft.system.procfs import status_fields
 
 SCRIPT = ("/usr/bin/env", "zraft-floating-ip")
@@ -31,6 +32,19 @@ def checked(text: str, scripts: Scripts) -> FloatingIp:
     except ZraftError as error:
         raise ConfigError(f"--floating-ip: {error}") from error
     return floating
+
+
+def refuse_taken(floating: FloatingIp) -> None:
+    """Raise `ConfigError` if another host has the address of a new cluster, as after a typo."""
+    interface = floating.choose(read_interfaces())
+    try:
+        is_taken = is_in_use(floating.address.ip, interface)
+    except OSError as error:
+        raise ConfigError(f"--floating-ip: cannot use {interface.name}: {error.strerror}; check its link") from error
+    if is_taken:
+        raise ConfigError(
+            f"--floating-ip: another host answers for {floating.address.ip}; choose a free address, or remove it there"
+        )
 
 
 def _check_rights() -> None:

@@ -72,6 +72,8 @@ class CheckResult(NamedTuple):
     is_required: bool = False
     is_starting: bool = False
     """Whether the start period lasts."""
+    is_unproven: bool = False
+    """Whether the leader script is in effect, and no run has passed since its start."""
     confirmed_run: float = inf
     """The `CheckContext.role_run` of the newest run of the check; -1 if that has failed."""
     recoveries: int = 0
@@ -160,6 +162,8 @@ class CheckState:
         """The last line that the newest run has printed. It may hold secrets, so only the log gets it."""
         self._confirmed_run = -1
         self._recoveries = 0
+        self._proven_run = 0
+        """The `CheckContext.leader_run` of the newest run that has passed."""
 
     @property
     def result(self) -> CheckResult:
@@ -169,6 +173,7 @@ class CheckState:
             is_unchecked=not (self.fit or self._last_failure),
             is_required=self._settings.is_required,
             is_starting=self._start_period_until > -inf,
+            is_unproven=self._context.leader_run not in (0, self._proven_run),
             confirmed_run=self._confirmed_run,
             recoveries=self._recoveries,
         )
@@ -233,7 +238,9 @@ class CheckState:
         changes = before.is_unchecked or self._streak >= needed
         self._recoveries += good and (changes or self._confirmed_run < 0)
         self._confirmed_run, self._start_period_until = self._run_context.role_run if good else -1, -inf
-        if not good:
+        if good:
+            self._proven_run = self._context.leader_run
+        else:
             self._last_failure = _failure_text(end)
         if not changes:
             return ""

@@ -93,8 +93,10 @@ class HookScheduler:
 
     check_context = CheckContext()
     """What the health check must know of the other scripts."""
-    _recoveries = 0
-    """The last known `CheckResult.recoveries`."""
+    _check = CheckResult(is_unchecked=True)
+    """The last known result of the health check."""
+    _check_failed_term: Term = 0
+    """See `Condition.check_failed_term`."""
     _role_retry_at = math.inf
     """When the next retry of a `follower` or `leader_changed` script is due, if only time holds it back."""
 
@@ -165,6 +167,8 @@ class HookScheduler:
             check_failure=check.failure,
             is_check_required=check.is_required,
             is_starting=check.is_starting,
+            is_unproven=check.is_unproven,
+            check_failed_term=self._check_failed_term,
             follower_failure=follower.failure,
             leader_changed_failure=self._retries["leader_changed"].failure,
             is_cleanup_stuck=self._owes_cleanup and follower.count > 1 and not is_holder,
@@ -174,9 +178,15 @@ class HookScheduler:
         )
 
     def check_changed(self, check: CheckResult) -> None:
-        """Repeat failed role scripts at once if the health check has recovered: their service may be up now."""
-        if check.recoveries != self._recoveries:
-            self._recoveries = check.recoveries
+        """Follow the health check. When it recovers, repeat failed role scripts at once: their service may be up."""
+        before, self._check = self._check, check
+        passes_again = before.confirmed_run < 0 <= check.confirmed_run and not before.is_unchecked
+        if self._role == "leader":
+            self._check_failed_term = self._leader_term if check.failure else 0
+        elif passes_again and check.is_required and "leader_changed" in self._first_tries:
+            if self.settings.retries("leader_changed"):  # A database that has restarted may have forgotten its primary.
+                self._retries["leader_changed"].due_at = -math.inf
+        if check.recoveries != before.recoveries:
             for retry in self._retries.values():
                 retry.hurry()
 

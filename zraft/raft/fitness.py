@@ -56,6 +56,10 @@ class Condition(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     is_check_required: bool = False
     is_starting: bool = False
     """Whether the leader script is within the start period of the health check."""
+    is_unproven: bool = False
+    """Whether the health check has not passed since the start of the leader script."""
+    check_failed_term: int = 0
+    """The term of the node's newest leader script, if the check failed under it. Other nodes are tried first."""
     follower_failure: str = ""
     leader_changed_failure: str = ""
     """How the newest finished run of each of these scripts has failed; empty if it has not."""

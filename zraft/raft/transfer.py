@@ -220,7 +220,7 @@ class LeadershipTransfer:
             peer for peer in (self._due_for_failback() if is_fit else self.better_successors()) if self._may_try(peer)
         ]
         if able:
-            best = max(able, key=lambda peer: (rank_of(connected[peer]), connected[peer].priority))
+            best = max(able, key=lambda peer: _merit(connected[peer]))
             state.failed_transfers[best] = min(state.failed_transfers.get(best, 0) + 1, PREFERENCE_DOUBLINGS)
             self.begin(best, self._why_preferred(best))
 
@@ -253,3 +253,7 @@ class LeadershipTransfer:
 
     def _has_all(self, peer: NodeId) -> bool:
         return self._reconfiguration.progress[peer].match_index == self._state.log.last_index
+
+
+def _merit(node: Condition) -> tuple[Rank, int, int]:
+    return rank_of(node), -node.check_failed_term, node.priority

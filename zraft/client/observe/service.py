@@ -49,12 +49,16 @@ def service_failure(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
             others = _reasons(nodes, voters, but=name)
             advice = "scripts are paused: zraft hooks resume" if is_paused else f"repair the service on {name}"
             return ServiceFailure(text, f"{advice}; {others}" if others else advice)
+        failed = [other for other, its in voters.items() if its.check_failed_term == leader.term - 1 > 0]
+        if each.is_holder and each.is_unproven and failed:
+            text = f"the health check has failed on {failed[0]}, and has not passed on the new leader {name} yet."
+            return ServiceFailure(text, "if this lasts, the service does not come up: zraft cluster logs")
     if found := _stopped_in_pause(nodes, leader) if is_paused else _nobody_may_run(nodes, voters):
         return found
     for name, each in conditions_of(nodes.known.values()).items():
         if each.is_cleanup_stuck:
             text = f"the follower script keeps failing on the former leader {name}: {each.follower_failure}."
-            advice = "the service may still run there; if the exit code is harmless, set on_failure: ignore"
+            advice = f"the service may still run on {name}; see its log, and zraft help troubleshooting"
             return ServiceFailure(text, advice)
     return None
 
@@ -66,8 +70,9 @@ def _nobody_may_run(nodes: VoterCount, voters: Mapping[NodeId, Condition]) -> Se
             return None
     if not nodes.down and not any(each.has_script for each in voters.values()):
         return None
-    undrain = next((f"; zraft member undrain {name}" for name, each in voters.items() if each.is_drained), "")
-    return ServiceFailure("no node may run the leader script.", _reasons(nodes, voters) + undrain)
+    drained = [name for name, each in voters.items() if each.is_drained]
+    advice = f"zraft member undrain {drained[0]}" if drained else "see zraft help troubleshooting"
+    return ServiceFailure("no node may run the leader script.", f"{_reasons(nodes, voters)}; {advice}")
 
 
 def _stopped_in_pause(nodes: VoterCount, leader: Status) -> ServiceFailure | None:
