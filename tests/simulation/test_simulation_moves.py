@@ -339,3 +339,18 @@ def test_move_is_still_known_after_a_learner_has_joined() -> None:
     cluster.run_for(1_000)
     status = leader.replica.status()
     assert spare in status.members and status.former == {moved: (endpoints_at(moved),)}
+
+
+@BOTH
+def test_empty_learner_finds_a_leader_that_has_moved(is_joined: bool) -> None:
+    cluster, old, (moved, _, spare) = established(3, spare=1, priorities=(1,) * 4, has_joined_hosts=is_joined)
+    second = clone(cluster, moved)
+    stop(cluster.nodes[moved])
+    await_move(cluster, second)
+    first = cluster.nodes[old].process
+    assert cluster.run_until(lambda: first.raft.role.progress[moved].round, 200), "it reports its fitness"
+    first.call_soon(lambda: first.raft.transfer(moved, first.clock.now_ms()))
+    assert cluster.run_until(lambda: leader_of(cluster) is second.process, 5_000)
+    leader, change = second.process, Change(add={spare: endpoints_at(spare)}, manual=True)
+    leader.call_soon(lambda: leader.raft.change_membership(change, leader.clock.now_ms()))
+    assert cluster.run_until(lambda: cluster.nodes[spare].process.raft.log.last == leader.raft.log.last, 5_000)

@@ -110,7 +110,8 @@ class Moves:
     def receive(self, source: NodeId, message: AddressClaim | AddressAnswer, now: float) -> None:
         """Handle a member's claim of a new address, or the answer to this node's own claim."""
         current = self._raft.memberships.current
-        if self._own is None or source not in current.members:
+        is_from_leader = not current.members and source == self._raft.leader  # An empty log names no members.
+        if self._own is None or not (source in current.members or is_from_leader):
             return
         if isinstance(message, AddressAnswer):
             self._proof = message.proof or self._proof
@@ -118,7 +119,7 @@ class Moves:
                 self._refusal = one_line(message.refusal), now
         elif message.last is not None and message.last > self._raft.log.last:
             self._follow(source, message, now)
-        elif self._is_elsewhere(source, message.endpoints):
+        elif current.members and self._is_elsewhere(source, message.endpoints):
             self._answer(source, message, now)
 
     def _follow(self, node: NodeId, claim: AddressClaim, now: float) -> None:
