@@ -412,6 +412,13 @@ def test_broken_link_between_followers_is_named() -> None:
     assert verdict(n1=lonely, n3=status("n3", uptime_s=1.0)) == verdict()
 
 
+def test_broken_link_is_named_at_one_of_its_ends() -> None:
+    lonely = status("n1", unconnected=["n3"])
+    assert "the link is broken between n1 and n3" in verdict("n3", n1=lonely, n2=status("n2", voters=NODES))[2]
+    deserted = status("n2", voters=NODES, hindered={"n3": "does not answer the leader"})
+    assert "link" not in verdict("n3", n1=lonely, n2=deserted)[2]
+
+
 def test_star_serves_without_a_spare_node() -> None:
     rim = ["n1", "n3", "n4", "n5"]
     level, text, _ = verdict(**{name: status(name, unconnected=rim) for name in rim})

@@ -20,9 +20,10 @@ def witnesses(nodes: VoterCount) -> list[Status]:
 
 
 def broken_links(nodes: VoterCount) -> list[tuple[NodeId, NodeId]]:
-    """Return the pairs of voters that both answer here, while one cannot connect to the other."""
+    """Return the pairs of voters that both answer, here or to the leader, while one cannot connect to the other."""
     settled = [nodes.known[name] for name in nodes.answering if nodes.known[name].uptime_s >= CONNECTING_S]
-    return [
+    unseen = [name for name in nodes.down if any(_hears_as_leader(each, name) for each in settled)]
+    return [(one.node, name) for one in settled for name in unseen if name in one.unconnected] + [
         (one.node, other.node)
         for one, other in combinations(settled, 2)
         if one.generation == other.generation and (one.node in other.unconnected or other.node in one.unconnected)
@@ -48,6 +49,11 @@ def about_links(nodes: VoterCount) -> str:
 def about_slow_nodes(nodes: VoterCount) -> str:
     """Return which voters are slow, and why; empty if none is."""
     return ", ".join(f"{name} {why}" for name in nodes.answering if (why := nodes.known[name].slowness))
+
+
+def _hears_as_leader(status: Status, node: NodeId) -> bool:
+    reports = status.role == Role.LEADER and node in status.voters and status.role_s >= CONNECTING_S
+    return reports and node not in status.hindered and node not in status.unconnected
 
 
 def _has_unseen_majority(status: Status, nodes: VoterCount) -> bool:
