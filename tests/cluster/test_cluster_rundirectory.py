@@ -227,7 +227,7 @@ def test_scripts_for_a_configuration_file_are_not_saved(place: Path):
         f"note: leader script: {two}, for this start only; {file} names {one}",
         f"note: follower script: {two}, for this start only; {file} names none",
     )
-    assert prepared(UpOptions(file=file, scripts=Scripts(leader=one))).notes == ()
+    assert prepared(UpOptions(file=file, scripts=Scripts(leader=one))).notes == launch.notes[:1]
     assert file.read_text() == before
 
 

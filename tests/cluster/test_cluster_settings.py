@@ -66,6 +66,7 @@ def other_values(place: Path) -> dict:
         "cluster.id": "1" * 16,
         "cluster.faults": "disabled",
         "membership.promote": "manual",
+        "election.failback_after_ms": 3000,
         "hooks.yield_after_ms": 3000,
         "log.level": "WARNING",
         "supervisor.control": f"ipc://{place}/other.sock",

@@ -179,7 +179,7 @@ def test_cluster_is_ready_without_damaged_node(clusters: Clusters):
 def test_scripts_and_environment_reach_nodes(clusters: Clusters):
     leads = script(clusters.place / "leads.sh", 'echo "$ZRAFT_NODE leads $ZRAFT_CLUSTER" > "$(dirname "$0")/leads"')
     (clusters.place / "env").write_text("ZRAFT_APP_NAME=from-the-file\n")
-    clusters.say("up", "--nodes", "1", "--detach", "--leader-script", leads, "--env-file", "env")
+    clusters.run("cluster", "up", "--nodes", "1", "--detach", "--leader-script", leads, "--env-file", "env")
     clusters.remember()
     written = clusters.place / "leads"
     eventually("the script has run", lambda: written.exists() and written.read_text() == "n1 leads from-the-file\n")

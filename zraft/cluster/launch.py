@@ -239,7 +239,9 @@ def detach(launch: Launch, *, timeout_s: float, process_start_ms: float) -> str:
         if time.monotonic() < deadline and is_readable(exited.fileno(), patience_s(settings)):
             _raise_logged_error(exited.wait(), log, begin)  # It has exited on its own.
         _stop_child(child, settings)
-        raise Unavailable(f"not ready after {timeout_s:g} s: {error}; all nodes were stopped; see {log}") from error
+        raise Unavailable(
+            f"not ready after {timeout_s:g} s: {error}; all nodes were stopped; see {log}, or raise --timeout"
+        ) from error
     except BaseException:
         _stop_child(child, settings)
         raise

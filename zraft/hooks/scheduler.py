@@ -181,11 +181,12 @@ class HookScheduler:
         """Follow the health check. When it recovers, repeat failed role scripts at once: their service may be up."""
         before, self._check = self._check, check
         passes_again = before.confirmed_run < 0 <= check.confirmed_run and not before.is_unchecked
+        has_followed = "leader_changed" in self._first_tries and self.settings.retries("leader_changed")
         if self._role == "leader":
             self._check_failed_term = self._leader_term if check.failure else 0
-        elif passes_again and check.is_required and "leader_changed" in self._first_tries:
-            if self.settings.retries("leader_changed"):  # A database that has restarted may have forgotten its primary.
-                self._retries["leader_changed"].due_at = -math.inf
+        elif passes_again and check.is_required and has_followed:
+            # A database that has restarted may have forgotten its primary.
+            self._retries["leader_changed"].due_at = -math.inf
         if check.recoveries != before.recoveries:
             for retry in self._retries.values():
                 retry.hurry()

@@ -97,7 +97,10 @@ def transfer(config: Config, target: NodeId, within_s: float) -> Leader:
         raise ZraftError(f"{before.node} refused to transfer leadership: {reply.message}; see zraft member list")
     after = find_leader(config, max(0.0, until - monotonic()), newer_than=before.term)
     if after is None:
-        raise ZraftError(f"{before.node} did not transfer leadership to {target} in time; check with zraft leader")
+        raise ZraftError(
+            f"{before.node} did not transfer leadership to {target} in time; check with zraft leader,"
+            " and raise --timeout for slow disks"
+        )
     if after.node != target:
         raise ZraftError(f"{after.node} leads term {after.term} instead of {target}; try again")
     return after
