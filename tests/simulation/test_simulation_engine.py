@@ -12,7 +12,7 @@ import pytest
 from zraft.errors import ConfigError
 from zraft.simulation.disk import Disk, Ended
 from zraft.simulation.network import Network, partition
-from zraft.simulation.plan import CAPACITY_FAULTS, KINDS, MESSAGE_FAULTS, POWER_FAULTS, Plan, draw
+from zraft.simulation.plan import CAPACITY_FAULTS, KINDS, LASTING_FAULTS, MESSAGE_FAULTS, POWER_FAULTS, Plan, draw
 from zraft.simulation.run import run
 from zraft.simulation.timeline import STALE, SeededRandom, Timeline
 
@@ -97,6 +97,7 @@ def test_timeline_orders_events_by_time_then_by_planning() -> None:
 def test_half_of_the_plans_have_each_kind_of_fault() -> None:
     drawn = Counter(kind for seed in range(200) for kind in draw(seed).faults)
     assert drawn.keys() == KINDS.keys()
+    assert all(15 <= drawn.pop(kind) <= 50 for kind in LASTING_FAULTS), "these leave little room for other faults"
     assert all(60 <= count <= 140 for count in drawn.values()), drawn
 
 
