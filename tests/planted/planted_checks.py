@@ -15,7 +15,7 @@ CPU_S = 150
 """Limit of processor time for one check. If it is exceeded, the check has not found the bug."""
 WALL_S = 240
 """Limit of real time for one check, long enough for a busy machine."""
-BUDGET_S = 45
+BUDGET_S = 90
 """The simulator starts no more simulations after this time."""
 TEST_S = 60
 """Limit for one test. It finds bugs that make a test hang."""

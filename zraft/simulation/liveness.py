@@ -105,9 +105,7 @@ class Liveness:
     def _expect_slow_commit(self) -> None:
         context, committed = self._context, len(self._context.committed)
         self._start(list(context.ids))
-        replicated = []
         for _ in range(SETTLE_TIMEOUTS):
-            replicated.append(self._replicated())
             for process in self._simulation.leaders():
                 process.call_soon(partial(_propose, process))
             if self._simulation.run_until(
@@ -115,19 +113,8 @@ class Liveness:
                 self._timeout_ms + context.sync_delay_ms + context.cpu_wait_ms,
             ):
                 return
-        # A small window and slow syncs make a long backlog take any time. The later checks require its commit.
-        if any(index < replicated[-1].get(term, 0) for term, index in replicated[-PROGRESS_TIMEOUTS].items() if index):
-            return
         delays = f"syncs of {context.sync_delay_ms:.0f} ms and CPU waits of {context.cpu_wait_ms:.0f} ms"
         raise Violation("L8", f"no progress with {delays}: {self._describe()}")
-
-    def _replicated(self) -> dict[int, int]:
-        """Return, by the term of each leader, how many entries its followers have acknowledged together."""
-        return {
-            process.raft.term: sum(each.match_index for each in role.progress.values())
-            for process in self._simulation.leaders()
-            if isinstance(role := process.raft.role, Leader)
-        }
 
     # -- 1. a majority -------------------------------------------------------------------------------------------------
 

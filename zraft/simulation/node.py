@@ -61,6 +61,8 @@ SLEEP_MIN_MS = 0.001
 """Prevents endless turns without progress, when rounding puts a deadline slightly before its time."""
 LOG_LINES_KEPT = 30
 NEVER = float("inf")
+SLOW_DISK_WINDOW = 64
+"""Messages in flight if all disks are slow. A tiny window would carry less in each sync than the clients write."""
 
 
 def endpoints_at(address: str) -> Endpoints:
@@ -422,7 +424,7 @@ class Process:
             heartbeat_interval_ms=plan.heartbeat_ms,  # type: ignore[arg-type]
             append_bytes_max=plan.append_bytes_max,
             apply_bytes_max=plan.apply_bytes_max,
-            inflight_max=plan.inflight_max,
+            inflight_max=SLOW_DISK_WINDOW if "all_disks_slow" in plan.faults else plan.inflight_max,
             uncommitted_bytes_max=plan.uncommitted_bytes_max,
             priority=context.priority_of(id),
             disk_stall_ms=plan.disk_stall_ms,
