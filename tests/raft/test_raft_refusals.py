@@ -126,8 +126,16 @@ def test_learner_is_not_promoted_without_answering_quorum() -> None:
     assert rig.rafts["n1"].memberships.current.voters == ("n1", "n2", "n3", "n4")
 
 
+def test_leader_with_stalled_disk_stays_if_the_others_are_no_majority() -> None:
+    rig = led(2)
+    rig.disks["n1"].held = True
+    rig.propose("n1", b"x")
+    rig.elapse(1_500, flowing=True)
+    assert rig.rafts["n1"].role.name == "leader"
+
+
 def test_leader_with_stalled_disk_steps_down_without_successor() -> None:
-    rig = led(2, priorities={"n2": 0})
+    rig = led(3, priorities={"n2": 0, "n3": 0})
     rig.disks["n1"].held = True
     rig.propose("n1", b"x")
     rig.elapse(1_500, flowing=True)
