@@ -3,9 +3,13 @@
 On a slow network, one long entry takes longer than an election timeout, and heartbeats behind it would cost the
 leadership. But a leader whose entries do not get through at all must lose it. So heartbeats overtake only while the
 first connection advances.
+
+A connection that stalls is replaced, and the new one carries short messages at first. On a path that drops long
+packets, that would keep the leader alive for ever. So a replacement that stalls too is not replaced as quickly.
 """
 
 import time
+from math import inf
 
 import zmq
 
@@ -14,6 +18,8 @@ from zraft.wire.link import ConnectionWatch
 
 LOOK_EVERY_S = 0.05
 """The minimum interval between reads of TCP statistics. Under load, each round of reads has a heartbeat."""
+NEW_PATIENCES = 4
+"""For how many times `patience_s` after a break the main connection counts as a replacement."""
 
 
 class HeartbeatLane:
@@ -26,7 +32,8 @@ class HeartbeatLane:
         self._socket, self._second, self._first, self._patience_s = second.socket, second, first, patience_s
         self._looked_at = self._advanced_at = 0.0
         self._delivered = 0
-        self._is_open = self._has_broken = False
+        self._broken_at = -inf
+        self._is_open = self._has_broken = self._delays_replacement = False
 
     @property
     def refusal(self) -> str:
@@ -71,9 +78,25 @@ class HeartbeatLane:
             return
         self._first.renew()
         self._second.renew()
-        self._has_broken |= self._first.take_reports()
+        if self._first.take_reports():
+            self._has_broken, self._broken_at = True, now
         traffic = self._first.traffic()
         if traffic.bytes_delivered != self._delivered or not traffic.is_waiting:
             self._advanced_at = now
         self._looked_at, self._delivered = now, traffic.bytes_delivered
         self._is_open = traffic.bytes_delivered > 0 and now < self._advanced_at + self._patience_s
+        if self._advanced_at == now and self._delays_replacement:
+            self._delay_replacement(False)
+        elif not self._delays_replacement and self._stalls_again(now):
+            self._delay_replacement(True)
+
+    def _stalls_again(self, now: float) -> bool:
+        """Return whether a replacement of the main connection stalls, although heartbeats have got through since."""
+        stalled_s, patience_s = now - self._advanced_at, self._patience_s
+        if stalled_s < patience_s / 2 or self._advanced_at > self._broken_at + NEW_PATIENCES * patience_s:
+            return False
+        return self._second.traffic().since_acknowledgement_ms < 1_000 * stalled_s / 2
+
+    def _delay_replacement(self, delays: bool) -> None:
+        self._delays_replacement = delays
+        self._first.delay_replacement(delays)

@@ -1,6 +1,7 @@
-"""Asks the kernel how many bytes have travelled on a TCP connection."""
+"""Asks the kernel how many bytes have travelled on a TCP connection, and tells it how long they may take."""
 
 import socket
+from contextlib import suppress
 from struct import Struct
 
 _TCP_INFO = Struct("=24xI24xII60xQQ8xI")
@@ -21,3 +22,10 @@ def traffic_of(descriptor: int) -> tuple[int, ...]:
     except OSError:
         return ()
     return _TCP_INFO.unpack(found) if len(found) == _TCP_INFO.size else ()
+
+
+def set_user_timeout(descriptor: int, limit_ms: int) -> None:
+    """Set how long data may stay unacknowledged; do nothing if the connection is closed, or the system cannot."""
+    if (option := getattr(socket, "TCP_USER_TIMEOUT", None)) is not None:
+        with suppress(OSError), socket.fromfd(descriptor, socket.AF_INET, socket.SOCK_STREAM) as connection:
+            connection.setsockopt(socket.IPPROTO_TCP, option, limit_ms)

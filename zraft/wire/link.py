@@ -131,6 +131,14 @@ class ConnectionWatch:
         self._before, self._was_sending = now, sends
         return receives or sends or has_just_finished
 
+    def delay_replacement(self, delays: bool) -> None:
+        """Give the present connection the long limit of `sockets.ON_TCP`, or that of its socket again."""
+        from zraft.system.traffic import set_user_timeout  # noqa: PLC0415 - as in `traffic`
+
+        if self._descriptor is not None:
+            limit_ms = sockets.ON_TCP[zmq.TCP_MAXRT] if delays else self.socket.get(zmq.TCP_MAXRT)
+            set_user_timeout(self._descriptor, int(limit_ms))
+
     def traffic(self) -> Traffic:
         """Return what the kernel knows about the connection of the last `take_reports`; no traffic if there is none."""
         if self._descriptor is None:
