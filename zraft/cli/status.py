@@ -30,7 +30,7 @@ from zraft.client.transport.status import (
 )
 from zraft.config import Config
 from zraft.discovery.hostnames import hosts_of, with_hosts
-from zraft.errors import ConfigError, Unavailable
+from zraft.errors import ConfigError, KeyRefused, Unavailable
 from zraft.hooks import hostloss
 from zraft.raft.fitness import Condition, Rank, rank_of, why_not_fit
 from zraft.text import ascii_json, one_line, wants_colour
@@ -150,7 +150,11 @@ def _ask_patiently(config: Config, log: int, timeout_s: float) -> tuple[Config, 
     silent = [name for name, answer in answers.items() if answer is None and name not in halted]
     if not silent:
         return config, answers
-    answers |= ask_statuses(config, silent, log, settings=True, timeout_s=timeout_s - TIMEOUT_S)
+    try:
+        answers |= ask_statuses(config, silent, log, settings=True, timeout_s=timeout_s - TIMEOUT_S)
+    except KeyRefused:
+        if not any(answers.values()):  # Otherwise the key is right, and the other nodes warn of the refusing one.
+            raise
     config = grown(config, answers.values())
     # The first answers are old by now: they may name a leader that had just failed.
     others = [each.id for each in config.nodes if each.id not in (*silent, *halted)]
