@@ -77,7 +77,9 @@ def test_gateway_says_for_what_it_waits_and_then_serves_at_the_same_port(name):
         name.has(1)
         node = name.start_replica(1, **secret)
         create = ("key", "create", "gateway", "--output", "<key>.yaml", "--timeout=30", "--keep")
-        name.run(*create, "--role", "monitor", **secret)
+        # The file is written before its key is registered, so a waiting gateway could be refused once.
+        name.run(*create, "--role", "monitor", "--output", "made.yaml", **secret)
+        (name.place / "made.yaml").rename(name.place / "<key>.yaml")
         eventually("it serves", lambda: get(port, "/nodes/position")[0] == 200)
     assert "WARNING" not in name.said("1")
 
