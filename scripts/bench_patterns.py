@@ -20,7 +20,9 @@ import zraft
 
 CALLERS, CALLS, ROUNDS = 64, 200, 5
 KEYS, TTL_S = 100_000, 20
-HOLDER = "import sys, zraft; zraft.Client(sys.argv[1]).singleton('job', lambda: print(flush=True)); sys.stdin.read()"
+HOLDER = """import sys, zraft
+zraft.Client(sys.argv[1]).singleton("job", lambda: print(flush=True), fast_handover=True)
+sys.stdin.read()"""
 
 
 async def _rate(call: Callable[[], Awaitable[object]]) -> float:
@@ -77,7 +79,7 @@ def failover(client: zraft.Client, config: Path) -> None:
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         with subprocess.Popen([sys.executable, "-c", HOLDER, config], **pipes) as holder:  # noqa: S603
             holder.stdout.readline()
-            with client.singleton("job", (started := threading.Event()).set):
+            with client.singleton("job", (started := threading.Event()).set, fast_handover=True):
                 while all(each.holds for each in client.locks("job")):
                     time.sleep(0.01)
                 began = time.monotonic()

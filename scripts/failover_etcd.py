@@ -48,7 +48,7 @@ SCRIPT = '#!/bin/sh\ndate +%s.%N >> "$(dirname "$0")/starts"\nexec sleep 600\n'
 HOLDER = """
 import signal, sys, zraft
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-zraft.Client(sys.argv[1]).singleton(sys.argv[2], lambda: print(flush=True))
+zraft.Client(sys.argv[1]).singleton(sys.argv[2], lambda: print(flush=True), fast_handover=True)
 sys.stdin.read()
 """
 
@@ -178,7 +178,7 @@ def singleton_gaps(nodes: int, fault: str, count: int) -> list[float]:
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:  # noqa: S603
             if holder.stdout is None or not holder.stdout.readline():
                 raise SystemExit("the holder has not started")
-            with client.singleton(name, started.set) as standby:
+            with client.singleton(name, started.set, fast_handover=True) as standby:
                 wait_until(lambda: standby.was_standby)
                 with struck(holder.pid, fault) as began:
                     if not started.wait(PATIENCE_S):

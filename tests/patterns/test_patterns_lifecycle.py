@@ -1,5 +1,6 @@
 """The state machine of a singleton, in virtual time."""
 
+from math import inf
 from random import Random
 
 import pytest
@@ -16,12 +17,20 @@ def states(life, now_ms, **facts):
     return " ".join(passed)
 
 
-@pytest.mark.parametrize("busy", ["has_callbacks", "has_threads"])
-def test_close_waits_for_work_but_not_beyond_the_grace(busy):
+@pytest.mark.parametrize(
+    ("facts", "expected", "key_until_ms"),
+    [
+        ("is_closing", ["STOPPING RELEASED CLOSED", "", ""], -inf),
+        ("is_closing may_have_work", ["STOPPING RELEASED CLOSED", "", ""], 3_010),
+        ("is_closing has_callbacks", ["STOPPING", "", "OVERDUE RELEASED CLOSED"], -inf),
+        ("has_quit may_have_work", ["STOPPING", "", "RELEASED"], -inf),
+    ],
+)
+def test_lock_stays_for_the_grace_and_close_waits_only_for_callbacks(facts, expected, key_until_ms):
     life = Lifecycle(GRACE_MS)
     assert states(life, 0) == "GRANTED RUNNING"
-    seen = [states(life, now_ms, is_closing=True, **{busy: True}) for now_ms in (10, 3_009, 3_010)]
-    assert seen == ["STOPPING", "", "OVERDUE RELEASED CLOSED"]
+    seen = [states(life, now_ms, **dict.fromkeys(facts.split(), True)) for now_ms in (10, 3_009, 3_010)]
+    assert (seen, life.keeps_key_until_ms) == (expected, key_until_ms)
 
 
 def test_delay_doubles_up_to_a_minute_and_a_long_turn_resets_it():
@@ -48,6 +57,7 @@ def test_work_runs_only_under_a_fresh_lease_and_gets_its_grace(seed):
             assert life.state is State.STOPPING
             stopped_ms = now_ms
         elif life.state is State.RELEASED and stopped_ms is not None:
-            assert not (facts.has_callbacks or facts.has_threads) or now_ms >= stopped_ms + GRACE_MS
+            free_ms = max(now_ms, life.keeps_key_until_ms)
+            assert not (facts.has_callbacks or facts.may_have_work) or free_ms >= stopped_ms + GRACE_MS
             stopped_ms = None
         assert not (has_changed and life.state is State.QUEUED and facts.has_callbacks)

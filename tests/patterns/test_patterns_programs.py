@@ -4,16 +4,12 @@ import asyncio
 import json
 import logging
 import os
-import queue
 import socket
 import socketserver
 import subprocess
 import sys
 import threading
-import time
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import suppress
-from multiprocessing.pool import ThreadPool
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -48,57 +44,20 @@ def test_exit_stops_the_work_before_pools_are_joined_but_after_own_threads(zraft
     assert (done.stdout, done.stderr) == ("True\n" * (" " in words) + "stops\n", "") and not zraft_client.locks()
 
 
-def step(path):
-    time.sleep(0.2)
-    path.touch()
-
-
-@pytest.mark.parametrize("kind", [ThreadPoolExecutor, ProcessPoolExecutor, ThreadPool, None])
-def test_handover_waits_for_jobs_of_the_turn_but_not_for_idle_or_older_threads(zraft_client, tmp_path, kind, caplog):
-    events, over = Events(), threading.Event()
-    threading.Thread(target=over.wait, daemon=True).start()
-
-    def start():
-        for path in (tmp_path / "running", tmp_path / "queued"):
-            if kind is None:
-                threading.Thread(target=step, args=[path]).start()
-            else:
-                pool.apply_async(step, [path]) if kind is ThreadPool else pool.submit(step, path)
-        events.put("starts")
-
-    with (kind or ThreadPoolExecutor)(1) as pool:
-        with zraft_client.singleton("job", start, **PATIENT):
-            events.next(1)
-        assert len([*tmp_path.iterdir()]) == 2 and "grace_s" not in caplog.text
-    over.set()
-
-
-def test_thread_that_outlasts_the_grace_is_named(zraft_client, caplog):
-    over = threading.Event()
-    thread = threading.Thread(target=over.wait, name="exporter", daemon=True)
-    with zraft_client.singleton("job", thread.start, grace_s=0.1):
-        eventually("the thread runs", thread.is_alive)
-    over.set()
-    assert "may overlap with the next: exporter" in caplog.text
-
-
-@pytest.mark.parametrize("in_thread", [False, True])
-def test_async_handover_waits_for_slow_cleanup_and_for_to_thread(zraft_config, tmp_path, in_thread, caplog):
+def test_async_handover_waits_for_slow_cleanup(zraft_config, tmp_path, caplog):
     async def scenario():
         started = asyncio.Event()
 
         async def work():
             try:
                 asyncio.get_running_loop().call_later(0.01, started.set)
-                await (asyncio.to_thread(step, tmp_path / "done") if in_thread else asyncio.Event().wait())
+                await asyncio.Event().wait()
             finally:
-                if not in_thread:
-                    await asyncio.sleep(0.5)
-                    (tmp_path / "done").touch()
+                await asyncio.sleep(0.5)
+                (tmp_path / "done").touch()
 
-        async with AsyncClient() as client, client.singleton("job", work, **PATIENT):
+        async with AsyncClient() as client, client.singleton("job", work, **PATIENT, fast_handover=True):
             await started.wait()
-            await asyncio.to_thread(int)
         assert (tmp_path / "done").exists() and "grace_s" not in caplog.text
 
     asyncio.run(scenario())
@@ -123,6 +82,7 @@ def test_blocking_server_serves_again_after_a_lost_lock_and_after_its_own_end(zr
 
     with socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler) as server:
         callbacks = {"run": lambda: server.serve_forever(0.01), "on_stop": lambda: stops.append(server.shutdown())}
+        callbacks["fast_handover"] = True
         if is_async:
             asyncio.run(scenario())
         else:
@@ -134,7 +94,10 @@ def test_blocking_server_serves_again_after_a_lost_lock_and_after_its_own_end(zr
 def test_coroutine_that_returns_ends_its_turn(zraft_config):
     async def scenario():
         stopped, started = asyncio.Event(), asyncio.Event()
-        async with AsyncClient() as client, client.singleton("job", run=lambda: asyncio.sleep(0), on_stop=stopped.set):
+        async with (
+            AsyncClient() as client,
+            client.singleton("job", run=lambda: asyncio.sleep(0), on_stop=stopped.set, grace_s=0.5),
+        ):
             await stopped.wait()
             client.singleton("job", started.set)
             await started.wait()
@@ -145,7 +108,7 @@ def test_coroutine_that_returns_ends_its_turn(zraft_config):
 def test_blocking_on_start_is_told_of_run_and_a_standby_names_the_holder_once(zraft_client, caplog):
     caplog.set_level(logging.INFO, "zraft.singleton")
     stop = threading.Event()
-    with zraft_client.singleton("job", stop.wait, stop.set) as first:
+    with zraft_client.singleton("job", stop.wait, stop.set, fast_handover=True) as first:
         eventually("the first is active", lambda: first.is_active)
         with zraft_client.singleton("job") as second:
             eventually("the second waits", lambda: second.was_standby)
@@ -182,6 +145,8 @@ def test_name_outside_the_prefix_is_raised_at_the_end_of_the_block(tmp_path):
         with Client(key, timeout_s=PATIENCE_S) as client:
             with pytest.raises(AccessDenied), client.singleton("job"):
                 pass
+            with pytest.raises(AccessDenied), Client(key, timeout_s=PATIENCE_S) as other:
+                other.singleton("job")
             with pytest.raises(KeyError), client.singleton("job") as job:
                 raise KeyError(eventually("the error", lambda: job.error))
         with pytest.raises(AccessDenied):
@@ -198,7 +163,7 @@ def test_endless_wait_for_the_own_name_is_an_error_inside_the_work(zraft_client,
         outcomes.put(zraft_client.lock("job").acquire(0.01))
 
     async def scenario():
-        async with AsyncClient() as client, client.singleton("job", lambda: asyncio.to_thread(work)):
+        async with AsyncClient() as client, client.singleton("job", lambda: asyncio.to_thread(work), grace_s=1):
             assert await asyncio.to_thread(outcomes.next, 1) == [False]
 
     asyncio.run(scenario())
@@ -209,17 +174,3 @@ def test_endless_wait_for_the_own_name_is_an_error_inside_the_work(zraft_client,
             outside = pool.submit(zraft_client.lock("job").acquire)
             eventually("the warning", lambda: "gives up its singleton job" in caplog.text)
         assert outside.result()
-
-
-def test_handover_waits_for_a_thread_that_polls_a_queue(zraft_client):
-    stop = threading.Event()
-
-    def consume():
-        while not stop.is_set():
-            with suppress(queue.Empty):
-                queue.Queue().get(timeout=0.5)
-
-    thread = threading.Thread(target=consume)
-    with zraft_client.singleton("job", thread.start, stop.set, **PATIENT):
-        eventually("the thread runs", thread.is_alive)
-    assert not thread.is_alive()

@@ -1,4 +1,4 @@
-"""A singleton passes on at once if the kernel proves the end of its process, and only then."""
+"""With `fast_handover`, a singleton passes on at once if the kernel proves the end of its process, and only then."""
 
 import os
 import shutil
@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.awaiting import PATIENCE_S, eventually
+from tests.compatibility.released_versions import EIGHTH, unpack
 from tests.patterns.jobs import in_line
 from zraft.client.lockholders import own_note, read_note
 from zraft.client.patterns import witness
@@ -20,10 +21,12 @@ from zraft.system.identity import Identity, own_identity
 
 pytestmark = [pytest.mark.processes, pytest.mark.skipif(own_identity() is None, reason="needs /proc")]
 PROGRAM = """
-import ctypes, multiprocessing, os, subprocess, sys, threading, time, zraft
+import ctypes, os, sys, threading
+options = {"fast_handover": True}
 exec(sys.argv[1])
+import zraft
 started = threading.Event()
-zraft.Client().singleton("job", started.set, ttl_s=600)
+zraft.Client().singleton("job", started.set, ttl_s=600, **options)
 for line in sys.stdin:
     started.wait()
     exec(line)
@@ -99,25 +102,15 @@ def test_standby_behind_another_host_removes_only_the_holder(zraft_client, start
             assert in_line(zraft_client, 2)[0].key == remote and not job.is_active
 
 
-@pytest.mark.parametrize(
-    ("before", "work"),
-    [
-        ("child = subprocess.Popen(['sleep', '60'])", "pass"),
-        ("", "child = subprocess.Popen(['sleep', '60'])"),
-        ("", "os.system('sleep 60 &')"),
-        ("from os import system", "system('sleep 60 &')"),
-        ("", "os.fork() or time.sleep(60)"),
-        ("", "os.posix_spawnp('sleep', ['sleep', '60'], {})"),
-        ("", "multiprocessing.get_context('spawn').Process(target=time.sleep, args=[60]).start()"),
-    ],
-)
-def test_holder_with_a_child_keeps_its_ttl(zraft_client, start, before, work):
-    tell(holder := start(before), work)
+def test_holder_without_fast_handover_keeps_its_ttl(zraft_client, start):
+    tell(holder := start("options = {}"))
     assert keeps_its_key(zraft_client, start, killed(holder))
 
 
-def test_ordinary_program_gets_no_audit_hook(start):
-    tell(start("hooks = []; sys.addaudithook = hooks.append"), "assert not hooks")
+def test_released_holder_with_a_child_keeps_its_ttl(zraft_client, start, tmp_path):
+    holder = start(f"options = {{}}; sys.path.insert(0, '{unpack(EIGHTH, tmp_path)}')")
+    tell(holder, "os.system('sleep 60 &')")
+    assert holder.note.witness and keeps_its_key(zraft_client, start, killed(holder))
 
 
 def test_stopped_holder_has_not_ended(zraft_client, start):

@@ -46,7 +46,7 @@ def test_failure_is_logged_and_the_delay_grows(zraft_client, caplog):
         starts.put(time.monotonic())
         sys.exit("no database")
 
-    with zraft_client.singleton("job", fail, lambda: stops.put(1)):
+    with zraft_client.singleton("job", fail, lambda: stops.put(1), fast_handover=True):
         first, second, third = starts.next(3)
         assert second - first >= 1 and third - second >= 2 and stops.qsize() >= 2 and "no database" in caplog.text
         with zraft_client.singleton("job") as other:
@@ -61,7 +61,7 @@ def test_start_that_outlasts_the_stop_is_stopped_again_before_the_next_begins(zr
         may_return.wait(PATIENCE_S)
         events.put("a has begun")
 
-    job = zraft_client.singleton("job", start, lambda: (events.put("a stops"), may_return.set()))
+    job = zraft_client.singleton("job", start, lambda: (events.put("a stops"), may_return.set()), fast_handover=True)
     assert events.next(1) == ["a begins"]
     zraft_client.singleton("job", **events.of("b"))
     job.close()
@@ -141,9 +141,9 @@ def test_task_has_ended_before_the_next_begins_and_a_failed_one_moves(zraft_conf
             raise KeyError("broken")
 
         async with AsyncClient() as client:
-            async with client.singleton("job", work) as job:
+            async with client.singleton("job", work, fast_handover=True) as job:
                 assert await events.get() == "a starts" and job.is_active and job.token
-                client.singleton("job", fail, lambda: events.put("b stops"))
+                client.singleton("job", fail, lambda: events.put("b stops"), fast_handover=True)
             assert [await events.get() for _ in range(4)] == ["a ends", "b starts", "b stops", "b starts"]
 
     asyncio.run(asyncio.wait_for(scenario(), PATIENCE_S))

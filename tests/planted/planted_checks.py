@@ -179,6 +179,7 @@ CHECKS = {
         _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("turns", "singleton", "cache"))), _failed_test
     ),
     "programs": Check(_pytest("tests/patterns/test_patterns_programs.py"), _failed_test),
+    "handover": Check(_pytest("tests/patterns/test_patterns_handover.py"), _failed_test),
     "proof": Check(_pytest("tests/patterns/test_patterns_proof.py"), _failed_test),
     "failover": Check(
         _pytest("tests/client/test_client_probes.py", "tests/replica/test_replica_costs.py"), _failed_test

@@ -7,7 +7,7 @@ from tests.sandbox import clean_environment
 
 PROGRAM = """
 import gc, threading
-from zraft.system.threads import background_work
+from zraft.system.threads import current_frames
 
 def read(done):
     for threshold in range(1, 60, 3):
@@ -20,7 +20,7 @@ def read(done):
         garbage.append(garbage)
         del garbage
         gc.set_threshold(threshold)
-        background_work(("", ""))
+        current_frames()
         end.set()
     done.append(True)
 

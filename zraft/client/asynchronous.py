@@ -22,7 +22,7 @@ from zraft.client.client import Client, Machine
 from zraft.client.kv import KeyValueClient
 from zraft.client.leases import Lease, awaiting_end
 from zraft.client.locks import Election, Lock, Waiter
-from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton
+from zraft.client.patterns.asynchronous import AsyncOnce, AsyncSemaphore, AsyncSingleton, close_in_thread
 from zraft.client.patterns.runs import Callbacks
 from zraft.client.proxy import Proxy, RemoteMethod, target_of
 from zraft.client.querywatch import Following
@@ -165,6 +165,7 @@ class AsyncClient:
         run: Callable[[], object] | None = None,
         ttl_s: float = 10.0,
         grace_s: float = 3.0,
+        fast_handover: bool = False,
     ) -> AsyncSingleton:
         """Run `on_start` as a task in one process at a time, within ``async with``; see `Client.singleton`.
 
@@ -173,7 +174,8 @@ class AsyncClient:
         must end that thread.
         """
         callbacks = Callbacks(on_start, on_stop, run, takes_coroutines=True)
-        return AsyncSingleton(self._part._caller, name, ttl_s, self._part._lock_times(ttl_s, grace_s), callbacks)
+        times = self._part._lock_times(ttl_s, grace_s)
+        return AsyncSingleton(self._part._caller, name, ttl_s, times, callbacks, fast_handover=fast_handover)
 
     def once(
         self, name: str | bytes, keep_s: float | None = None, *, ttl_s: float = 10.0, blocking: bool = True
@@ -187,7 +189,7 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Close the session, fail all calls in flight and release all resources."""
-        await asyncio.shield(asyncio.to_thread(self._part.close))
+        await close_in_thread(self._part.close)
 
     async def __aenter__(self) -> Self:
         return self
@@ -196,6 +198,8 @@ class AsyncClient:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.close()
+        if error is None:
+            self._part._caller.raise_unread_error()
 
 
 class AsyncKeyValueClient:

@@ -195,6 +195,7 @@ class Client:
         run: Callable[[], object] | None = None,
         ttl_s: float = 10.0,
         grace_s: float = 3.0,
+        fast_handover: bool = False,
     ) -> "Singleton":
         """Run work in one process at a time, with failover when that process ends; return at once.
 
@@ -210,6 +211,11 @@ class Client:
             In place of `on_start`, for work that blocks until `on_stop`. If it returns by itself, the lock is released.
         ttl_s
             How long after this process vanishes another process takes over.
+        grace_s
+            Work that ends within this time after the stop began never overlaps with that of the next process.
+        fast_handover
+            States that the work has no child processes, and is over when the callbacks have returned. The next process
+            then starts at once; after a kill, only if a standby runs on the same host.
 
         Raises
         ------
@@ -222,7 +228,8 @@ class Client:
 
         callbacks = runs.Callbacks(on_start, on_stop, run, takes_coroutines=False)
         new_run = functools.partial(runs.ThreadRun, callbacks)
-        return singleton.Singleton(self._caller, name, ttl_s, self._lock_times(ttl_s, grace_s), new_run).start()
+        times = self._lock_times(ttl_s, grace_s)
+        return singleton.Singleton(self._caller, name, ttl_s, times, new_run, fast_handover=fast_handover).start()
 
     def once(
         self, name: str | bytes, keep_s: float | None = None, *, ttl_s: float = 10.0, blocking: bool = True
@@ -261,6 +268,8 @@ class Client:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
+        if error is None:
+            self._caller.raise_unread_error()
 
     @property
     def limits(self) -> Limits | None:

@@ -24,6 +24,16 @@ _followed: set[int] | None = None
 """Children and process groups; None unless `become_subreaper` has failed."""
 
 
+def may_have_children() -> bool:
+    """Return whether this process has a child, without reaping any; True where the system cannot tell."""
+    try:
+        if hasattr(os, "waitid"):  # macOS has it from Python 3.13 on.
+            os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return False
+    return True
+
+
 def can_find_descendants() -> bool:
     """Return whether `become_subreaper` would work here."""
     return procfs.is_mounted() and libc.has_subreapers()

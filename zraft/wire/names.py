@@ -22,6 +22,7 @@ from weakref import WeakKeyDictionary
 import zmq
 
 from zraft.system.clock import monotonic
+from zraft.system.ownthreads import own_thread
 from zraft.wire.waiting import OUT, Source, wait
 
 UNRESOLVED = "cannot be looked up"
@@ -81,7 +82,7 @@ class _Host:
         if now >= self._again_at and _running.setdefault(self, claim) is claim:
             self._began_at = now
             try:
-                threading.Thread(target=self._run, args=(port,), name=f"zraft-lookup-{self.name}", daemon=True).start()
+                own_thread(f"zraft-lookup-{self.name}", self._run, port).start()
             except RuntimeError:
                 self.failure = "the limit of processes and threads is reached"
                 self._ended()

@@ -22,7 +22,7 @@ from zraft.client.transport.keepalive import LeaseKeeper
 from zraft.client.transport.topology import Topology
 from zraft.client.watching.watcher import Watcher
 from zraft.config import Limits
-from zraft.errors import Unavailable
+from zraft.errors import Unavailable, ZraftError
 from zraft.keys import Keyring
 from zraft.system.host import this_process
 
@@ -35,6 +35,7 @@ class _Connected:
         connection.start()
         self.connection, self.keeper, self.watcher = connection, LeaseKeeper(connection), Watcher(connection)
         self.closing_first: list[Callable[[], None]] = []
+        self.unread_errors: dict[object, ZraftError] = {}
 
     def close(self) -> None:
         """Release the locks, and stop all threads."""
@@ -98,6 +99,17 @@ class Caller:
     def closing_first(self) -> list[Callable[[], None]]:
         """The callbacks that `close` runs before it releases the locks."""
         return self._own().closing_first
+
+    @property
+    def unread_errors(self) -> dict[object, ZraftError]:
+        """The error of each singleton that could never start, until the program reads it."""
+        return self._own().unread_errors
+
+    def raise_unread_error(self) -> None:
+        """Raise the first of the `unread_errors`, if any."""
+        own = self._by_process.get(this_process())
+        if own is not None and (errors := [*own.unread_errors.values()]):
+            raise errors[0]
 
     @property
     def is_open(self) -> bool:

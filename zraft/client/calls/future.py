@@ -11,12 +11,13 @@ future is finished before it has a condition.
 """
 
 import logging
-import threading
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
 from threading import Condition
 from typing import Any, TypeVar
+
+from zraft.system.ownthreads import own_thread
 
 Result = TypeVar("Result")
 PENDING, RUNNING, FINISHED = "PENDING", "RUNNING", "FINISHED"
@@ -125,7 +126,7 @@ class QuickFuture(Future[Result]):
             self._tell_waiters(condition)
         else:
             # The condition's holder may be waiting in a signal handler for another call, which this thread must serve.
-            threading.Thread(target=self._finish_later, args=(condition,), name="zraft-future", daemon=True).start()
+            own_thread("zraft-future", self._finish_later, condition).start()
             return
         if self._done_callbacks:
             self._call_back()

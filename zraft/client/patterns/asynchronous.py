@@ -17,10 +17,36 @@ from zraft.client.locks import Lock
 from zraft.client.patterns import blocks
 from zraft.client.patterns.locktimes import LockTimes
 from zraft.client.patterns.once import Once, is_failure
+from zraft.client.patterns.otherwork import waiting_for_close
 from zraft.client.patterns.runs import Callback, Callbacks, Run
 from zraft.client.patterns.semaphore import Semaphore, Slot
 from zraft.client.patterns.singleton import Singleton
 from zraft.errors import ZraftError
+from zraft.system.ownthreads import own_thread
+
+
+def _with_outcome(function: Callable[[], object]) -> tuple[Callable[[], None], "asyncio.Future[object]"]:
+    """Return a target for a thread that calls `function`, and the future of that call."""
+    outcome: Future[object] = Future()
+    outcome.set_running_or_notify_cancel()
+
+    def target() -> None:
+        try:
+            outcome.set_result(function())
+        except BaseException as error:  # noqa: BLE001 - the task gets it
+            outcome.set_exception(error)
+
+    return target, asyncio.wrap_future(outcome)
+
+
+async def close_in_thread(close: Callable[[], None]) -> None:
+    """Call a blocking `close` to its end, even if cancelled. A thread of the loop's pool would count as other work."""
+    target, outcome = _with_outcome(close)
+    thread = own_thread("zraft-close", target)
+    thread.daemon = False
+    with waiting_for_close():
+        thread.start()
+        await asyncio.shield(outcome)
 
 
 class _TaskRun(Run):
@@ -65,6 +91,7 @@ class _TaskRun(Run):
         self._make_current()
         work = asyncio.create_task(self._work())
         self.tasks.append(work)
+        self.workers += self.tasks
         try:
             await self._stopped.wait()
         except asyncio.CancelledError:  # The loop is shutting down.
@@ -110,18 +137,17 @@ class _TaskRun(Run):
 
     def _in_thread(self, function: Callable[[], object]) -> "asyncio.Future[object]":
         """Call a function in a daemon thread. In the loop's pool, a call that hangs would block the exit."""
-        outcome: Future[object] = Future()
-        outcome.set_running_or_notify_cancel()
 
-        def work() -> None:
+        def work() -> object:
             self._make_current()
-            try:
-                outcome.set_result(function())
-            except BaseException as error:  # noqa: BLE001 - the task gets it
-                outcome.set_exception(error)
+            return function()
 
-        threading.Thread(target=work, name=f"zraft-singleton {self._name}", daemon=True).start()
-        return asyncio.wrap_future(outcome)
+        target, outcome = _with_outcome(work)
+        self.workers.append(
+            thread := threading.Thread(target=target, name=f"zraft-singleton {self._name}", daemon=True)
+        )
+        thread.start()
+        return outcome
 
     @property
     def _is_stopping(self) -> bool:
@@ -147,10 +173,19 @@ class AsyncSingleton:
     If it is created outside an event loop, it starts when it is awaited.
     """
 
-    def __init__(self, caller: Caller, name: str | bytes, ttl_s: float, times: LockTimes, callbacks: Callbacks) -> None:
+    def __init__(
+        self,
+        caller: Caller,
+        name: str | bytes,
+        ttl_s: float,
+        times: LockTimes,
+        callbacks: Callbacks,
+        *,
+        fast_handover: bool = False,
+    ) -> None:
         self._callbacks = callbacks
         self.loop: asyncio.AbstractEventLoop | None = None
-        self._make = partial(Singleton, caller, name, ttl_s, times, self._new_run)
+        self._make = partial(Singleton, caller, name, ttl_s, times, self._new_run, fast_handover=fast_handover)
         self._part, self._is_closed = self._make(), False
         self._run: _TaskRun | None = None
         with suppress(RuntimeError):
@@ -194,7 +229,7 @@ class AsyncSingleton:
         """Cancel the task, and hand over to the next standby. The task may call this too, and then does not wait."""
         self.begin_closing()
         if self._run is None or asyncio.current_task() not in self._run.tasks:
-            await asyncio.shield(asyncio.to_thread(self._part.close))
+            await close_in_thread(self._part.close)
 
     def __await__(self) -> Generator[Any, None, Self]:
         return self.__aenter__().__await__()

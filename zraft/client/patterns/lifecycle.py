@@ -32,9 +32,9 @@ class State(Enum):
     STOPPING = auto()
     """The work was told to stop, and has the grace period for that."""
     OVERDUE = auto()
-    """The work has outlasted the grace period."""
+    """A callback has outlasted the grace period."""
     RELEASED = auto()
-    """The lock is released. The singleton queues again after a delay, and after the end of its callbacks."""
+    """The lock is released, or left to a `LateHandover`. The singleton queues again after a delay and its callbacks."""
     CLOSED = auto()
 
 
@@ -52,8 +52,8 @@ class Facts(NamedTuple):
     """Whether the work has failed, or `run` has returned by itself."""
     has_callbacks: bool = False
     """Whether a callback runs, or is still to come."""
-    has_threads: bool = False
-    """Whether threads or pools are still busy with work that began during this run of the singleton."""
+    may_have_work: bool = False
+    """Whether threads, tasks or children may go on with the work after the callbacks."""
 
 
 class Lifecycle:
@@ -63,6 +63,8 @@ class Lifecycle:
         self.state = State.QUEUED
         self.due_ms = inf
         """The deadline of the current state, at which a timeout may cause a transition."""
+        self.keeps_key_until_ms = -inf
+        """The end of the grace period, if the singleton closes before that while its work may go on."""
         self._grace_ms, self._started_ms, self._delay_ms = grace_ms, 0.0, 0
 
     def advance(self, facts: Facts) -> bool:
@@ -88,7 +90,10 @@ class Lifecycle:
                 return State.RUNNING, facts.may_run_until_ms
             case State.RUNNING:
                 return State.STOPPING, now + self._grace_ms
-            case State.STOPPING if not (facts.has_callbacks or facts.has_threads):
+            case State.STOPPING if not facts.has_callbacks and (is_due or not facts.may_have_work):
+                return self._end_holding(facts)
+            case State.STOPPING if not facts.has_callbacks and facts.is_closing:
+                self.keeps_key_until_ms = self.due_ms
                 return self._end_holding(facts)
             case State.STOPPING if is_due:
                 return State.OVERDUE, inf

@@ -15,6 +15,7 @@ from zraft.client.watches import Watch
 from zraft.errors import AccessDenied, ClusterReplaced, Compacted, Unavailable, ZraftError
 from zraft.machines.kv.commands import KeyValue, Range, printable
 from zraft.system.host import halt_unless, this_process
+from zraft.system.ownthreads import own_thread
 
 RETRY_S = 0.5
 _log = logging.getLogger(__name__)
@@ -97,7 +98,7 @@ class Mirror:
             if self._process != this_process():
                 self._closed, self._process = threading.Event(), this_process()
                 self._watch: Watch | None = None
-                threading.Thread(target=self._run, args=(self._process,), name="zraft-cache", daemon=True).start()
+                own_thread("zraft-cache", self._run, self._process).start()
 
     def _load(self) -> None:
         found = self._kv.read(Range(self._prefix or b"\0", end_of_prefix(self._prefix)))

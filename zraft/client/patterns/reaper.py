@@ -4,7 +4,6 @@ A standby watches the processes of its host that are ahead in the queue, since e
 """
 
 import os
-import threading
 from itertools import islice
 from typing import NamedTuple
 
@@ -18,6 +17,7 @@ from zraft.machines.kv.commands import KeyValue, printable
 from zraft.system.descriptors import Bell
 from zraft.system.host import halt_unless, this_process
 from zraft.system.identity import Identity
+from zraft.system.ownthreads import own_thread
 from zraft.wire.waiting import readable
 
 _WATCHED_MAX = 32
@@ -47,7 +47,7 @@ class Reaper:
             if note.process != own and witness.exists(note.witness)
         ]
         if self._ahead:
-            threading.Thread(target=self._run, name="zraft-singleton-reaper", daemon=True).start()
+            own_thread("zraft-singleton-reaper", self._run).start()
 
     def close(self) -> None:
         """Tell the reaper's thread to stop, without waiting."""
@@ -86,7 +86,7 @@ class Reaper:
 
     def _remove(self, ended: list[_Ahead]) -> None:
         for entry, process, name in ended:
-            # Check after the process has ended, since it may have started a child at its last moment.
+            # Check after the process has ended, since version 0.12 may mark its witness at the last moment.
             if witness.is_unmarked(name):
                 same = Compare(entry.key, "create_revision", "=", entry.create_revision)
                 if self._kv.transaction(when=[same], then=[Delete(entry.key)]).succeeded:

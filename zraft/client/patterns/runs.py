@@ -46,6 +46,8 @@ class Run(ABC):
         """Whether the work has failed, or `run` has returned by itself."""
         self.has_ended = False
         """Whether the last callback has returned."""
+        self.workers: list[object] = []
+        """The threads and tasks that call the callbacks. They outlast `has_ended` by a moment."""
         self._began_ms = boot_ms()
         self._follows_late_stop, callbacks.was_stopped_late = callbacks.was_stopped_late, False
         self._spawned: set[threading.Thread] = set()
@@ -102,6 +104,7 @@ class ThreadRun(Run):
         super().__init__(callbacks, name, wake)
         target = self._start if callbacks.run is None else self._block
         self._thread = threading.Thread(target=target, name=f"zraft-singleton {name}", daemon=True)
+        self.workers.append(self._thread)
         self._lock = threading.Lock()
         """The mutex that `stop` holds while it calls `on_stop`."""
         self._is_working, self._is_stopped = True, False

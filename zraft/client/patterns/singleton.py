@@ -1,13 +1,13 @@
 """`Singleton`: work that runs in one process at a time, with failover when that process ends.
 
 A thread drives the state machine of `lifecycle`: it waits for a lock, starts the work, and stops it `grace_s` before
-the lease can expire. Python does not tell for whom a thread works. So a handover waits for all background work that
-began while the lock was held.
+the lease can expire. Work that ends within `grace_s` never overlaps: the lock stays that long after the stop began,
+unless nothing can be at work any more.
 """
 
 import threading
-import time
 from collections.abc import Callable
+from contextlib import closing
 from math import inf
 from types import TracebackType
 from typing import Self
@@ -17,8 +17,10 @@ from zraft.client.leases import Lease
 from zraft.client.lockholders import SINGLETON, own_note, read_note
 from zraft.client.locks import queue_key
 from zraft.client.patterns import deadlocks, exits
+from zraft.client.patterns.handover import LateHandover
 from zraft.client.patterns.lifecycle import Facts, Lifecycle, State
 from zraft.client.patterns.locktimes import LockTimes
+from zraft.client.patterns.otherwork import OtherWork, waiting_for_close
 from zraft.client.patterns.runs import Run, log
 from zraft.client.patterns.servers import warn_of_reloader
 from zraft.client.patterns.standby import StandbyLock, StandbyWaiter
@@ -33,26 +35,24 @@ from zraft.errors import (
     ZraftError,
 )
 from zraft.machines.kv.commands import KeyValue, check_entry, printable
-from zraft.system import threads
 from zraft.system.clock import boot_ms
 from zraft.system.host import halt_unless, this_process, wait_hearing_signals
+from zraft.system.ownthreads import own_thread
 
-_LOOK_MS = 10
-"""How often a stopping singleton polls the program's threads, which do not signal when they are idle."""
-_CLOSING = (__name__, "close")
-"""Identifies `Singleton.close` in a stack. A thread in it waits for a handover, so no handover waits for the thread."""
 _SLEEP_MAX_MS = 500
 """The longest sleep of a singleton's thread, since a sleep does not count the time in which the host is suspended."""
-_OVERDUE = "singleton %s has not stopped within grace_s, so it may overlap with the next"
 running: set["Singleton"] = set()
 """The singletons that have started and are not closed yet."""
 
 
-def _close_all() -> None:
-    for each in (jobs := running.copy()):
-        each.begin_closing()
-    for each in jobs:
-        each.close()
+def _close_all(caller: Caller | None = None) -> None:
+    """Close the singletons of a client, or all. They stop together."""
+    jobs = [each for each in running.copy() if caller in (None, each._caller)]
+    with waiting_for_close():
+        for each in jobs:
+            each.begin_closing()
+        for each in jobs:
+            each.close()
 
 
 class Singleton:
@@ -62,9 +62,6 @@ class Singleton:
     ----------
     token : int
         The fencing token of this process's current or last run; 0 before the first.
-    error : ZraftError or None
-        Why the work cannot start, such as `AccessDenied`; None for a standby, and during an outage. The singleton goes
-        on trying. The end of its ``with`` block raises this error.
     was_standby : bool
         Whether this process has waited for another.
     """
@@ -76,30 +73,33 @@ class Singleton:
         ttl_s: float,
         times: LockTimes,
         new_run: Callable[[str, Callable[[], None]], Run],
+        *,
+        fast_handover: bool = False,
     ) -> None:
-        self._lock = StandbyLock(caller, raw(name), ttl_s, self._note_holder)
+        self._lock = StandbyLock(caller, raw(name), ttl_s, self._note_holder, fast_handover=fast_handover)
         if (limits := caller.limits) is not None:
             longest = queue_key(raw(name), (1 << 63) - 1)
             check_entry(longest, own_note(SINGLETON), limits.key_bytes_max, limits.value_bytes_max)
         self._caller, self._name, self._times, self._new_run = caller, printable(raw(name)), times, new_run
         self.token, self.was_standby = 0, False
-        self.error: ZraftError | None = None
+        self._is_fast = fast_handover
+        self._error: ZraftError | None = None
+        self._was_error_read = False
         self._life = Lifecycle(times.grace_ms)
         self._process = this_process()
         self._closing, self._woken, self._closed = threading.Event(), threading.Event(), threading.Event()
         self._active: Lease | None = None
         self._holder: StandbyWaiter | None = None
         self._is_in_outage = self._has_named_holder = False
-        self._older_work: set[object] = set()
-        """The background work that was already running when this run began; a handover does not wait for it."""
+        self._other_work: OtherWork | None = None
+        """Set from the start of a run until the release of its lock."""
         self._run: Run | None = None
-        self._thread = threading.Thread(target=self._main, name=f"zraft-singleton-lock {self._name}", daemon=True)
+        self._thread = own_thread(f"zraft-singleton-lock {self._name}", self._main)
 
     def start(self) -> Self:
         """Start the thread that queues for the lock and runs the work; return at once."""
         self._caller.connection.check_open()
-        self._caller.closing_first.insert(0, self.begin_closing)  # So that the singletons of a client stop together.
-        self._caller.closing_first.append(self.close)
+        self._caller.closing_first.append(self._close_with_client)
         running.add(self)
         exits.call_at_end(_close_all)
         self._thread.start()
@@ -111,6 +111,18 @@ class Singleton:
         lease = self._active
         return lease is not None and not lease.lost.is_set() and boot_ms() < self._stops_ms(lease)
 
+    @property
+    def error(self) -> ZraftError | None:
+        """Why the work cannot start, such as `AccessDenied`; None for a standby, and during an outage.
+
+        The singleton goes on trying. The end of its ``with`` block raises this error. So does the end of the client's
+        block, if the work has never started and the program has not read the error here.
+        """
+        if (error := self._error) is not None and self._process == this_process():
+            self._was_error_read = True
+            self._caller.unread_errors.pop(self, None)
+        return error
+
     def uses(self, endpoint: str) -> bool:
         """Return whether the singleton's cluster has a node with this client endpoint."""
         topology = self._caller.connection.topology
@@ -120,10 +132,16 @@ class Singleton:
         """Stop the work, and hand over to the next standby. A callback may call this too, and then does not wait."""
         if self._process != this_process():
             return
-        self.begin_closing()
         is_inside = threading.current_thread() is self._thread or (self._run is not None and self._run.is_caller)
-        if self._thread.is_alive() and not is_inside:
+        if is_inside or not self._thread.is_alive():
+            self.begin_closing()
+            return
+        with waiting_for_close():
+            self.begin_closing()
             wait_hearing_signals(self._closed.wait, None)
+
+    def _close_with_client(self) -> None:
+        _close_all(self._caller)
 
     def begin_closing(self) -> None:
         """Start stopping the work and releasing the lock, without waiting for either."""
@@ -161,8 +179,11 @@ class Singleton:
                     actions[life.state]()
         finally:
             self._release()
-            for each in (self.begin_closing, self.close):
-                self._caller.closing_first.remove(each)
+            self._report_closed()
+
+    def _report_closed(self) -> None:
+        if not self._closed.is_set():
+            self._caller.closing_first.remove(self._close_with_client)
             running.discard(self)
             self._closed.set()
 
@@ -173,11 +194,11 @@ class Singleton:
         has_callbacks = run is not None and not run.has_ended
         return Facts(
             has_callbacks=has_callbacks,
-            has_threads=self._life.state is State.STOPPING and not has_callbacks and self._has_busy_threads(),
+            may_have_work=self._life.state is State.STOPPING and not has_callbacks and self._may_have_work(),
             has_quit=run is not None and run.has_quit,
             has_lock=waiter is not None and not waiter.lease.lost.is_set(),
             may_run_until_ms=-inf if waiter is None else self._stops_ms(waiter.lease),
-            is_refused=self.error is not None and not self._is_in_outage,
+            is_refused=self._error is not None and not self._is_in_outage,
             is_closing=self._closing.is_set(),
             now_ms=boot_ms(),
         )
@@ -186,7 +207,7 @@ class Singleton:
         if self._life.state is State.RUNNING:
             warn_of_reloader(self._name)
         left_ms = self._life.due_ms - facts.now_ms
-        self._woken.wait(min(left_ms if left_ms > 0 else inf, _LOOK_MS if facts.has_threads else _SLEEP_MAX_MS) / 1_000)
+        self._woken.wait(min(left_ms if left_ms > 0 else inf, _SLEEP_MAX_MS) / 1_000)
         self._woken.clear()
         halt_unless(self._process)
 
@@ -200,23 +221,31 @@ class Singleton:
         if waiter is not None:
             assert isinstance(waiter, StandbyWaiter), "a StandbyLock makes no other waiters"
             waiter.on_renewal = self._woken.set
-            self._holder, self.error = waiter, None
+            self._holder = waiter
+            self._note_error(None)
             self._is_in_outage = self._has_named_holder = False
+
+    def _note_error(self, error: ZraftError | None) -> None:
+        if error is not None:
+            self._caller.unread_errors[self] = error
+        self._error = error
+        if error is None or self.token or self._was_error_read:
+            self._caller.unread_errors.pop(self, None)
 
     def _note_failure(self, error: ZraftError) -> None:
         is_temporary = isinstance(error, Unavailable | OutcomeUnknown | SessionExpired | LeaseNotFound)
         was_in_outage, self._is_in_outage = self._is_in_outage, is_temporary and type(error) is not ClusterReplaced
         if not self._is_in_outage:
             log.error("singleton %s cannot join the lock's queue, and retries: %s", self._name, error)
-            self.error = error
+            self._note_error(error)
         elif not was_in_outage and not self._closing.is_set():
             log.warning("singleton %s waits for the cluster: %s", self._name, error)
 
     def _note_holder(self, first: KeyValue, is_next: bool) -> None:
-        self.was_standby, self._is_in_outage, self.error = True, False, None
+        self.was_standby, self._is_in_outage = True, False
         key, note = f"the key {printable(first.key)}", read_note(first.value)
-        if is_next and not (first.lease or first.deadline_ms):
-            self.error = InvalidRequest(f"{key} blocks singleton {self._name}; delete it, or choose another name")
+        blocked = InvalidRequest(f"{key} blocks singleton {self._name}; delete it, or choose another name")
+        self._note_error(blocked if is_next and not (first.lease or first.deadline_ms) else None)
         if not self._has_named_holder:
             self._has_named_holder = True
             holder = key if note is None else f"pid {note.pid} on {note.host}"
@@ -224,8 +253,8 @@ class Singleton:
 
     def _start_work(self) -> None:
         assert self._holder is not None, "the lock is held"
-        self._holder.witness.begin_work()
-        self._older_work = set(threads.background_work(_CLOSING))
+        self._caller.keeper.at_work.add(self._holder.lease)
+        self._other_work = OtherWork()
         self._run = self._new_run(self._name, self._woken.set)
         deadlocks.held[deadlocks.identity(self._caller, self._holder.prefix[:-1])] = self._run.is_current
         self.token, self._active = self._holder.token, self._holder.lease
@@ -239,40 +268,56 @@ class Singleton:
             log.warning("singleton %s stops, since its lock is lost or could not be renewed in time", self._name)
         self._run.stop()
         if self._run.has_ended and boot_ms() > self._life.due_ms + self._times.margin_ms:
-            log.error(_OVERDUE, self._name)
+            self._report_overdue()
 
     def _report_overdue(self) -> None:
-        if self._run is not None and not self._run.has_ended:
-            log.error(_OVERDUE, self._name)
-        elif busy := self._busy_threads():
-            log.warning(
-                "singleton %s hands over after grace_s; "
-                "these threads are still busy, and may overlap with the next: %s",
-                self._name,
-                ", ".join(sorted(busy)),
-            )
+        assert self._run is not None and self._holder is not None, "the work has begun"
+        if self._closing.is_set() and not self._run.has_quit and not self._holder.lease.lost.is_set():
+            log.warning("singleton %s has not stopped within grace_s; the next waits for its callbacks", self._name)
+        else:
+            log.error("singleton %s has not stopped within grace_s, so it may overlap with the next", self._name)
 
     def _release(self) -> None:
-        waiter, self._holder, self._active, self._older_work = self._holder, None, None, set()
+        is_late = self._needs_late_handover()
+        waiter, self._holder, self._active, self._other_work = self._holder, None, None, None
         if waiter is not None and self._run is not None:
             identity = deadlocks.identity(self._caller, waiter.prefix[:-1])
             if deadlocks.held.get(identity) == self._run.is_current:
                 del deadlocks.held[identity]
+        if waiter is not None and is_late:
+            self._hand_over_late(waiter)
+            return
         try:
             self._lock.end(waiter)
         except ZraftError as error:
             log.info("singleton %s could not hand over, and its client goes on trying: %s", self._name, error)
 
-    def _has_busy_threads(self) -> bool:
-        if self._busy_threads():
-            return True
-        if threads.program_threads():
-            time.sleep(_LOOK_MS / 1_000)  # A worker that has just taken a job from its queue still looks idle.
-        return bool(self._busy_threads())
+    def _needs_late_handover(self) -> bool:
+        """Return whether the key must outlast `close`, or its client was closed too early to release it."""
+        if self._holder is None or self._other_work is None or self._holder.lease.valid_until_ms <= boot_ms():
+            return False
+        return self._awaits_callbacks() or not self._caller.is_open or boot_ms() < self._life.keeps_key_until_ms
 
-    def _busy_threads(self) -> set[str]:
-        """Return the names of the threads that are busy with work begun during this run."""
-        return {name for job, name in threads.background_work(_CLOSING).items() if job not in self._older_work}
+    def _awaits_callbacks(self) -> bool:
+        """Return whether a callback keeps the lock. After a failure, `on_stop` may wait for work that never began."""
+        return self._run is not None and not (self._run.has_ended or self._run.has_quit)
+
+    def _hand_over_late(self, waiter: StandbyWaiter) -> None:
+        self._caller.keeper.forget(waiter.lease)
+        self._lock.end(waiter)
+        outlives_client = self._awaits_callbacks() or not self._caller.is_open
+        try:
+            with closing(LateHandover(self._caller, waiter, outlives_client=outlives_client)) as handover:
+                while self._awaits_callbacks() and not handover.lease.lost.is_set():
+                    self._report_closed()
+                    self._nap(self._facts())
+                handover.release_at(self._life.keeps_key_until_ms)
+        except (ZraftError, RuntimeError) as error:  # From 3.12 on, Python starts no thread during its exit.
+            log.info("singleton %s hands over when its TTL ends: %s", self._name, error)
+
+    def _may_have_work(self) -> bool:
+        assert self._run is not None and self._other_work is not None, "the work has begun"
+        return not self._is_fast and self._other_work.is_possible(self._run.workers)
 
     def _stops_ms(self, lease: Lease) -> float:
         return self._times.until_ms(lease.confirmed_ms, lease.ttl_s) - self._times.grace_ms

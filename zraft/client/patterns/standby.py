@@ -10,7 +10,7 @@ from zraft.client.locks import Attempt, Lock, Waiter
 from zraft.client.patterns.reaper import Reaper
 from zraft.client.patterns.witness import Witness
 from zraft.machines.kv.commands import KeyValue
-from zraft.system import spawns
+from zraft.system.identity import own_identity
 
 Report = Callable[[KeyValue, bool], None]
 """A standby's callback, which gets the holder's entry, and whether the standby is next in the queue."""
@@ -20,9 +20,9 @@ _AHEAD_MAX = 1_000
 class StandbyWaiter(Waiter):
     """An entry in the queue of a singleton's lock, which also watches for dead processes ahead of it."""
 
-    def __init__(self, caller: Caller, name: str | bytes, lease: Lease, report: Report) -> None:
+    def __init__(self, caller: Caller, name: str | bytes, lease: Lease, report: Report, witness: Witness) -> None:
         super().__init__(caller, name, lease)
-        self._report, self.witness = report, Witness()
+        self._report, self.witness = report, witness
         self._reaper: Reaper | None = None
         self.on_renewal: Callable[[], None] | None = None
         lease.on_renewal = self._renewed
@@ -41,7 +41,7 @@ class StandbyWaiter(Waiter):
                 self._reaper.close()
 
     def _before_waiting(self, attempt: Attempt) -> Program[None]:
-        own = self.witness.identity if self._reaper is None else None
+        own = own_identity() if self._reaper is None else None
         front = yield from self._front(1 if own is None else _AHEAD_MAX)
         if ahead := [each for each in front if each.create_revision < self.token]:
             self._report(ahead[0], ahead[0].key == self.behind)
@@ -62,10 +62,9 @@ class StandbyWaiter(Waiter):
 class StandbyLock(Lock):
     """The lock of a singleton."""
 
-    def __init__(self, caller: Caller, name: bytes, ttl_s: float, report: Report) -> None:
+    def __init__(self, caller: Caller, name: bytes, ttl_s: float, report: Report, *, fast_handover: bool) -> None:
         super().__init__(caller, name, ttl_s, kind=SINGLETON)
-        spawns.install()  # In the program's thread, before the threads of its singletons start.
-        self._report = report
+        self._report, self._is_fast = report, fast_handover
 
     def _new_waiter(self, lease: Lease) -> Waiter:
-        return StandbyWaiter(self._caller, self._name, lease, self._report)
+        return StandbyWaiter(self._caller, self._name, lease, self._report, Witness(is_wanted=self._is_fast))

@@ -26,6 +26,7 @@ from zraft.errors import TooLarge, Unavailable, ZraftError
 from zraft.keys import Keyring
 from zraft.system.clock import monotonic
 from zraft.system.host import halt_unless, may_run_handlers, this_process, wait_hearing_signals
+from zraft.system.ownthreads import own_thread
 from zraft.wire import names, requests
 
 CLOSE_S = 0.2
@@ -80,7 +81,7 @@ class Connection:
         """Set by `close`. No call is accepted after that."""
         self._has_ended = False
         """Set by the I/O thread when no thread reads the queues any more."""
-        self._io_thread = threading.Thread(target=self._run, name="zraft-client", daemon=True)
+        self._io_thread = own_thread("zraft-client", self._run)
 
     @property
     def header(self) -> requests.Header | None:

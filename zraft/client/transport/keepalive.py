@@ -27,6 +27,7 @@ from zraft.machines.kv import commands
 from zraft.machines.kv.commands import LEASE_TIMES, MACHINE, Revoke, printable
 from zraft.system.clock import boot_ms
 from zraft.system.host import halt_unless
+from zraft.system.ownthreads import own_thread
 from zraft.wire.requests import From
 
 SLEEP_MAX_MS = 1_000.0
@@ -72,6 +73,8 @@ class LeaseKeeper:
         """The released leases that may still exist, each with the future of the first attempt to revoke it."""
         self._unrevoked: deque[int] = deque()
         """The released leases whose revocation has failed, and has no retry in flight."""
+        self.at_work: weakref.WeakSet[Lease] = weakref.WeakSet()
+        """The leases of active singletons. `close` does not revoke them, since the work may go on."""
         self._is_closed = False
         _keepers.add(self)
 
@@ -149,12 +152,19 @@ class LeaseKeeper:
         with self._lock:
             self._renewals.lose(lease)
 
+    def forget(self, lease: Lease) -> None:
+        """Leave a lease to expire: neither renew nor revoke it."""
+        with self._lock:
+            self._renewals.remove(lease)
+            self._renewals.names.pop(lease, None)
+
     def close(self) -> list[Call[None]]:
         """Stop keeping leases alive; return the calls that revoke the leases of locks, and the released leases."""
         with self._lock:
             self._is_closed = True
             self._renewals.clear()
-            numbers = [*self._given_back, *(lease.number for lease, name in self._renewals.names.items() if name)]
+            of_locks = [lease for lease, name in self._renewals.names.items() if name and lease not in self.at_work]
+            numbers = [*self._given_back, *(lease.number for lease in of_locks)]
         self._woken.ring()
         return [revoking(number) for number in numbers]
 
@@ -164,7 +174,7 @@ class LeaseKeeper:
 
     def _wake_at(self, due_ms: float) -> None:
         if self._thread is None and not self._is_closed:
-            self._thread = threading.Thread(target=self._run, name="zraft-leases", daemon=True)
+            self._thread = own_thread("zraft-leases", self._run)
             self._thread.start()
         elif due_ms < self._wakes_ms:
             self._woken.ring()

@@ -20,6 +20,7 @@ from zraft.errors import AccessDenied, ClusterReplaced, ProtocolError, Unavailab
 from zraft.system.clock import monotonic
 from zraft.system.descriptors import Bell
 from zraft.system.host import halt_unless
+from zraft.system.ownthreads import own_thread
 from zraft.text import one_line
 from zraft.wire.link import FIRST_ANSWER_MAX_S, Connector
 from zraft.wire.requests import Queries, Reply
@@ -54,7 +55,7 @@ class _Asker:
         """Start the thread, unless that was done."""
         if self.thread is None:
             self.bell = Bell()
-            self.thread = threading.Thread(target=run, args=(self, self.bell), name="zraft-watches", daemon=True)
+            self.thread = own_thread("zraft-watches", run, self, self.bell)
             self.thread.start()
 
     def ring(self) -> None:

@@ -1,0 +1,54 @@
+"""Tells by public calls whether anything but a singleton's callbacks can be at work in this process.
+
+Python does not tell for whom a thread, task or child works, or whether it is idle. So each of them counts.
+"""
+
+import resource
+import sys
+import threading
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING
+
+from zraft.system.family import may_have_children
+from zraft.system.ownthreads import program_threads
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+_HIDDEN_SCHEDULERS = ("gevent", "eventlet", "trio")
+"""Packages whose units of work neither `threading` nor `asyncio` lists."""
+_closers: list[tuple[threading.Thread, "AbstractEventLoop | None", object]] = []
+"""The thread, event loop and task of each caller that waits for a singleton to close."""
+
+
+@contextmanager
+def waiting_for_close() -> Iterator[None]:
+    """State that the calling thread or task only waits during this block."""
+    loop = task = None
+    if (asyncio := sys.modules.get("asyncio")) is not None:
+        with suppress(RuntimeError):  # No loop runs in this thread.
+            loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    _closers.append(closer := (threading.current_thread(), loop, task))
+    try:
+        yield
+    finally:
+        _closers.remove(closer)
+
+
+class OtherWork:
+    """The possible work beside one run of a singleton. Create this object before the run begins."""
+
+    def __init__(self) -> None:
+        self._ended_children = resource.getrusage(resource.RUSAGE_CHILDREN)
+
+    def is_possible(self, finished: Collection[object]) -> bool:
+        """Return whether anything can be at work, apart from the `finished` threads and tasks."""
+        # First the threads and tasks: their last act may be to start a child.
+        others: set[object] = {*program_threads()}
+        for _, loop, _ in (closers := _closers.copy()):
+            others.update(() if loop is None else sys.modules["asyncio"].all_tasks(loop))
+        if others.difference(finished, *closers) or any(name in sys.modules for name in _HIDDEN_SCHEDULERS):
+            return True
+        # A child that has ended may have left a process behind, as ``os.system("job &")`` does.
+        return may_have_children() or resource.getrusage(resource.RUSAGE_CHILDREN) != self._ended_children
