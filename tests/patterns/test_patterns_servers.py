@@ -56,11 +56,15 @@ def server_of(kind, place):
         text = (RECIPES / "scheduler.py").read_text().replace("seconds=1", "seconds=1, misfire_grace_time=3600")
         text = text.replace('lambda: print(f"report by {os.getpid()}", flush=True)', "step") + SUBMITTED
     (place / "web.py").write_text(STEP + text)
-    where = f"--port={free_port()}" if kind == "uvicorn" else f"--bind=127.0.0.1:{free_port()}"
+    # On a busy machine, uvicorn would abort a reload since the new worker takes more than 5 s to start.
+    port = free_port()
+    where = (
+        (f"--port={port}", "--timeout-worker-healthcheck=40") if kind == "uvicorn" else (f"--bind=127.0.0.1:{port}",)
+    )
     return (
         uwsgi("web:app", "--lazy-apps")
         if kind == "uwsgi"
-        else (sys.executable, "-m", kind, "--workers=2", where, "web:app")
+        else (sys.executable, "-m", kind, "--workers=2", *where, "web:app")
     )
 
 
