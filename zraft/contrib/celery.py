@@ -16,10 +16,12 @@ import time
 import traceback
 from contextlib import suppress
 from datetime import datetime
+from functools import cached_property
 from typing import Any
 
 import msgspec
 from celery import beat
+from celery.result import denied_join_result
 from kombu.common import ignore_errors
 from kombu.exceptions import ChannelError, EncodeError, OperationalError
 
@@ -30,6 +32,9 @@ from zraft.errors import Unavailable, ZraftError
 
 LOOK_S = 1.0
 """How long a standby's tick waits to become the active beat, and the delay of the next tick after an error."""
+BROKER_TIMEOUT_S = 5.0
+"""How long the broker may be silent, unless ``broker_transport_options`` has its own timeouts."""
+_TIMEOUTS = {"redis": ("socket_timeout", "socket_connect_timeout"), "amqp": ("read_timeout", "write_timeout")}
 _COMPARE_EVERY = 3
 """After how many ticks a standby compares its schedule with that of the active beat."""
 _BUILT_IN = "celery.backend_cleanup"
@@ -57,6 +62,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
 
     def setup_schedule(self) -> None:
         """Read the schedule, and join the queue of standby beats."""
+        self._warn_of_replaced_scheduler()
         self.merge_inplace(self.app.conf.beat_schedule)
         self.install_default_entries(self.schedule)
         self._client = Client(self.app.conf.get("zraft_config"))
@@ -67,6 +73,17 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         self._lock_name = key_for(self._client, "", self._name, spare_bytes=_SUFFIX_BYTES).decode()
         self._standby_ticks = self._mismatches = 0
         self._queue()
+
+    def _warn_of_replaced_scheduler(self) -> None:
+        configured = self.app.conf.beat_scheduler
+        if configured and _class_name(configured) not in map(
+            _class_name, (beat.PersistentScheduler, *type(self).mro())
+        ):
+            _log.warning(
+                "beat: sends only the tasks of beat_schedule, since it replaces the beat_scheduler %s;"
+                " to keep that one, drop -S and run: zraft lock beat -- celery -A APP beat",
+                configured,
+            )
 
     def _queue(self) -> None:
         self._job = self._client.singleton(self._lock_name, self._started.set, self._started.clear)
@@ -79,6 +96,14 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
     def info(self) -> str:
         """The line for the banner."""
         return f"    . zraft -> {self._name}"
+
+    @cached_property
+    def connection(self) -> Any:
+        """The connection to the broker, with timeouts."""
+        connection = self.app.connection_for_write()
+        for option in _TIMEOUTS.get(connection.get_transport_cls().driver_type, ()):
+            connection.transport_options.setdefault(option, BROKER_TIMEOUT_S)
+        return connection
 
     def tick(self, *arguments: Any, **options: Any) -> float:
         """Send a task that is due, unless this is a standby; return how long to sleep."""
@@ -121,7 +146,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         single = copy.copy(entry)
         single.options = {"retry": False, **entry.options}  # A retry may send the task twice.
         try:
-            self.apply_async(single, producer=producer, advance=False)
+            with denied_join_result():  # Otherwise Celery subscribes to the result, and waits for a silent backend.
+                self.apply_async(single, producer=producer, advance=False)
         except Exception as error:
             causes = _causes(error)
             if isinstance(causes[-1], _OF_THE_ENTRY) and not any(isinstance(each, _OF_THE_BROKER) for each in causes):
@@ -190,7 +216,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 entry.last_run_at, entry.total_run_count = last.at.astimezone(zone) if zone else last.at, last.count
         for removed in stored.values():
             self._client.kv.compare_and_set(removed.key, removed.mod_revision, None)
-        self._heap = None
+        self.populate_heap()
         _log.info("beat: active as %s", self._name)
 
     def _store(self, entry: Any) -> None:
@@ -202,6 +228,10 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
 
     def _key(self, entry: str) -> bytes:
         return key_for(self._client, f"{self._lock_name}.runs/", entry)
+
+
+def _class_name(kind: str | type) -> str:
+    return kind.replace(":", ".") if isinstance(kind, str) else f"{kind.__module__}.{kind.__name__}"
 
 
 def _causes(error: BaseException | None) -> list[BaseException]:
