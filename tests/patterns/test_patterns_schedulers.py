@@ -1,11 +1,16 @@
 """APScheduler and Celery beat run each job once."""
 
 import asyncio
+import shutil
+import signal
+import subprocess
 import threading
+from concurrent.futures import Future
 from contextlib import ExitStack, closing
 from datetime import UTC, datetime, timedelta
 
 import pytest
+import redis
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 from apscheduler.schedulers.background import BackgroundScheduler
 from apscheduler.schedulers.blocking import BlockingScheduler
@@ -61,12 +66,17 @@ def test_no_kind_of_job_is_repeated_at_a_handover(zraft_client):
 
 
 def test_restart_repeats_no_dated_job_and_a_lost_answer_skips_none(zraft_client, monkeypatch):
-    runs, due, swap = [], datetime.now(UTC).replace(microsecond=0), zraft_client.kv.compare_and_set
+    runs, due, swap = [], datetime.now(UTC).replace(microsecond=0), zraft_client.kv.submit_compare_and_set
+    lost = set()
 
-    def lose_answer(*arguments, **options):
-        raise OutcomeUnknown(str(swap(*arguments, **options)))
+    def lose_answer(key, revision, value, **options):
+        answer = swap(key, revision, value, **options)
+        if value not in lost and answer.result():
+            lost.add(value)
+            (answer := Future()).set_exception(OutcomeUnknown("no answer"))
+        return answer
 
-    monkeypatch.setattr(zraft_client.kv, "compare_and_set", lose_answer)
+    monkeypatch.setattr(zraft_client.kv, "submit_compare_and_set", lose_answer)
     for count in (2, 3):
         scheduler = BlockingScheduler(**NEVER_TOO_LATE)
         scheduler.add_job(runs.append, "date", ["dated"], run_date=due)
@@ -101,12 +111,13 @@ def beat(zraft_config, tmp_path, monkeypatch):
     """Make beats whose entries are daily, and due once."""
     monkeypatch.setattr(celery, "LOOK_S", 0.02)
 
-    def make(*names, broker="filesystem://localhost/", folder=".", **more):
+    def make(*names, broker="filesystem://localhost/", folder=".", settings=(), **more):
         app = Celery("t" * 5_000, broker=broker, set_as_current=False)
         folders = ("data_folder_in", "data_folder_out")
         app.conf.broker_transport_options = dict.fromkeys(folders, str(tmp_path / folder)) | {
             "control_folder": tmp_path
         }
+        app.conf.update(settings)
         entry = {"task": "t", "schedule": 86_400, "last_run_at": datetime(2020, 1, 1, tzinfo=UTC), **more}
         app.conf.beat_schedule = dict.fromkeys(names, entry)
         return stack.enter_context(closing(celery.Scheduler(app)))
@@ -156,3 +167,56 @@ def test_standby_of_another_project_warns_once_and_removed_entries_are_forgotten
         b"b",
         b"celery.backend_cleanup",
     }
+
+
+@pytest.fixture
+def redis_server(tmp_path):
+    if not shutil.which("redis-server"):
+        pytest.skip("needs redis-server; a beat with a silent broker is untested")
+    port = free_port()
+    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE) as server:
+        try:
+            assert any(b"Ready to accept" in line for line in server.stdout)
+            yield server, f"redis://127.0.0.1:{port}/0"
+        finally:
+            server.kill()
+
+
+def test_beat_with_a_silent_redis_hands_over_and_the_run_is_sent_once(beat, redis_server, zraft_client, caplog):
+    server, url = redis_server
+    first = beat("a", broker=url, settings={"result_backend": url})
+    eventually("the first has queued", zraft_client.locks)
+    second = beat("a", broker=url, settings={"result_backend": url})
+    eventually("the second has queued", lambda: len(zraft_client.locks()) == 2)
+    server.send_signal(signal.SIGSTOP)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(celery, "BROKER_TIMEOUT_S", 0.2)
+        eventually("the first gives up", lambda: first.tick() >= 0 and "gives up its lock" in caplog.text)
+    server.send_signal(signal.SIGCONT)
+    until_idle(second)
+    with redis.Redis.from_url(url) as broker:
+        assert broker.llen("celery") == 1
+
+
+def test_beat_does_not_wait_for_a_silent_result_backend(beat, redis_server, tmp_path):
+    server, url = redis_server
+    server.send_signal(signal.SIGSTOP)
+    until_idle(beat("a", settings={"result_backend": url}))
+    assert len([*tmp_path.glob("*.msg")]) == 1
+
+
+def test_beat_keeps_the_timeouts_of_the_app(beat):
+    settings = {"broker_transport_options": {"socket_timeout": 60}}
+    scheduler = beat(broker=f"redis://127.0.0.1:{free_port()}", settings=settings)
+    assert scheduler.connection.transport_options == {"socket_timeout": 60, "socket_connect_timeout": 5}
+    assert scheduler.app.conf.broker_transport_options == {"socket_timeout": 60}
+
+
+def test_beat_warns_if_it_replaces_a_configured_scheduler(beat, caplog):
+    beat()
+    for own in ("zraft.contrib.celery:Scheduler", "celery.beat.PersistentScheduler", celery.Scheduler):
+        beat(settings={"beat_scheduler": own})
+    assert "beat_scheduler" not in caplog.text
+    beat(settings={"beat_scheduler": "django_celery_beat.schedulers:DatabaseScheduler"})
+    assert "DatabaseScheduler" in caplog.text and "zraft lock" in caplog.text

@@ -184,6 +184,7 @@ CHECKS = {
     "failover": Check(
         _pytest("tests/client/test_client_probes.py", "tests/replica/test_replica_costs.py"), _failed_test
     ),
+    "jobstores": Check(_pytest("tests/patterns/test_patterns_jobstores.py"), _failed_test),
     "schedulers": Check(_pytest("tests/patterns/test_patterns_schedulers.py"), _failed_test),
     "callers": Check(
         _pytest(*(f"tests/patterns/test_patterns_{each}.py" for each in ("lifecycle", "model"))), _failed_test

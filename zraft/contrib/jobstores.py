@@ -1,0 +1,285 @@
+"""Wrappers of APScheduler's job stores, which give the scheduler only the runs that this process may start.
+
+A job that is held back stays due in its store, so an outage loses none.
+"""
+
+import logging
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from apscheduler.job import Job
+from apscheduler.jobstores.base import ConflictingIdError
+from apscheduler.triggers.date import DateTrigger
+from apscheduler.util import datetime_repr
+
+from zraft.contrib.jobruns import ADDRESS, RANDOM_ID, LastRun, Records, last_run, run_after
+from zraft.machines.kv.commands import KeyValue
+
+POLL_S = 0.5
+"""How often the active scheduler looks for other processes' changes to a store, and retries after an error."""
+_log = logging.getLogger("zraft.singleton")
+
+
+class Delay:
+    """The time for which zraft has held up the scheduler, in this round of due jobs and in the previous one."""
+
+    def __init__(self) -> None:
+        self._began = self._current_s = self._previous_s = 0.0
+
+    def measure(self, began: float) -> float:
+        """Note that the round that began at this Unix time has lasted until now; return the delay in seconds."""
+        if began != self._began:
+            self._began, self._previous_s = began, self._current_s
+        self._current_s = max(0.0, time.time() - began)
+        return self._previous_s + self._current_s
+
+
+@dataclass(eq=False, repr=False)
+class _DueJob(Job):  # type: ignore[misc]
+    """A job as its executor gets it: without the runs that are done, and with a `misfire_grace_time` of its own."""
+
+    job: Any
+    run_times: list[datetime]
+    key: bytes
+    entry: KeyValue | None
+    record: LastRun
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.job, name)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return object.__new__, (Job,), self.__getstate__()  # A process pool gets a plain job.
+
+    def _get_run_times(self, now: datetime) -> list[datetime]:
+        return self.run_times
+
+    def excuse(self, delay_s: float) -> "_DueJob":
+        self.misfire_grace_time = self.job.misfire_grace_time and self.job.misfire_grace_time + delay_s
+        return self
+
+
+class GuardedStore(ABC):
+    """A job store whose jobs are due only while `token` returns a fencing token. The scheduler's lock protects it."""
+
+    def __init__(self, store: Any, alias: str, records: Records, delay: Delay, token: Callable[[], int | None]) -> None:
+        self.store, self._alias, self._records, self._delay, self._token = store, alias, records, delay, token
+        self._has_failed = self._had_failed = False
+        """Whether this round has had an error, and the previous one."""
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.store, name)
+
+    def get_due_jobs(self, now: datetime) -> Iterator[Any]:
+        """Yield the jobs to run. The scheduler submits each, and updates or removes it, before it takes the next."""
+        self._had_failed, self._has_failed = self._has_failed, False
+        if (token := self._token()) is not None:
+            with self._logging_errors():
+                yield from self._admit(self._find_due(now, token), now.timestamp())
+            self._delay.measure(now.timestamp())
+
+    def get_next_run_time(self) -> Any:
+        """Return when the scheduler must look at this store again."""
+        if self._token() is not None and not self._has_failed:
+            with self._logging_errors():
+                return self.store.get_next_run_time()
+        return _next_poll()
+
+    def _find_due(self, now: datetime, token: int) -> list[_DueJob]:
+        jobs, found = self.store.get_due_jobs(now), []
+        keys = [self._key(job) for job in jobs]
+        for job, key, entry in zip(jobs, keys, self._records.read(keys), strict=True):
+            last, due = self._last_run(job, entry), job._get_run_times(now)
+            if times := [each for each in due if last is None or each.astimezone(UTC) > last.at]:
+                record = LastRun(times[-1].astimezone(UTC), self._records.trigger(job), token, self._alias)
+                found.append(_DueJob(job, times, key, entry, record))
+            elif due:
+                _log.info('the run of "%s" at %s is skipped, since it is stored as done', job, due[-1])
+                with self._logging_errors():
+                    _move(job, run_after(job, due[-1]))
+        return found
+
+    @contextmanager
+    def _logging_errors(self) -> Iterator[None]:
+        """Log the first of a series of errors. Raised, it would end the scheduler's thread, which keeps the lock."""
+        try:
+            yield
+        except Exception as error:  # noqa: BLE001 - each store has errors of its own
+            if not (self._has_failed or self._had_failed):
+                _log.warning("scheduler cannot process the job store %s, and retries: %r", self._alias, error)
+            self._has_failed = True
+
+    @abstractmethod
+    def _key(self, job: Any) -> bytes:
+        """Return the key of a job's record."""
+
+    @abstractmethod
+    def _last_run(self, job: Any, entry: KeyValue | None) -> LastRun | None:
+        """Return the run up to which a job is done."""
+
+    @abstractmethod
+    def _admit(self, jobs: list[_DueJob], began: float) -> Iterator[_DueJob]:
+        """Yield the jobs that may start, and write their records."""
+
+
+class LocalStore(GuardedStore):
+    """Jobs in memory, of which each process has a copy. The records are the truth, so a run is claimed first."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._unanswered: dict[str, tuple[LastRun, LastRun | None]] = {}
+        """The claims without an answer, whose runs have not started, each with the record before it."""
+
+    def catch_up(self, entries: dict[bytes, KeyValue], started_at: datetime, *, was_standby: bool) -> None:
+        """At a handover, let each job continue after its last run. A first start schedules as APScheduler does."""
+        for job, key in [(job, self._key(job)) for job in self.store.get_all_jobs()]:
+            if (last := self._last_run(job, entries.get(key))) is None or job.next_run_time is None:
+                continue
+            has_run_meanwhile = last.at >= started_at
+            if last.trigger == self._records.trigger(job) and (was_standby or has_run_meanwhile):
+                _move(job, run_after(job, last.at))
+            elif has_run_meanwhile and not isinstance(job.trigger, DateTrigger):  # The other trigger applied so far.
+                _move(job, job.trigger.get_next_fire_time(None, datetime.now(job.next_run_time.tzinfo)))
+
+    def update_job(self, job: Any) -> None:
+        """Store a changed job."""
+        if isinstance(job, _DueJob):
+            job.job.next_run_time = job.next_run_time
+            job = job.job
+        self.store.update_job(job)
+
+    def remove_job(self, job_id: str) -> None:
+        """Remove a job."""
+        self.store.remove_job(job_id)
+        self._records.forget(job_id)
+
+    def _key(self, job: Any) -> bytes:
+        return self._records.key(self._records.name(job))
+
+    def _last_run(self, job: Any, entry: KeyValue | None) -> LastRun | None:
+        claim, before = self._unanswered.get(job.id, (None, None))
+        return before if (last := last_run(entry, self._alias)) == claim else last
+
+    def _admit(self, jobs: list[_DueJob], began: float) -> Iterator[_DueJob]:
+        if self._token() is None:
+            return
+        for due, claim in [(due, self._records.write(due.key, due.entry, due.job, due.record)) for due in jobs]:
+            self._unanswered[due.id] = due.record, self._last_run(due.job, due.entry)
+            with self._logging_errors():
+                if claim.result():
+                    del self._unanswered[due.id]
+                    # No other process starts this run. But a pause that has cost the lock is no excuse.
+                    yield due if self._token() is None else due.excuse(self._delay.measure(began))
+
+
+class SharedStore(GuardedStore):
+    """Jobs in a database, which is the truth. A run is recorded after its start, so a record never loses one.
+
+    The record keeps a run from repeating if its row could not be updated, or if a new process adds the job again.
+    """
+
+    _submitted: Any = None
+    """The job that the scheduler is submitting, as it was read."""
+    _started_by: Any = None
+
+    def start(self, scheduler: Any, alias: str) -> None:
+        """Start the store. The scheduler then adds the jobs that it was given before its start."""
+        self._started_by = scheduler
+        self.store.start(scheduler, alias)
+
+    def get_next_run_time(self) -> Any:
+        """Return when the scheduler must look at this store again, to which any process may add a job."""
+        return min(super().get_next_run_time() or _next_poll(), _next_poll())
+
+    def add_job(self, job: Any) -> None:
+        """Add a job. If a standby is about to replace one of the same schedule, keep its next run, or its pause."""
+        is_at_start = self._started_by is not None and not self._started_by.running
+        try:
+            self.store.add_job(job)
+        except ConflictingIdError:
+            if self._token() is None:
+                self._keep_next_run(job, ("start_date", "end_date", *(["run_date"] if is_at_start else [])))
+            raise
+        if is_at_start and RANDOM_ID.fullmatch(job.id) and not isinstance(job.trigger, DateTrigger):
+            _log.warning('each process stores "%s" once more; give it an id and replace_existing=True', job.name)
+
+    def update_job(self, job: Any) -> None:
+        """Store a changed job. After a run, keep what another process has changed meanwhile."""
+        if not isinstance(job, _DueJob):
+            self.store.update_job(job)
+            return
+        with self._logging_errors():
+            if (current := self._still_due()) is not None:
+                current.next_run_time = job.next_run_time
+                self.store.update_job(current)
+
+    def remove_job(self, job_id: str) -> None:
+        """Remove a job. After its last run, keep it if another process has scheduled it again."""
+        if self._submitted is None or self._submitted.id != job_id:
+            self.store.remove_job(job_id)
+            return
+        with self._logging_errors():
+            if self._still_due() is not None:
+                self.store.remove_job(job_id)
+
+    def _keep_next_run(self, job: Any, dates: tuple[str, ...]) -> None:
+        try:
+            stored = self.store.lookup_job(job.id)
+        except (LookupError, ImportError, AttributeError) as error:
+            _log.info('the stored job "%s" is replaced, since this program cannot load it: %s', job.id, error)
+            return
+        if stored is not None and _schedule(stored.trigger, dates) == _schedule(job.trigger, dates):
+            job.next_run_time = stored.next_run_time
+
+    def _still_due(self) -> Any:
+        current = self.store.lookup_job(self._submitted.id)
+        is_same = current and current.next_run_time and _next_run_s(current) == _next_run_s(self._submitted)
+        return current if is_same else None
+
+    def _key(self, job: Any) -> bytes:
+        return self._records.key(job.id)
+
+    def _last_run(self, job: Any, entry: KeyValue | None) -> LastRun | None:
+        last = last_run(entry, self._alias)
+        return last if last is not None and last.trigger == self._records.trigger(job) else None
+
+    def _admit(self, jobs: list[_DueJob], began: float) -> Iterator[_DueJob]:
+        writes = []
+        for due in jobs:
+            if self._token() is None:
+                break
+            self._submitted = due.job
+            try:
+                yield due.excuse(self._delay.measure(began) + POLL_S)
+            finally:
+                self._submitted = None
+                writes.append(self._records.write(due.key, due.entry, due.job, due.record))
+        for each in writes:
+            each.result()
+
+
+def _next_poll() -> datetime:
+    return datetime.now(UTC) + timedelta(seconds=POLL_S)
+
+
+def _next_run_s(job: Any) -> float:
+    return float(job.next_run_time.timestamp())  # In a repeated hour, == of two times can be wrong either way.
+
+
+def _move(job: Any, following: datetime | None) -> None:
+    job.remove() if following is None else job.modify(next_run_time=following)
+
+
+def _schedule(trigger: Any, dates: tuple[str, ...]) -> str:
+    """Describe a trigger in full, but for those of its `dates` that come from ``now()``, and so have microseconds."""
+    text = repr(trigger)
+    for part in getattr(trigger, "triggers", ()):
+        text = text.replace(repr(part), _schedule(part, dates))
+    for name in dates:
+        if isinstance(date := getattr(trigger, name, None), datetime) and date.microsecond:
+            text = text.replace(datetime_repr(date), "")
+    return ADDRESS.sub("", text)
