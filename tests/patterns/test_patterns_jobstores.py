@@ -138,7 +138,7 @@ def test_standby_moves_a_reminder_and_uses_its_id_again(new, join):
     for name, due in (("moved", after(days=1)), ("first", after(days=-1)), ("second", after(days=-2))):
         standby.add_job(work, "date", [name], id="r", run_date=due, replace_existing=True)
         settle(standby)
-    eventually(lambda: str(RUNS), lambda: RUNS == ["first", "second"], 5)
+    eventually(lambda: str(RUNS), lambda: RUNS == ["first", "second"])
 
 
 @processes
@@ -261,7 +261,7 @@ def test_close_waits_for_a_job_in_a_thread(new, join):
     scheduler.add_listener(lambda _: paused.set(), events.EVENT_SCHEDULER_PAUSED)
     ACTIONS["slow"] = lambda: (began.set(), paused.wait(PATIENCE_S), time.sleep(0.3))
     scheduler.add_job(work, args=["slow"])
-    with join(scheduler, grace_s=3):
+    with join(scheduler, grace_s=3, fast_handover=True):
         assert began.wait(PATIENCE_S)
     assert RUNS == ["slow"]
 
@@ -279,3 +279,11 @@ def test_asyncio_scheduler_runs_a_job_of_another_process_in_a_process_pool(new, 
             scheduler.shutdown()
 
     asyncio.run(scenario())
+
+
+@processes
+def test_active_worker_restarts_an_interval_that_it_replaces(new, join):
+    join(scheduler := new())
+    scheduler.add_job(work, "interval", ["timer"], id="t", hours=1, next_run_time=FUTURE)
+    scheduler.add_job(work, "interval", ["timer"], id="t", hours=1, replace_existing=True)
+    assert scheduler.get_job("t").next_run_time < after(hours=2)

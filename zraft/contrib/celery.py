@@ -86,7 +86,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             )
 
     def _queue(self) -> None:
-        self._job = self._client.singleton(self._lock_name, self._started.set, self._started.clear)
+        self._job = self._client.singleton(self._lock_name, self._started.set, self._started.clear, fast_handover=True)
 
     @property
     def _name(self) -> str:
