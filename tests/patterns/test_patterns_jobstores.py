@@ -287,3 +287,11 @@ def test_active_worker_restarts_an_interval_that_it_replaces(new, join):
     scheduler.add_job(work, "interval", ["timer"], id="t", hours=1, next_run_time=FUTURE)
     scheduler.add_job(work, "interval", ["timer"], id="t", hours=1, replace_existing=True)
     assert scheduler.get_job("t").next_run_time < after(hours=2)
+
+
+@processes
+def test_restart_within_grace_runs_the_job_of_its_start(new, join):
+    for count in (1, 2):
+        (scheduler := new()).add_job(work, args=["start"], jobstore="memory", misfire_grace_time=2)
+        with join(scheduler, grace_s=3):
+            eventually("it runs", lambda count=count: len(RUNS) == count)

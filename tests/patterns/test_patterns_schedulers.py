@@ -8,6 +8,7 @@ import threading
 from concurrent.futures import Future
 from contextlib import ExitStack, closing
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import pytest
 import redis
@@ -81,7 +82,8 @@ def test_restart_repeats_no_dated_job_and_a_lost_answer_skips_none(zraft_client,
         scheduler = BlockingScheduler(**NEVER_TOO_LATE)
         scheduler.add_job(runs.append, "date", ["dated"], run_date=due)
         scheduler.add_job(runs.append, args=["start"])
-        (thread := threading.Thread(target=run_as_singleton, args=(zraft_client, "s", scheduler), daemon=True)).start()
+        run = partial(run_as_singleton, zraft_client, "s", scheduler, grace_s=0.2)
+        (thread := threading.Thread(target=run, daemon=True)).start()
         eventually("the jobs have run", lambda count=count, own=scheduler: len(runs) >= count and not own.get_jobs())
         scheduler.shutdown()
         thread.join()

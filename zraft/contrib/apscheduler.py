@@ -112,7 +112,7 @@ class _SharedScheduler:
 
     def _load(self) -> None:
         self._attached.wait()
-        handover_began = time.time() - (self._grace_s if self._job.was_standby else 0)
+        handover_began = max(time.time() - self._grace_s, self._created_at.timestamp())
         entries = self._records.load()
         with self._scheduler._jobstores_lock:
             for store in self._scheduler._jobstores.values():

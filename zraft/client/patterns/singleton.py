@@ -63,7 +63,7 @@ class Singleton:
     token : int
         The fencing token of this process's current or last run; 0 before the first.
     was_standby : bool
-        Whether this process has waited for another.
+        Whether this process has waited for another, and not only for the key that a closed holder has left.
     """
 
     def __init__(
@@ -242,7 +242,8 @@ class Singleton:
             log.warning("singleton %s waits for the cluster: %s", self._name, error)
 
     def _note_holder(self, first: KeyValue, is_next: bool) -> None:
-        self.was_standby, self._is_in_outage = True, False
+        self.was_standby |= not (is_next and first.deadline_ms)
+        self._is_in_outage = False
         key, note = f"the key {printable(first.key)}", read_note(first.value)
         blocked = InvalidRequest(f"{key} blocks singleton {self._name}; delete it, or choose another name")
         self._note_error(blocked if is_next and not (first.lease or first.deadline_ms) else None)
