@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import inspect
 import json
 import signal
 import sys
@@ -287,6 +288,11 @@ def test_stack_depth_is_that_of_the_caller() -> None:
     assert below(7, failures.stack_depth) == below(7, failures.stack_depth) == first + 8
     assert failures.stack_depth() == first
     assert in_a_thread(failures.stack_depth) < first
+
+
+@pytest.mark.parametrize("text", ["", "the limit 1 is too low", "at the recursion depth 1,024: the limit is too low"])
+def test_reworded_recursion_error_gives_the_number_of_frames(text: str) -> None:
+    assert failures.depth_in(text) == len(inspect.stack(0))
 
 
 # -- errands -----------------------------------------------------------------------------------------------------------

@@ -5,8 +5,11 @@ when it arrives, and at another when a node replays it. Its answer and the state
 nodes. For that reason `Machines` sets the recursion limit for each command, relative to `stack_depth`.
 """
 
+import inspect
+import re
 import signal
 import sys
+from traceback import walk_stack
 
 from zraft.errors import UnfitMachine, ZraftError
 from zraft.machines.errortext import text_of
@@ -20,8 +23,7 @@ SHOWN_MAX = 200
 FRAMES_MAX = 1_000
 """Frames that a state machine may use below its caller; by default Python allows as many in total."""
 _TIME_MAX_MS = (1 << 63) - 1
-_BEFORE = len("cannot set the recursion limit to 1 at the recursion depth ")
-_AFTER = -len(": the limit is too low")
+_find_depth = re.compile(r"at the recursion depth (\d+):").search
 _CODES = {error: code for code, error in REFUSALS.items()}
 
 
@@ -107,10 +109,19 @@ def check_scheduled(scheduled: ScheduledCommand | None) -> ScheduledCommand | No
 def stack_depth() -> int:
     """Return the stack depth of the caller as the interpreter counts it, including calls of C functions.
 
-    Counting frames would leave those calls out, and take longer than the 0.9 µs that this costs.
+    Counting frames would leave those calls out, and take longer.
     """
     try:
         sys.setrecursionlimit(1)
     except RecursionError as error:  # Python refuses this inside any function, and names the depth in the message.
-        return int(error.args[0][_BEFORE:_AFTER]) - 1
+        return depth_in(str(error)) - 1
     raise AssertionError("a function runs at a depth of less than 1")
+
+
+def depth_in(refusal: str) -> int:
+    """Return the depth that Python's refusal of a recursion limit names, or else the number of the caller's frames.
+
+    From Python 3.12 on, only frames count towards the limit, so both are the same.
+    """
+    found = _find_depth(refusal)
+    return int(found[1]) if found else sum(1 for _ in walk_stack(inspect.currentframe())) - 1
